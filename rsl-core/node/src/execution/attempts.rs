@@ -14,7 +14,7 @@ use crate::types::Instant;
 
 /// A replica that needs a copy of the state asks its sources in passes. This is the minimum time between the
 /// starts of two passes.
-const ROUND_PAUSE: Duration = Duration::from_millis(200);
+const PASS_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for a copy of the state from a source that runs an earlier release. Such a source sends
 /// no keep-alives while its application prepares the copy.
 const EARLIER_RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -27,16 +27,15 @@ pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Attempts<S> {
     timeout: Duration,
-    /// `round` holds the sources that have not been asked yet in the current pass over all sources.
-    /// `next_round` is the earliest time at which the next pass may start.
-    round: VecDeque<S>,
-    next_round: Instant,
+    /// The sources that have not been asked yet in the current pass over all sources.
+    untried: VecDeque<S>,
+    next_pass_at: Instant,
     /// The sources that have stalled, the most recent last.
     stalled: VecDeque<S>,
     /// The attempts in progress, the oldest first.
     running: Vec<Attempt<S>>,
     /// When any copy last made progress. Initially the time of the first call of `poll`.
-    moved_at: Option<Instant>,
+    last_progress_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -49,24 +48,32 @@ struct Attempt<S> {
     /// How much of the copy has arrived, in units of 16 KiB. See `Watch::steps`.
     steps: u64,
     /// The start of the current period of uninterrupted progress.
-    moves_since: Instant,
-    /// No further source is asked before this time.
-    is_alone_until: Instant,
+    steady_since: Instant,
+    /// Without further progress, the attempt counts as stalled from this time. Until then, no further source
+    /// is asked.
+    stalls_at: Instant,
 }
 
 impl<S: Copy + PartialEq> Attempts<S> {
     /// Creates a tracker with no attempts. `timeout` is the receive timeout.
     #[must_use]
     pub fn new(timeout: Duration) -> Attempts<S> {
-        let round = VecDeque::new();
+        let untried = VecDeque::new();
         let stalled = VecDeque::new();
-        Attempts { timeout, round, next_round: Instant(0), stalled, running: Vec::new(), moved_at: None }
+        Attempts {
+            timeout,
+            untried,
+            next_pass_at: Instant(0),
+            stalled,
+            running: Vec::new(),
+            last_progress_at: None,
+        }
     }
 
     /// Returns the time since any attempt to copy the state last made progress.
     #[must_use]
     pub fn standstill(&self, now: Instant) -> Duration {
-        now.since(self.moved_at.unwrap_or(now))
+        now.since(self.last_progress_at.unwrap_or(now))
     }
 
     /// Cancels the attempts to copy the state that are no longer useful, and may start a new attempt. The
@@ -74,39 +81,49 @@ impl<S: Copy + PartialEq> Attempts<S> {
     /// have been tried, `sources` supplies a new list, best first.
     pub fn poll(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
         self.note_progress(now);
-        self.give_up_silent(now);
-        if self.running.iter().any(|attempt| now < attempt.is_alone_until) {
+        self.cancel_silent(now);
+        if self.running.iter().any(|attempt| now < attempt.stalls_at) {
             return None;
         }
         // Begin a new pass, in which the sources that have stalled come last.
-        if self.round.is_empty() && now >= self.next_round {
+        if self.untried.is_empty() && now >= self.next_pass_at {
             let mut sources = sources();
-            self.forget_former(&sources);
+            self.forget_former_sources(&sources);
             sources.sort_by_key(|source| self.stalled.iter().position(|stalled| stalled == source));
-            self.round = sources.into();
-            self.next_round = now + ROUND_PAUSE;
+            self.untried = sources.into();
+            self.next_pass_at = now + PASS_INTERVAL;
         }
-        // Take the next source, but skip those that are still answering an earlier attempt.
-        let is_heard = |attempt: &&Attempt<S>| now.since(attempt.heard_at) < self.timeout;
-        let is_free = |source: &S| !self.running.iter().filter(is_heard).any(|heard| heard.source == *source);
-        let source = std::iter::from_fn(|| self.round.pop_front()).find(is_free)?;
+        let source = self.next_idle_source(now)?;
+
         // If this source has stalled before, ask the next source at once instead of waiting for another
         // timeout.
-        let is_alone_until = if self.stalled.contains(&source) { now } else { now + self.timeout };
+        let stalls_at = if self.stalled.contains(&source) { now } else { now + self.timeout };
         // While another source prepares a copy, the request is a *spare* one, which a primary may refuse.
-        let is_at_work = self.running.iter().any(|attempt| attempt.watch.is_kept_alive());
-        let watch = Arc::new(Watch::new(is_at_work && self.standstill(now) < SPARES_PRIMARY));
+        let is_other_preparing = self.running.iter().any(|attempt| attempt.watch.is_kept_alive());
+        let watch = Arc::new(Watch::new(is_other_preparing && self.standstill(now) < SPARES_PRIMARY));
         let attempt = Attempt {
             source,
             watch: Arc::clone(&watch),
             arrived: 0,
             heard_at: now,
             steps: 0,
-            moves_since: now,
-            is_alone_until,
+            steady_since: now,
+            stalls_at,
         };
         self.running.push(attempt);
         Some((source, watch))
+    }
+
+    /// Takes the next source of this pass, skipping those that are still answering an earlier attempt.
+    fn next_idle_source(&mut self, now: Instant) -> Option<S> {
+        while let Some(source) = self.untried.pop_front() {
+            let is_answering =
+                |attempt: &Attempt<S>| attempt.source == source && now.since(attempt.heard_at) < self.timeout;
+            if !self.running.iter().any(is_answering) {
+                return Some(source);
+            }
+        }
+        None
     }
 
     #[doc(hidden)] // The name in release 1.1.0.
@@ -126,8 +143,8 @@ impl<S: Copy + PartialEq> Attempts<S> {
     /// nearly stalled attempt cannot displace one that is catching up.
     fn note_progress(&mut self, now: Instant) {
         // The most steps among the attempts that make steady progress.
-        let mut foremost = 0;
-        let moved_at = self.moved_at.get_or_insert(now);
+        let mut most_steady_steps = 0;
+        let last_progress_at = self.last_progress_at.get_or_insert(now);
         for attempt in &mut self.running {
             let watch = &attempt.watch;
             let steps = attempt.watch.steps();
@@ -137,26 +154,27 @@ impl<S: Copy + PartialEq> Attempts<S> {
                 attempt.arrived = watch.arrived();
                 attempt.heard_at = now;
             }
-            if now >= attempt.is_alone_until {
-                attempt.moves_since = now;
+            if now >= attempt.stalls_at {
+                attempt.steady_since = now;
             }
             if steps > attempt.steps || watch.is_busy() {
-                attempt.is_alone_until = now + self.timeout;
+                attempt.stalls_at = now + self.timeout;
                 // Count this as progress only if part of the state has arrived, because `is_busy` is also
                 // true while the receiver reads a reply that refuses the copy.
                 if steps > 0 {
-                    *moved_at = now;
+                    *last_progress_at = now;
                 }
             }
-            let is_steady = now.since(attempt.moves_since) >= self.timeout && !watch.has_ended();
-            if steps > std::mem::replace(&mut attempt.steps, steps) && is_steady {
-                foremost = foremost.max(steps);
+            let is_steady = now.since(attempt.steady_since) >= self.timeout && !watch.has_ended();
+            if steps > attempt.steps && is_steady {
+                most_steady_steps = most_steady_steps.max(steps);
             }
-            if now >= attempt.is_alone_until && !self.stalled.contains(&attempt.source) {
+            attempt.steps = steps;
+            if now >= attempt.stalls_at && !self.stalled.contains(&attempt.source) {
                 self.stalled.push_back(attempt.source);
             }
         }
-        for behind in self.running.iter().filter(|attempt| attempt.steps < foremost) {
+        for behind in self.running.iter().filter(|attempt| attempt.steps < most_steady_steps) {
             behind.watch.end();
         }
         self.running.retain(|attempt| !attempt.watch.has_ended());
@@ -165,12 +183,14 @@ impl<S: Copy + PartialEq> Attempts<S> {
     /// Removes the oldest entries of `stalled` that are not among the current sources in `present`. A few
     /// such entries are kept, because a former source becomes a source again if it invites this replica
     /// again.
-    fn forget_former(&mut self, present: &[S]) {
+    fn forget_former_sources(&mut self, present: &[S]) {
         let former = self.stalled.iter().filter(|stalled| !present.contains(stalled)).count();
         let mut excess = former.saturating_sub(Limits::DEFAULT.non_members);
         self.stalled.retain(|stalled| {
             let is_dropped = excess > 0 && !present.contains(stalled);
-            excess -= usize::from(is_dropped);
+            if is_dropped {
+                excess -= 1;
+            }
             !is_dropped
         });
     }
@@ -178,12 +198,13 @@ impl<S: Copy + PartialEq> Attempts<S> {
     /// Cancels the attempts to copy the state that have timed out. A silent source may run an earlier
     /// release, which sends no keep-alives, so the oldest attempt on that source gets a longer timeout.
     /// Meanwhile, new attempts on the same source are made, in case the oldest attempt's connection is dead.
-    fn give_up_silent(&mut self, now: Instant) {
-        for (at, attempt) in self.running.iter().enumerate() {
-            let is_oldest = self.running[..at].iter().all(|older| older.source != attempt.source);
-            let may_stay = is_oldest && !attempt.watch.is_kept_alive();
-            let patience = if may_stay { self.timeout.max(EARLIER_RELEASE_TIMEOUT) } else { self.timeout };
-            if now.since(attempt.heard_at) >= patience {
+    fn cancel_silent(&mut self, now: Instant) {
+        for (index, attempt) in self.running.iter().enumerate() {
+            let is_oldest = self.running[..index].iter().all(|older| older.source != attempt.source);
+            let may_be_earlier_release = is_oldest && !attempt.watch.is_kept_alive();
+            let timeout =
+                if may_be_earlier_release { self.timeout.max(EARLIER_RELEASE_TIMEOUT) } else { self.timeout };
+            if now.since(attempt.heard_at) >= timeout {
                 attempt.watch.end_as_silent();
             }
         }

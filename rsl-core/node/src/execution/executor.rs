@@ -143,11 +143,18 @@ impl Executor<'_> {
             );
             return false;
         }
-        let own =
-            tokens.iter().zip(vote.request_slices()).filter(|(token, _)| **token != RequestToken::OTHER);
-        let (count, len) =
-            own.fold((0, 0), |(count, sum), (_, request)| (count + 1, sum + request.len() as u64));
-        state.request_queue.release(count, len);
+
+        // The requests that were submitted here stop counting against the limit of the queue.
+        let mut own_count = 0;
+        let mut own_bytes = 0;
+        for (token, request) in tokens.iter().zip(vote.request_slices()) {
+            if *token != RequestToken::OTHER {
+                own_count += 1;
+                own_bytes += request.len() as u64;
+            }
+        }
+        state.request_queue.release(own_count, own_bytes);
+
         let mut tokens = tokens.into_iter();
         let mut cookie = || {
             let own = tokens.next().filter(|token| *token != RequestToken::OTHER);
@@ -167,17 +174,7 @@ impl Executor<'_> {
     /// Reads a portion of votes from the log. The replica stops if a vote is unreadable or differs from the
     /// committed one: the log is damaged then, so the promises in it cannot be trusted [HARD-376] [V7-47].
     fn read_back(&self, first: Decree, last: Decree, disk: &dyn ExecutionDisk, now: Instant) -> Performed {
-        let is_other = |vote: &&Vote| self.state.history.lock().contradicts(vote);
-        let read = disk.read_votes(first, last, READ_BACK_BYTES).map_err(|error| error.to_string()).and_then(
-            |votes| match (votes.first().map(Vote::decree), votes.iter().find(is_other).map(Vote::decree)) {
-                (found, _) if found != Some(first) => Err("the vote is not in the log".to_owned()),
-                (_, Some(other)) => {
-                    Err(format!("the log has another entry than was committed in decree {other}"))
-                }
-                (_, None) => Ok(votes),
-            },
-        );
-        let votes = match read {
+        let votes = match self.read_verified(first, last, disk) {
             Ok(votes) => votes,
             Err(why) => {
                 self.state.order.lock().note_gap();
@@ -189,8 +186,27 @@ impl Executor<'_> {
         };
         let bytes = votes.iter().map(|vote| vote.encoded().len() as u64).sum();
         let reached = votes.last().map_or(first, Vote::decree);
-        self.state.order.lock().read_back(votes, (reached < last).then(|| (reached.next(), last)), now);
+        let unread = if reached < last { Some((reached.next(), last)) } else { None };
+        self.state.order.lock().read_back(votes, unread, now);
         Performed::ReadBack(bytes)
+    }
+
+    /// Reads a portion of votes that begins at `first`, and checks them against the hash of the history.
+    fn read_verified(
+        &self,
+        first: Decree,
+        last: Decree,
+        disk: &dyn ExecutionDisk,
+    ) -> Result<Vec<Vote>, String> {
+        let votes = disk.read_votes(first, last, READ_BACK_BYTES).map_err(|error| error.to_string())?;
+        if votes.first().map(Vote::decree) != Some(first) {
+            return Err("the vote is not in the log".to_owned());
+        }
+        let is_other = |vote: &&Vote| self.state.history.lock().contradicts(vote);
+        if let Some(other) = votes.iter().find(is_other).map(Vote::decree) {
+            return Err(format!("the log has another entry than was committed in decree {other}"));
+        }
+        Ok(votes)
     }
 }
 

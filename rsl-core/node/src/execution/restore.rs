@@ -53,30 +53,36 @@ impl<'a> Restoring<'a> {
 
     /// Returns whether the application must load the checkpoint. It need not if its state on disk is already
     /// recent enough, or if a repair of the state is pending.
-    fn needs(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
+    fn must_load(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
         let Executor { state, host, .. } = self.executor;
         let saved = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
         let stored = if self.resumes { host.stored_position() } else { Ok(None) };
-        let needs = match stored
-            .inspect_err(|error| self.executor.fail(format!("its stored position cannot be read: {error}")))?
-        {
+        let stored = stored.inspect_err(|error| {
+            self.executor.fail(format!("its stored position cannot be read: {error}"))
+        })?;
+        let needs_checkpoint = match stored {
             Some(stored) => {
                 let resume = self.resume.insert(Resume::of(stored, &self.provenance, checkpoint)?);
                 state.stored.resume(resume);
                 resume.loads_checkpoint()
             }
-            None if checkpoint.map(StoredPosition::pointer_in).transpose()?.flatten().is_some() => {
-                return Err(io::Error::other(
-                    "it points to a state on disk, which this application does not keep",
-                ));
+            None => {
+                if let Some(checkpoint) = checkpoint
+                    && StoredPosition::pointer_in(checkpoint)?.is_some()
+                {
+                    return Err(io::Error::other(
+                        "it points to a state on disk, which this application does not keep",
+                    ));
+                }
+                true
             }
-            None => true,
         };
         let reached = match self.resume {
-            Some(resume) if !needs => resume.stored_decree(),
+            Some(resume) if !needs_checkpoint => resume.stored_decree(),
             _ => saved,
         };
-        Ok(!self.is_under_repair(reached) && needs)
+        let awaits_repair = self.check_for_repair(reached);
+        Ok(needs_checkpoint && !awaits_repair)
     }
 
     /// Before the replay, scans the log for entries that refer to earlier decrees, such as agreed digests and
@@ -106,7 +112,7 @@ impl<'a> Restoring<'a> {
 
     /// Returns whether the application must wait for a repair instead of loading its local state. That state
     /// ends at decree `reached` [V7-50] [V7-52].
-    fn is_under_repair(&self, reached: Decree) -> bool {
+    fn check_for_repair(&self, reached: Decree) -> bool {
         let state = self.executor.state;
         state.service.execution_record.pass(reached);
         let pending = &mut state.service.repairs.lock().pending;
@@ -118,11 +124,11 @@ impl<'a> Restoring<'a> {
             );
             *pending = None;
         }
-        let waits = pending.is_some() || state.service.refusal.get().is_some();
-        if waits {
+        let awaits_repair = pending.is_some() || state.service.refusal.get().is_some();
+        if awaits_repair {
             state.stored.skip_through(Decree(u64::MAX));
         }
-        waits
+        awaits_repair
     }
 }
 
@@ -136,15 +142,19 @@ impl RestoreTarget for Restoring<'_> {
         *state.history.lock() = History::resume(decree, &self.hashes);
         let path = self.directory.join(FileName::Checkpoint(decree).to_string());
         *state.service.load_error.lock() = None;
-        match self.needs(checkpoint.as_deref_mut()) {
-            Ok(needs) => {
+        match self.must_load(checkpoint.as_deref_mut()) {
+            Ok(needs_checkpoint) => {
                 let names_members = checkpoint.is_some();
-                let to_load = if needs { checkpoint } else { None };
+                let to_load = if needs_checkpoint { checkpoint } else { None };
                 let is_loaded = host.load(to_load.map(|reader| (reader, &*path)));
-                // A loaded checkpoint supplies the members, so a wrong list in the settings no longer
-                // matters.
-                self.provenance.has_other_list &= !(is_loaded && names_members);
-                is_loaded.then(|| self.read_ahead(decree)).is_some()
+                if is_loaded {
+                    // A loaded checkpoint supplies the members, so a wrong list in the settings is harmless.
+                    if names_members {
+                        self.provenance.has_other_list = false;
+                    }
+                    self.read_ahead(decree);
+                }
+                is_loaded
             }
             Err(error) => {
                 tracing::error!(path = %path.display(), %error, "the checkpoint cannot be used");

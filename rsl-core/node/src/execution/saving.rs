@@ -30,7 +30,7 @@ impl Executor<'_> {
     pub(super) fn save(
         &self,
         request: SaveRequest,
-        head: Option<NextVote>,
+        queued_vote: Option<NextVote>,
         disk: &dyn ExecutionDisk,
     ) -> Performed {
         if !self.state.allows_saving() {
@@ -43,22 +43,29 @@ impl Executor<'_> {
             return Performed::Done;
         }
         self.state.progress.set_taking_snapshot(true);
-        let stage = match self
-            .next_vote(&request, head, disk)
-            .and_then(|next_vote| Ok((next_vote, self.snapshot()?)))
-        {
-            Ok((next_vote, Some(snapshot))) => Some(SaveStage::Write(snapshot, next_vote, self.proof())),
-            Ok((next_vote, None)) => self.save_here(&request, &next_vote, disk),
-            Err(error) => {
-                self.give_up_save(&error);
-                None
-            }
-        };
+        let stage = self.begin_save(&request, queued_vote, disk).unwrap_or_else(|error| {
+            self.give_up_save(&error);
+            None
+        });
         self.state.progress.set_taking_snapshot(false);
         let Some(stage) = stage else { return Performed::Done };
         self.state.order.lock().set_saving_snapshot(true);
         self.driver.post(Event::SavesAside, true);
         Performed::Snapshot(Box::new(SnapshotSave { request, stage }))
+    }
+
+    /// Runs the part of a save that pauses execution. Returns the next stage, or `None` if the save is over.
+    fn begin_save(
+        &self,
+        request: &SaveRequest,
+        queued_vote: Option<NextVote>,
+        disk: &dyn ExecutionDisk,
+    ) -> io::Result<Option<SaveStage>> {
+        let next_vote = self.next_vote(request, queued_vote, disk)?;
+        Ok(match self.snapshot()? {
+            Some(snapshot) => Some(SaveStage::Write(snapshot, next_vote, self.proof())),
+            None => self.save_while_paused(request, &next_vote, disk),
+        })
     }
 
     /// Ends a save that cannot begin.
@@ -78,7 +85,8 @@ impl Executor<'_> {
             SaveStage::Write(snapshot, next_vote, proof) => {
                 let mut snapshot = Some(snapshot);
                 let write = &mut |into: &mut dyn Write| {
-                    let into = Yielding(WhileRunning(into, self.state), disk.files().map(Files::pacer));
+                    let stream = WhileRunning { stream: into, state: self.state };
+                    let into = Yielding { stream, pacer: disk.files().map(Files::pacer) };
                     let mut into = BufWriter::with_capacity(64 << 10, into);
                     match snapshot.take().map(|snapshot| snapshot(&mut into).and_then(|()| into.flush())) {
                         Some(Ok(())) => SaveAnswer::Saved,
@@ -89,7 +97,8 @@ impl Executor<'_> {
                         }
                     }
                 };
-                draft(&request, &next_vote, write, disk).and_then(|draft| self.prove(draft, proof, disk))
+                write_draft(&request, &next_vote, write, disk)
+                    .and_then(|draft| self.prove(draft, proof, disk))
             }
         };
         let saved = match draft.and_then(|draft| self.hold_or_publish(&request, draft, disk)) {
@@ -142,9 +151,8 @@ impl Executor<'_> {
         let Some((files, proof)) = disk.files().zip(proof) else { return Ok(draft) };
         let mut is_cut_short = false;
         let draft = files.check(draft, |reader| {
-            let failure =
-                (proof.run)(&mut BufReader::with_capacity(64 << 10, WhileRunning(&mut *reader, self.state)))
-                    .err();
+            let stream = WhileRunning { stream: &mut *reader, state: self.state };
+            let failure = (proof.run)(&mut BufReader::with_capacity(64 << 10, stream)).err();
             // The application's `load` may have mistaken a stream error for the end of the stream.
             is_cut_short = self.is_ending();
             if is_cut_short {
@@ -183,7 +191,7 @@ impl Executor<'_> {
     fn next_vote(
         &self,
         request: &SaveRequest,
-        head: Option<NextVote>,
+        queued_vote: Option<NextVote>,
         disk: &dyn ExecutionDisk,
     ) -> io::Result<Vote> {
         let executed = self.state.progress.executed();
@@ -195,7 +203,7 @@ impl Executor<'_> {
             return Err(io::Error::other("the state is a copy that the execution has not reached yet"));
         }
         let next = request.at.next();
-        let vote = match (&request.next_vote, head) {
+        let vote = match (&request.next_vote, queued_vote) {
             (Some(vote), _) => Some(vote.clone()),
             (None, Some(NextVote::Known(vote))) => Some(vote),
             (None, Some(NextVote::OnDisk)) => disk.read_votes(next, next, 0)?.into_iter().next(),
@@ -207,7 +215,7 @@ impl Executor<'_> {
 
     /// Writes the state while execution is paused. Returns the remaining steps of the save, if they can run
     /// concurrently with execution.
-    fn save_here(
+    fn save_while_paused(
         &self,
         request: &SaveRequest,
         next_vote: &Vote,
@@ -218,17 +226,25 @@ impl Executor<'_> {
         let mut proof = self.proof();
         let lock = self.state.callbacks.shared();
         let write = &mut |into: &mut dyn Write| self.write_state(into);
-        let stage = draft(request, next_vote, write, disk).and_then(|draft| {
+        let stage = write_draft(request, next_vote, write, disk).and_then(|draft| {
             if let Some(proof) = proof.take_if(|proof| proof.needs_no_pause) {
                 return Ok(SaveStage::Prove(draft, proof));
             }
-            self.hold_or_publish(request, self.prove(draft, proof, disk)?, disk).map(SaveStage::Publish)
+            let draft = self.prove(draft, proof, disk)?;
+            self.hold_or_publish(request, draft, disk).map(SaveStage::Publish)
         });
+        // The application is notified under the lock, and the engine after the readers may continue.
         let stage = stage.map_err(|saved| self.report(request, &saved));
         drop(lock);
         self.state.progress.set_saving(false);
         self.driver.wake_readers();
-        stage.map_err(|outcome| self.end_save(outcome)).ok()
+        match stage {
+            Ok(stage) => Some(stage),
+            Err(outcome) => {
+                self.end_save(outcome);
+                None
+            }
+        }
     }
 
     /// Writes what the checkpoint of the last executed decree holds: the state, or a pointer to a state on
@@ -257,7 +273,7 @@ impl Executor<'_> {
     /// Asks the application to make its state on disk durable. The replica stops if that fails, or if the
     /// state is missing a decree that was executed.
     pub(super) fn sync_store(&self) -> io::Result<StoredPosition> {
-        let stored = self.host.stored_position().and_then(|said| self.state.stored.check(said));
+        let stored = self.host.stored_position().and_then(|reported| self.state.stored.check(reported));
         stored.inspect_err(|error| self.fail(format!("its state is not durable: {error}")))
     }
 
@@ -276,7 +292,7 @@ impl Executor<'_> {
 
 /// Writes a checkpoint without publishing it. If there is nothing left to publish, for example after a
 /// failure, returns the final outcome of the save as `Err`.
-fn draft(
+fn write_draft(
     request: &SaveRequest,
     next_vote: &Vote,
     write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
@@ -289,12 +305,15 @@ fn draft(
 }
 
 /// A stream that fails when the replica stops, so that the shutdown does not wait for a whole checkpoint.
-struct WhileRunning<'a, T>(T, &'a NodeState);
+struct WhileRunning<'a, T> {
+    stream: T,
+    state: &'a NodeState,
+}
 
 impl<T> WhileRunning<'_, T> {
     fn stream(&mut self) -> io::Result<&mut T> {
-        if self.1.order.lock().has_loop() {
-            Ok(&mut self.0)
+        if self.state.order.lock().has_loop() {
+            Ok(&mut self.stream)
         } else {
             Err(io::Error::other("the replica ends"))
         }
@@ -307,7 +326,7 @@ impl<T: Write> Write for WhileRunning<'_, T> {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.stream.flush()
     }
 }
 

@@ -24,7 +24,7 @@ use crate::wire::codec::{Reader, put_ballot};
 const LONGEST_TRAILER: u64 = 4096;
 /// If the source sent no ballot, the replica waits this long for the copy's decree to commit, and then
 /// discards the copy. Waiting forever could deadlock, because the commit may need this replica's vote.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(5);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 type WriteState<'a> = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + 'a>;
 
@@ -123,7 +123,7 @@ impl CopyPosition {
             CopyStep::Wait
         } else if is_final {
             CopyStep::Load
-        } else if promised.is_none() && waited >= PROOF_TIMEOUT {
+        } else if promised.is_none() && waited >= COMMIT_TIMEOUT {
             CopyStep::Discard
         } else {
             CopyStep::Wait
@@ -137,9 +137,8 @@ impl<'a> Executor<'a> {
     /// # Errors
     /// When this replica has no such state to give.
     pub fn whole_state(self, recipient: Recipient) -> io::Result<WholeState<'a>> {
-        let Executor { state, host, driver } = self;
-        let refused = |why: &str| io::Error::other(why.to_owned());
-        let turn =
+        let Executor { state, host, .. } = self;
+        let sending =
             state.stored.sending.try_lock().ok_or_else(|| refused("it sends its state to somebody else"))?;
         let lock = state.callbacks.shared();
         // After a restart, the state may be ahead of execution. Use the state's decree instead of waiting for
@@ -147,25 +146,60 @@ impl<'a> Executor<'a> {
         // vote.
         let decree = state.progress.executed().max(state.stored.skips_through());
         let configuration = state.configuration.lock().clone();
+        self.check_can_give(recipient, decree)?;
+
+        // Each closure holds the locks that it needs until the state is written. With a snapshot, the
+        // callback lock is released on return, so that execution continues.
+        let write: WriteState<'a> = match host.snapshot()? {
+            Some(snapshot) => Box::new(move |into| {
+                let _sending = sending;
+                snapshot(into)
+            }),
+            None if matches!(recipient, Recipient::Spare(_))
+                && state.stored.serves_set.load(Ordering::Relaxed) =>
+            {
+                return Err(refused(
+                    "it is primary, and would stop executing while another source is at work",
+                ));
+            }
+            None => Box::new(move |into| {
+                let _held = (sending, lock);
+                let is_saved = host.save(into) == SaveAnswer::Saved;
+                if is_saved { Ok(()) } else { Err(refused("the application has not saved its state")) }
+            }),
+        };
+        Ok(WholeState { decree, configuration, write })
+    }
+
+    /// Fails unless `recipient` may have the state, which ends at `decree`.
+    fn check_can_give(self, recipient: Recipient, decree: Decree) -> io::Result<()> {
+        let Executor { state, driver, .. } = self;
         let at_least = match recipient {
             Recipient::Member(at_least) | Recipient::Spare(at_least) => at_least,
             Recipient::Backup | Recipient::UncheckedBackup => Decree::ZERO,
         };
         if !state.offers_state() && recipient == Recipient::UncheckedBackup {
             return Err(refused("no check holds back the checkpoints of its service: leave out --unchecked"));
-        } else if !state.offers_state() {
+        }
+        if !state.offers_state() {
             return Err(refused("its state is not on disk"));
-        } else if !driver.is_running() || state.failure().is_some() || state.stored.is_torn() {
+        }
+        if !driver.is_running() || state.failure().is_some() || state.stored.is_torn() {
             return Err(refused("it does not run"));
-        } else if state.progress.lacks_state() {
+        }
+        if state.progress.lacks_state() {
             return Err(refused("it has to copy a state itself"));
-        } else if !recipient.is_backup() && state.service.verdict().is_some_and(|verdict| verdict.stops) {
+        }
+        if !recipient.is_backup() && state.service.verdict().is_some_and(|verdict| verdict.stops) {
             return Err(refused("its state contradicts the log"));
-        } else if !recipient.may_have(&state.service) {
+        }
+        if !recipient.may_have(&state.service) {
             return Err(refused("its state has yet to match an agreed digest"));
-        } else if decree < at_least.max(Decree(1)) {
+        }
+        if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
-        } else if recipient.is_backup() && decree > state.progress.executed() {
+        }
+        if recipient.is_backup() && decree > state.progress.executed() {
             // The state is ahead of the last executed decree, but the backup stores the members as of that
             // decree. That is correct only if no membership change lies between the two.
             //
@@ -184,27 +218,7 @@ impl<'a> Executor<'a> {
                 )));
             }
         }
-        // Each closure holds the locks that it needs until the state is written. With a snapshot, the
-        // callback lock is released on return, so that execution continues.
-        let write: WriteState<'a> = match host.snapshot()? {
-            Some(snapshot) => Box::new(move |into| {
-                let _turn = turn;
-                snapshot(into)
-            }),
-            None if matches!(recipient, Recipient::Spare(_))
-                && state.stored.serves_set.load(Ordering::Relaxed) =>
-            {
-                return Err(refused(
-                    "it is primary, and would stop executing while another source is at work",
-                ));
-            }
-            None => Box::new(move |into| {
-                let _held = (turn, lock);
-                let is_saved = host.save(into) == SaveAnswer::Saved;
-                if is_saved { Ok(()) } else { Err(refused("the application has not saved its state")) }
-            }),
-        };
-        Ok(WholeState { decree, configuration, write })
+        Ok(())
     }
 
     /// Returns the refusal to send if the requesting member is not allowed to copy this replica's state.
@@ -244,7 +258,9 @@ impl<'a> Executor<'a> {
                 send_state(into, write)?;
                 // Ignore a failure. Backups and earlier releases do not read the ballot, and may already have
                 // closed the connection.
-                let _ = promised.map(|promised| send_ballot(promised, into));
+                if let Some(promised) = promised {
+                    let _ = send_ballot(promised, into);
+                }
                 Ok(())
             }
             Err(error) => send(Answer::Failed(error.to_string())),
@@ -329,6 +345,10 @@ impl<'a> Executor<'a> {
         self.driver.wake_readers();
         self.driver.post(Event::StateArrived, true);
     }
+}
+
+fn refused(why: &str) -> io::Error {
+    io::Error::other(why.to_owned())
 }
 
 fn send_ballot(ballot: Ballot, into: &mut dyn Write) -> io::Result<()> {

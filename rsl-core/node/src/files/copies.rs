@@ -26,12 +26,31 @@ const RESUME_MARKER: &str = "RSLresume";
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     /// Held during a resumable copy, so that only one runs at a time.
-    turn: Mutex<()>,
-    /// The partial copy, and whether its source has answered the last attempt.
-    partial: Mutex<Option<(PartialCopy, bool)>>,
-    /// Protects checkpoints from deletion during transfers. Each value holds the number of running transfers,
-    /// and the deadline for resuming an interrupted transfer.
-    lent: Mutex<BTreeMap<Decree, (u32, Duration)>>,
+    copying: Mutex<()>,
+    partial: Mutex<Option<Partial>>,
+    /// The checkpoints that transfers protect from deletion.
+    lent: Mutex<BTreeMap<Decree, Loan>>,
+}
+
+#[derive(Debug)]
+struct Partial {
+    copy: PartialCopy,
+    /// The source has answered the last attempt.
+    is_source_alive: bool,
+}
+
+/// The transfers of one checkpoint to other members.
+#[derive(Debug, Default)]
+struct Loan {
+    running_transfers: u32,
+    /// The deadline for resuming an interrupted transfer.
+    resumable_until: Duration,
+}
+
+impl Loan {
+    fn is_active(&self, now: Duration) -> bool {
+        self.running_transfers > 0 || self.resumable_until > now
+    }
 }
 
 /// An event in an outgoing checkpoint transfer.
@@ -47,7 +66,10 @@ pub enum Sending {
 
 impl Copies {
     pub(super) fn new(partial: Option<PartialCopy>) -> Copies {
-        Copies { partial: Mutex::new(partial.map(|partial| (partial, true))), ..Copies::default() }
+        Copies {
+            partial: Mutex::new(partial.map(|copy| Partial { copy, is_source_alive: true })),
+            ..Copies::default()
+        }
     }
 }
 
@@ -63,16 +85,16 @@ impl Files {
         after: Option<Decree>,
     ) -> (SocketAddrV4, u64) {
         let mut known = self.copies.partial.lock();
-        let Some((partial, is_answered)) = known.as_mut() else {
+        let Some(Partial { copy: partial, is_source_alive }) = known.as_mut() else {
             return (from, size);
         };
         if !request.version.has_string_ids() {
             return (from, size);
         }
-        let is_of_use = after.map_or(partial.decree == request.decree, |last| partial.decree > last);
+        let is_useful = after.map_or(partial.decree == request.decree, |last| partial.decree > last);
         // Return to the partial copy's source if it answered the last attempt. Another source can continue
         // the copy only if it offers the same checkpoint.
-        let found = if is_of_use && std::mem::take(is_answered) {
+        let source_and_size = if is_useful && std::mem::take(is_source_alive) {
             (partial.source, partial.size)
         } else if partial.decree == request.decree {
             (from, size)
@@ -84,7 +106,7 @@ impl Files {
             Ballot::new(u32::from_le_bytes([a, b, c, d]), RESUME_MARKER.parse().unwrap_or(MemberId::EMPTY));
         request.decree = partial.decree;
         request.configuration = u32::from_le_bytes(high);
-        found
+        source_and_size
     }
 
     /// Copies a checkpoint from a learn stream. If `from` is given, an interrupted copy is kept so that it
@@ -102,43 +124,41 @@ impl Files {
             None => copy_checkpoint(&self.directory, request, &mut source),
             Some(from) => {
                 // Wait for the previous copy, which may still be running although it was cancelled.
-                let _turn = self.copies.turn.lock();
-                let before = self.copies.partial.lock().take().map(|(partial, _)| partial);
+                let _copying = self.copies.copying.lock();
+                let before = self.copies.partial.lock().take().map(|partial| partial.copy);
                 let copied = self.directory.copy_resumably(from, request, &mut source);
                 // The source counts as answering if the partial copy has changed, and no read has timed out.
-                let is_silent = matches!(&copied, Err(PublishError::Io(error)) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock));
-                let partial = self.directory.partial_copy();
-                *self.copies.partial.lock() =
-                    partial.map(|partial| (partial, Some(partial) != before && !is_silent));
+                let is_timeout =
+                    |error: &io::Error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock);
+                let has_timed_out = matches!(&copied, Err(PublishError::Io(error)) if is_timeout(error));
+                let after = self.directory.partial_copy();
+                let is_source_alive = after != before && !has_timed_out;
+                *self.copies.partial.lock() = after.map(|copy| Partial { copy, is_source_alive });
                 copied
             }
         };
-        copied.inspect(|info| {
-            let mut checkpoints = self.checkpoints.lock();
-            checkpoints.copied += 1;
-            checkpoints.made(info, &*self.timer, started);
-            drop(checkpoints);
-            self.alert(info);
-        })
+        let info = copied?;
+        let mut checkpoints = self.checkpoints.lock();
+        checkpoints.copied += 1;
+        checkpoints.made(&info, &*self.timer, started);
+        drop(checkpoints);
+        self.alert(&info);
+        Ok(info)
     }
 
     /// Deletes the partial copy unless it is newer than the current checkpoint.
     pub(super) fn drop_overtaken_copy(&self) {
-        let Some(_turn) = self.copies.turn.try_lock() else { return };
-        if self
-            .copies
-            .partial
-            .lock()
-            .take_if(|(partial, _)| Some(partial.decree) <= self.current_checkpoint())
-            .is_some()
-        {
+        let Some(_copying) = self.copies.copying.try_lock() else { return };
+        let is_overtaken = |partial: &mut Partial| Some(partial.copy.decree) <= self.current_checkpoint();
+        let overtaken = self.copies.partial.lock().take_if(is_overtaken);
+        if overtaken.is_some() {
             self.directory.drop_partial_copy();
         }
     }
 
     /// Handles a request to resume a copy. Returns the prefix of the reply, and the file offset at which
     /// sending continues.
-    pub(super) fn rest_for(&self, request: &Header, file: &dyn DiskFile) -> Option<([u8; 16], u64)> {
+    pub(super) fn resume_point(&self, request: &Header, file: &dyn DiskFile) -> Option<([u8; 16], u64)> {
         let is_asked = request.ballot.member.as_bytes() == RESUME_MARKER.as_bytes()
             && Some(request.decree) <= self.current_checkpoint();
         if !is_asked {
@@ -151,19 +171,19 @@ impl Files {
     pub fn note_sending(&self, decree: Decree, news: Sending) {
         let mut lent = self.copies.lent.lock();
         let now = self.timer.elapsed();
-        let (running, until) = lent.entry(decree).or_default();
-        *running = if news == Sending::Begins { *running + 1 } else { running.saturating_sub(1) };
-        *until = if news == Sending::Broken { now + RESUME_WINDOW } else { Duration::ZERO };
-        lent.retain(|_, (running, until)| *running > 0 || *until > now);
+        let loan = lent.entry(decree).or_default();
+        loan.running_transfers = match news {
+            Sending::Begins => loan.running_transfers + 1,
+            Sending::Done | Sending::Broken => loan.running_transfers.saturating_sub(1),
+        };
+        loan.resumable_until = if news == Sending::Broken { now + RESUME_WINDOW } else { Duration::ZERO };
+        lent.retain(|_, loan| loan.is_active(now));
     }
 
     /// Returns the checkpoints that must not be deleted, because other members are still copying them.
     pub(super) fn lent(&self) -> Vec<Decree> {
         let lent = self.copies.lent.lock();
         let now = self.timer.elapsed();
-        lent.iter()
-            .filter(|(_, (running, until))| *running > 0 || *until > now)
-            .map(|(decree, _)| *decree)
-            .collect()
+        lent.iter().filter(|(_, loan)| loan.is_active(now)).map(|(decree, _)| *decree).collect()
     }
 }

@@ -33,11 +33,12 @@ impl Files {
     pub(super) fn note_damage(&self, name: FileName, offset: u64, reason: &str) {
         let is_needed_log = matches!(name, FileName::Log(_)) && self.is_needed(name);
         let mut damage = self.damage.lock();
-        let known = damage.files.get(&name).copied();
-        damage.files.insert(name, offset.max(known.unwrap_or(0)));
-        damage.needs_new_log |= is_needed_log && known.is_none();
+        let known_offset = damage.files.get(&name).copied();
+        let is_new = known_offset.is_none();
+        damage.files.insert(name, offset.max(known_offset.unwrap_or(0)));
+        damage.needs_new_log |= is_needed_log && is_new;
         drop(damage);
-        if known.is_none() {
+        if is_new {
             self.alert_damage(name, &format!("offset {offset}: {reason}"));
         }
     }
@@ -145,11 +146,10 @@ impl Files {
         let first = self.index.first_served().unwrap_or(current.next());
         let first = first.max(self.loaded.map_or(Decree::ZERO, Decree::next));
         let older = listing.checkpoints.iter().copied().rfind(|&decree| {
-            let is_given_up = self.starts_under_repair && Some(decree) == self.loaded;
-            (first..=current).contains(&decree.next())
-                && !is_given_up
-                && !self.skipped.contains(&decree)
-                && !self.is_damaged(FileName::Checkpoint(decree))
+            let logs_continue_it = (first..=current).contains(&decree.next());
+            let is_replaced_by_repair = self.starts_under_repair && Some(decree) == self.loaded;
+            let is_withdrawn = is_replaced_by_repair || self.skipped.contains(&decree);
+            logs_continue_it && !is_withdrawn && !self.is_damaged(FileName::Checkpoint(decree))
         });
         Some(offer(older, first))
     }

@@ -92,9 +92,10 @@ pub struct Files {
     unreadable: AtomicU64,
     /// The bytes that saves and copies of checkpoints have written since startup.
     written: AtomicU64,
-    /// The newest contents for the identity file, and a lock for writing it, so that older contents never
-    /// overwrite newer ones.
-    identity: (Mutex<Option<DirectoryRecord>>, Mutex<()>),
+    /// The newest contents for the identity file.
+    identity: Mutex<Option<DirectoryRecord>>,
+    /// Held while the identity file is written, so that older contents never overwrite newer ones.
+    writing_identity: Mutex<()>,
 }
 
 /// The settings for checkpoint files.
@@ -214,7 +215,8 @@ impl Files {
             damage: Mutex::default(),
             unreadable: AtomicU64::new(0),
             written: AtomicU64::new(0),
-            identity: Default::default(),
+            identity: Mutex::default(),
+            writing_identity: Mutex::default(),
         }
     }
 
@@ -232,7 +234,7 @@ impl Files {
     /// Wraps the stream of a checkpoint copy. The wrapper frees disk space as needed, pauses for log writes,
     /// and enforces the rate limit for checkpoints.
     fn copying<T>(&self, stream: T) -> RateLimited<'_, Yielding<room::MakingRoom<'_, T>>> {
-        let stream = Yielding(self.making_room(stream), Some(self.pacer()));
+        let stream = Yielding { stream: self.making_room(stream), pacer: Some(self.pacer()) };
         RateLimited::new(stream, self.settings.checkpoint_rate, &*self.timer)
     }
 
@@ -240,7 +242,8 @@ impl Files {
     /// sequentially.
     pub(crate) fn read_once(&self, copy: &mut TemporaryCheckpoint<'_>) -> io::Result<()> {
         let file = Arc::new(ReadOnce::new(copy.file(), self.pacer()));
-        CheckpointReader::new(file).map(|reader| copy.reader = reader).map_err(io::Error::other)
+        copy.reader = CheckpointReader::new(file).map_err(io::Error::other)?;
+        Ok(())
     }
 
     /// Records a published checkpoint. It becomes the current one if it is newer.
@@ -257,7 +260,10 @@ impl Files {
 
     /// The newest checkpoint that the replica has loaded, saved or copied since it started.
     pub fn current_checkpoint(&self) -> Option<Decree> {
-        Some(self.checkpoint.load(Ordering::SeqCst)).filter(|decree| *decree != NO_CHECKPOINT).map(Decree)
+        match self.checkpoint.load(Ordering::SeqCst) {
+            NO_CHECKPOINT => None,
+            decree => Some(Decree(decree)),
+        }
     }
 
     /// Whether other replicas may copy the checkpoint of this decree: the current one, the one for a
@@ -306,13 +312,13 @@ impl Files {
 
     /// Sets the contents for the next write of the identity file.
     pub(crate) fn set_identity(&self, record: DirectoryRecord) {
-        *self.identity.0.lock() = Some(record);
+        *self.identity.lock() = Some(record);
     }
 
     /// Writes the identity file with its newest contents.
     pub fn write_identity(&self) -> io::Result<()> {
-        let _writing = self.identity.1.lock();
-        let Some(mut record) = self.identity.0.lock().clone() else { return Ok(()) };
+        let _writing = self.writing_identity.lock();
+        let Some(mut record) = self.identity.lock().clone() else { return Ok(()) };
         let bound_to = if record.is_provisional { self.current_checkpoint() } else { None };
         record.checkpoint =
             crate::storage::checkpoint_fingerprint(&**self.directory.disk(), self.directory.path(), bound_to);
@@ -333,7 +339,8 @@ impl Files {
         // Keep the current checkpoint explicitly, because it may not be the newest. After a rollback to an
         // older build, later checkpoints of the newer build may still exist.
         let mut kept = self.lent();
-        kept.extend(self.current_checkpoint().into_iter().chain(self.way_back_checkpoint()));
+        kept.extend(self.current_checkpoint());
+        kept.extend(self.way_back_checkpoint());
         let mut pacer = self.pacer();
         for failure in
             self.directory.retain_beside(self.settings.retention, needed, &kept, &mut || pacer.pause())
@@ -456,7 +463,10 @@ impl Files {
         next_vote: &Vote,
         write: &mut dyn FnMut(&mut dyn Write) -> SaveAnswer,
     ) -> Saved {
-        self.draft(request, next_vote, write).map_or_else(|ended| ended, |draft| self.publish(draft))
+        match self.draft(request, next_vote, write) {
+            Ok(draft) => self.publish(draft),
+            Err(outcome) => outcome,
+        }
     }
 
     /// Writes a checkpoint without publishing it. `Err` is the result of a save that was refused or has

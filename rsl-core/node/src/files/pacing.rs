@@ -62,49 +62,59 @@ impl LogTime {
 pub struct Pacer {
     log: Arc<LogTime>,
     timer: Arc<dyn Timer>,
-    /// The timer's time and the log's total write time, at the end of the last pause.
-    resumed: (Duration, Duration),
+    /// When the last pause ended, and the log's total write time at that moment.
+    resumed_at: Duration,
+    log_time_at_resume: Duration,
 }
 
 impl Pacer {
     pub(super) fn new(log: &Arc<LogTime>, timer: &Arc<dyn Timer>) -> Pacer {
-        Pacer { resumed: (timer.elapsed(), log.sum()), log: Arc::clone(log), timer: Arc::clone(timer) }
+        Pacer {
+            resumed_at: timer.elapsed(),
+            log_time_at_resume: log.sum(),
+            log: Arc::clone(log),
+            timer: Arc::clone(timer),
+        }
     }
 
     /// Sleeps if necessary to give log writes priority. A background task calls this between two steps of its
     /// work.
     pub(super) fn pause(&mut self) {
-        let writing = self.log.sum().saturating_sub(self.resumed.1);
-        if writing >= SHORTEST_YIELD {
-            self.timer
-                .sleep(writing.min(self.timer.elapsed().saturating_sub(self.resumed.0)).min(LONGEST_YIELD));
-            self.resumed = (self.timer.elapsed(), self.log.sum());
+        let log_time = self.log.sum().saturating_sub(self.log_time_at_resume);
+        if log_time >= SHORTEST_YIELD {
+            let run_time = self.timer.elapsed().saturating_sub(self.resumed_at);
+            self.timer.sleep(log_time.min(run_time).min(LONGEST_YIELD));
+            self.resumed_at = self.timer.elapsed();
+            self.log_time_at_resume = self.log.sum();
         }
     }
 }
 
 /// A stream that pauses to give log writes priority. Without a `Pacer`, it never pauses.
-pub(crate) struct Yielding<T>(pub(crate) T, pub(crate) Option<Pacer>);
+pub(crate) struct Yielding<T> {
+    pub(crate) stream: T,
+    pub(crate) pacer: Option<Pacer>,
+}
 
 impl<T: Write> Write for Yielding<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if let Some(pacer) = &mut self.1 {
+        if let Some(pacer) = &mut self.pacer {
             pacer.pause();
         }
-        self.0.write(bytes)
+        self.stream.write(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
+        self.stream.flush()
     }
 }
 
 impl<T: Read> Read for Yielding<T> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        if let Some(pacer) = &mut self.1 {
+        if let Some(pacer) = &mut self.pacer {
             pacer.pause();
         }
-        self.0.read(into)
+        self.stream.read(into)
     }
 }
 
@@ -126,12 +136,12 @@ impl<'a, T> RateLimited<'a, T> {
     fn count(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
         let nanos = u128::from(self.bytes) * 1_000_000_000 / u128::from(self.rate.max(1));
-        let due = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
+        let time_at_rate = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         let elapsed = self.timer.elapsed().saturating_sub(self.started);
-        let ahead = due.saturating_sub(elapsed);
-        if elapsed > due {
+        let ahead = time_at_rate.saturating_sub(elapsed);
+        if elapsed > time_at_rate {
             // Move the start time forward, so that idle time cannot be used for a burst later.
-            self.started += elapsed - due;
+            self.started += elapsed - time_at_rate;
         }
         if self.rate > 0 && ahead >= SHORTEST_RATE_PAUSE {
             self.timer.sleep(ahead);

@@ -57,25 +57,33 @@ impl Files {
     fn lost(&self, checkpoint: Option<Decree>) -> Vec<FileName> {
         let logs = self.index().files();
         let next = checkpoint.map_or(Decree::ZERO, Decree::next);
-        let needed = &logs[logs.iter().rposition(|log| log.name <= next).unwrap_or(0)..];
-        // Pair each needed file with its minimum length.
-        let files = checkpoint.map(|decree| (FileName::Checkpoint(decree), 1)).into_iter();
-        let files = files.chain(needed.iter().map(|log| (FileName::Log(log.name), log.len)));
-        let is_lost =
-            |(name, length): &(FileName, u64)| self.directory().has_lost(&name.to_string(), *length);
-        let lost: Vec<FileName> = files.filter(is_lost).map(|(name, _)| name).collect();
+        let first_needed = logs.iter().rposition(|log| log.name <= next).unwrap_or(0);
+        let is_lost = |name: FileName, min_len| self.directory().has_lost(&name.to_string(), min_len);
+        let mut lost = Vec::new();
+        if let Some(name) = checkpoint.map(FileName::Checkpoint)
+            && is_lost(name, 1)
+        {
+            lost.push(name);
+        }
+        for log in &logs[first_needed..] {
+            if is_lost(FileName::Log(log.name), log.len) {
+                lost.push(FileName::Log(log.name));
+            }
+        }
+
+        // Only a lost checkpoint can be replaced by other files.
         let Some(&FileName::Checkpoint(own)) = lost.first() else { return lost };
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
         // The files are not lost if a newer checkpoint exists. A clean-up may delete them just before that
         // checkpoint becomes current.
         let is_replaced =
             listing.checkpoints.iter().any(|later| *later > own && !self.skipped.contains(later));
-        if is_replaced || (lost.len() == 1 && self.leads_to(own, &listing)) { Vec::new() } else { lost }
+        if is_replaced || (lost.len() == 1 && self.can_replay_to(own, &listing)) { Vec::new() } else { lost }
     }
 
     /// Returns whether a restart could reach `decree` by replaying the logs, starting from an older
     /// checkpoint or from the beginning.
-    fn leads_to(&self, decree: Decree, listing: &Listing) -> bool {
+    fn can_replay_to(&self, decree: Decree, listing: &Listing) -> bool {
         let from = listing.checkpoints.iter().copied().rfind(|older| *older < decree);
         let mut chain = self.chain.lock();
         if chain.from != from || !chain.logs.iter().all(|log| listing.logs.contains(log)) {
@@ -87,9 +95,8 @@ impl Files {
             let disk = self.directory().disk();
             let path = self.directory().path();
             chain.to = read_chosen(disk, path, chain.to, decree, &mut |_| {}).last;
-            let first = listing.logs.iter().rposition(|log| *log <= from.unwrap_or_default().next());
-            let start = if from.is_some() { first.unwrap_or(0) } else { 0 };
-            chain.logs = listing.logs[start..].to_vec();
+            let first_needed = from.and_then(|from| listing.logs.iter().rposition(|log| *log <= from.next()));
+            chain.logs = listing.logs[first_needed.unwrap_or(0)..].to_vec();
         }
         has_start && chain.to >= decree
     }

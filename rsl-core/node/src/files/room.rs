@@ -21,22 +21,21 @@ impl Files {
     pub fn make_room(&self, bytes: u64) -> bool {
         let wanted = self.settings.reserve + bytes;
         let is_short = self.directory().free_space().is_ok_and(|free| free < wanted);
-        !is_short
-            || {
-                let had_way_back = self.offered().is_some();
-                let has_room =
-                    self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest());
-                self.forget_deleted_logs();
-                self.find_way_back();
-                if had_way_back && self.offered().is_none() {
-                    tracing::error!(
-                        alert = true,
-                        see = "docs/SERVICES.md#upgrade-your-service",
-                        "the disk is nearly full, so the files for the earlier build of the service were deleted: it cannot start here any more"
-                    );
-                }
-                has_room
-            }
+        if !is_short {
+            return true;
+        }
+        let had_way_back = self.offered().is_some();
+        let has_room = self.directory().make_room(wanted, self.current_checkpoint(), self.index().oldest());
+        self.forget_deleted_logs();
+        self.find_way_back();
+        if had_way_back && self.offered().is_none() {
+            tracing::error!(
+                alert = true,
+                see = "docs/SERVICES.md#upgrade-your-service",
+                "the disk is nearly full, so the files for the earlier build of the service were deleted: it cannot start here any more"
+            );
+        }
+        has_room
     }
 
     /// Wraps a checkpoint stream so that disk space is freed as needed while the data is written. The size of

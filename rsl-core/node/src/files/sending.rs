@@ -102,7 +102,7 @@ impl Files {
         let started = self.timer.elapsed();
         // The file is opened first, so that it cannot disappear after the checks [HARD-366].
         let Ok(file) = self.open(name) else { return Ok(()) };
-        let from = if let Some((head, offset)) = self.rest_for(request, &*file) {
+        let from = if let Some((head, offset)) = self.resume_point(request, &*file) {
             into.write_all(&head)?;
             offset
         } else if self.is_current(decree) {

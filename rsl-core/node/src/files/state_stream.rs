@@ -11,7 +11,7 @@ use rsl_core_protocol::wire::Checksum;
 use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE};
 
 /// The maximum length of one chunk of the stream, in bytes.
-const MAX_PIECE_LEN: usize = 256 << 10;
+const MAX_CHUNK_LEN: usize = 256 << 10;
 
 /// Sends the bytes that the closure `state` writes, split into chunks. Each chunk is passed to `into` in a
 /// single write.
@@ -19,34 +19,34 @@ pub fn send_state(
     into: &mut dyn Write,
     state: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut pieces = BufWriter::with_capacity(MAX_PIECE_LEN, Pieces { into, sum: Checksum::new() });
-    state(&mut pieces)?;
-    pieces.into_inner().map_err(io::IntoInnerError::into_error)?.put(&[])
+    let mut chunks = BufWriter::with_capacity(MAX_CHUNK_LEN, ChunkWriter { into, sum: Checksum::new() });
+    state(&mut chunks)?;
+    chunks.into_inner().map_err(io::IntoInnerError::into_error)?.put(&[])
 }
 
-struct Pieces<'a> {
+struct ChunkWriter<'a> {
     into: &'a mut dyn Write,
     sum: Checksum,
 }
 
-impl Pieces<'_> {
-    fn put(&mut self, piece: &[u8]) -> io::Result<()> {
-        self.sum.update(piece);
-        let mut bytes = Vec::with_capacity(piece.len() + 12);
-        bytes.write_u32::<LE>(u32::try_from(piece.len()).map_err(io::Error::other)?)?;
-        bytes.extend_from_slice(piece);
+impl ChunkWriter<'_> {
+    fn put(&mut self, chunk: &[u8]) -> io::Result<()> {
+        self.sum.update(chunk);
+        let mut bytes = Vec::with_capacity(chunk.len() + 12);
+        bytes.write_u32::<LE>(u32::try_from(chunk.len()).map_err(io::Error::other)?)?;
+        bytes.extend_from_slice(chunk);
         bytes.write_u64::<LE>(self.sum.value())?;
         self.into.write_all(&bytes)
     }
 }
 
-impl Write for Pieces<'_> {
+impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = &bytes[..bytes.len().min(MAX_PIECE_LEN)];
-        if !piece.is_empty() {
-            self.put(piece)?;
+        let chunk = &bytes[..bytes.len().min(MAX_CHUNK_LEN)];
+        if !chunk.is_empty() {
+            self.put(chunk)?;
         }
-        Ok(piece.len())
+        Ok(chunk.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -77,29 +77,35 @@ impl Watch {
     /// Like [`receive_state`].
     pub fn receive_state(&self, from: &mut dyn Read, into: &mut dyn Write) -> io::Result<()> {
         let mut sum = Checksum::new();
-        let mut piece = Vec::new();
+        let mut chunk = Vec::new();
         let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the copy of the state is damaged");
         loop {
             let length = u32::from_le_bytes(self.skip_keep_alives(from)?) as usize;
-            piece.resize(Some(length).filter(|length| *length <= MAX_PIECE_LEN).ok_or_else(damaged)?, 0);
-            from.read_exact(&mut piece)?;
-            sum.update(&piece);
+            if length > MAX_CHUNK_LEN {
+                return Err(damaged());
+            }
+            chunk.resize(length, 0);
+            from.read_exact(&mut chunk)?;
+            sum.update(&chunk);
             if from.read_u64::<LE>()? != sum.value() {
                 return Err(damaged());
-            } else if piece.is_empty() {
+            } else if chunk.is_empty() {
                 return Ok(());
             }
-            into.write_all(&piece)?;
+            into.write_all(&chunk)?;
         }
     }
 
     /// Returns the first four bytes that are not a keep-alive.
     fn skip_keep_alives(&self, from: &mut dyn Read) -> io::Result<[u8; 4]> {
         let mut bytes = [0; 4];
-        while from.read_exact(&mut bytes).map(|()| bytes == KEEP_ALIVE)? {
+        loop {
+            from.read_exact(&mut bytes)?;
+            if bytes != KEEP_ALIVE {
+                return Ok(bytes);
+            }
             self.note_keep_alive();
         }
-        Ok(bytes)
     }
 }
 
@@ -110,9 +116,9 @@ mod tests {
     /// [XFER-52]
     #[test]
     fn keep_alives_are_no_part_of_the_state() {
-        let mut pieces = Vec::new();
-        send_state(&mut pieces, |into| into.write_all(&KEEP_ALIVE)).unwrap();
-        let (first, end) = pieces.split_at(16);
+        let mut chunks = Vec::new();
+        send_state(&mut chunks, |into| into.write_all(&KEEP_ALIVE)).unwrap();
+        let (first, end) = chunks.split_at(16);
         let pause = KEEP_ALIVE.repeat(10_000);
         let sent = [&pause, &Answer::Done.encode().unwrap()[..], &pause, first, &pause, end].concat();
         let (watch, mut state) = (Watch::default(), Vec::new());
@@ -128,7 +134,7 @@ mod tests {
             let mut state = Vec::new();
             receive_state(&mut &sent[..], &mut state).map(|()| state).ok()
         };
-        for length in [0, 5, 2 * MAX_PIECE_LEN + 1] {
+        for length in [0, 5, 2 * MAX_CHUNK_LEN + 1] {
             let (state, mut sent) = (vec![7; length], Vec::new());
             send_state(&mut sent, |into| into.write_all(&state)).unwrap();
             assert_eq!(received(&sent), Some(state));

@@ -84,13 +84,15 @@ impl Appended {
         let mut all = Appended::default();
         for batch in batches {
             all.written.metadata_writes += batch.metadata_writes.len();
-            batch.metadata_writes.into_iter().try_for_each(|change| change.write(files)).map_err(
-                |error| LogWriteError {
+            for change in batch.metadata_writes {
+                change.write(files).map_err(|error| LogWriteError {
                     path: files.directory().path().to_owned(),
                     reason: error.to_string(),
-                },
-            )?;
-            batch.records.iter().try_for_each(|(record, new_log)| log.append(record, *new_log))?;
+                })?;
+            }
+            for (record, new_log) in &batch.records {
+                log.append(record, *new_log)?;
+            }
             all.written.through = batch.through.or(all.written.through);
             all.defunct = batch.defunct.or(all.defunct);
             all.progress = batch.progress.or(all.progress);
@@ -115,7 +117,9 @@ impl Appended {
         if let Some(number) = self.defunct {
             files.write_defunct(number);
         }
-        if let Some(Err(error)) = self.progress.map(|progress| files.directory().keep_progress(&progress)) {
+        if let Some(progress) = &self.progress
+            && let Err(error) = files.directory().keep_progress(progress)
+        {
             // The error can be ignored: the older progress file stays valid, and a failing disk also fails
             // the log writes.
             tracing::debug!(%error, "cannot write the progress file");
@@ -128,7 +132,7 @@ impl Appended {
 /// since the last check reach a quarter of the reserved space.
 #[derive(Debug, Default)]
 pub struct SpaceCheck {
-    looked_at: Instant,
+    checked_at: Instant,
     appended: u64,
 }
 
@@ -137,10 +141,10 @@ impl SpaceCheck {
     /// `Event::DiskFull` for the engine if it cannot free enough.
     pub fn before_append(&mut self, files: &Files, now: Instant, bytes: u64) -> Option<Event> {
         self.appended += bytes;
-        if now.since(self.looked_at) < Duration::from_secs(1) && self.appended < files.settings.reserve / 4 {
+        if now.since(self.checked_at) < Duration::from_secs(1) && self.appended < files.settings.reserve / 4 {
             return None;
         }
-        *self = SpaceCheck { looked_at: now, appended: 0 };
-        (!files.make_room(bytes)).then_some(Event::DiskFull)
+        *self = SpaceCheck { checked_at: now, appended: 0 };
+        if files.make_room(bytes) { None } else { Some(Event::DiskFull) }
     }
 }

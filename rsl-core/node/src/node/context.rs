@@ -65,4 +65,10 @@ impl Context {
             settings,
         }
     }
+
+    /// The number of the newest configuration that the engine has reached.
+    pub(super) fn configuration_number(&self) -> u32 {
+        let (_, number) = self.core.reached();
+        number
+    }
 }

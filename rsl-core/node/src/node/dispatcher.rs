@@ -109,9 +109,12 @@ impl Dispatcher {
     /// Tells the engine the first decree that other members can still fetch from the logs. That decree
     /// changes when old logs are deleted in the background [XFER-54].
     pub(super) fn note_served_logs(&mut self, events: &mut Vec<Event>) {
-        let first = self.state.stored.is_on().then(|| self.files.index().first_served()).flatten();
-        if std::mem::replace(&mut self.serves_from, first) != first {
-            events.splice(..0, first.map(Event::ServesFrom));
+        let first = if self.state.stored.is_on() { self.files.index().first_served() } else { None };
+        if first != self.serves_from {
+            self.serves_from = first;
+            if let Some(first) = first {
+                events.insert(0, Event::ServesFrom(first));
+            }
         }
     }
 
@@ -157,14 +160,18 @@ impl Dispatcher {
             progress.set_passed(core.passed);
         }
         progress.set_lease(lease);
-        actions.extend(self.output.reads.take().map(|(last, decree)| Action::ReadIndex(last, decree)));
+        if let Some((last_read, decree)) = self.output.reads.take() {
+            actions.push(Action::ReadIndex(last_read, decree));
+        }
+
         lag.note(now, progress.is_stable(), core.passed, progress.finished());
         progress.set_version(core.version);
         progress.set_pipelining(core.is_pipelining);
         if progress.set_role(role) {
             tracing::info!(?role, "role");
             let own = self.own;
-            if was_primary && core.promised.member == own && self.primary == Some(own) {
+            let has_stepped_down = was_primary && core.promised.member == own;
+            if has_stepped_down && self.primary == Some(own) {
                 // Clear the reported primary. This replica has stepped down by itself, so there is no log
                 // entry from a new primary that would update the value [PROTO-126].
                 self.hint_primary(MemberId::EMPTY, actions);
@@ -196,7 +203,7 @@ impl Dispatcher {
             answers.push(Event::Answered { question: *question, answer: Answer::Accept(true) });
             false
         });
-        (!answers.is_empty()).then_some(answers)
+        if answers.is_empty() { None } else { Some(answers) }
     }
 
     /// Aborts the requests that the core has accepted, and drops the core's other effects. Called after the

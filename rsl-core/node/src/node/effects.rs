@@ -34,7 +34,7 @@ pub(super) struct DeferredEffects {
 impl Dispatcher {
     /// Appends the actions that were deferred. The node calls this after it has flushed its outgoing
     /// messages.
-    pub(super) fn order_rest(
+    pub(super) fn order_deferred(
         &mut self,
         now: Instant,
         mut deferred: DeferredEffects,

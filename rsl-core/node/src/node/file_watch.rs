@@ -25,22 +25,26 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
 /// A check of the files can also persist the application's progress. This is the minimum interval between
 /// such checks.
-const NOTE_INTERVAL: Duration = Duration::from_secs(1);
+const PERSIST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The wait for a new checkpoint that replaces the lost files.
+#[derive(Clone, Copy, Debug)]
+struct FileRepair {
+    /// The checkpoint that was current when the repair began.
+    old_checkpoint: Option<Decree>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct FileWatch {
     /// The start time of the last check.
     checked_at: Instant,
     /// The start time of the last check that persisted new progress of the application.
-    noted_at: Option<Instant>,
+    progress_persisted_at: Option<Instant>,
     is_checking: bool,
     /// The missing files that the replica needs to restart.
     lost: Vec<FileName>,
-    /// The whole directory was deleted.
-    is_gone: bool,
-    /// `Some` while the replica waits for a new checkpoint to replace the lost files. Holds the checkpoint
-    /// that was current when the repair began.
-    repairs_after: Option<Option<Decree>>,
+    is_directory_deleted: bool,
+    repair: Option<FileRepair>,
     /// A repair has begun since the replica started.
     has_repaired: bool,
     /// The engine was last told to offer something in place of a damaged file.
@@ -49,30 +53,31 @@ pub(super) struct FileWatch {
 
 impl FileWatch {
     pub(super) const fn has_lost(&self) -> bool {
-        !self.lost.is_empty() || self.is_gone
+        !self.lost.is_empty() || self.is_directory_deleted
     }
 
     pub(super) const fn is_repairing(&self) -> bool {
-        self.repairs_after.is_some()
+        self.repair.is_some()
     }
 
     /// Returns a message for the operator if the directory, or a file that a restart needs, has been deleted.
     pub(super) fn problem(&self) -> Option<String> {
         let names = || self.lost.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let what = match self.repairs_after {
-            _ if self.is_gone => {
-                "its directory was deleted while it runs: it neither serves nor votes".to_owned()
-            }
-            _ if self.lost.is_empty() => return None,
-            Some(_) => format!(
+        let what = if self.is_directory_deleted {
+            "its directory was deleted while it runs: it neither serves nor votes".to_owned()
+        } else if self.lost.is_empty() {
+            return None;
+        } else if self.is_repairing() {
+            format!(
                 "its files {} were deleted or cut while it runs: it starts another log and needs a new checkpoint, so do not stop it \
                  while its set serves",
                 names()
-            ),
-            None => format!(
+            )
+        } else {
+            format!(
                 "its files {} were deleted again, and it cannot restart without them or a later checkpoint",
                 names()
-            ),
+            )
         };
         Some(format!("{what} (see docs/RECOVERY.md#deleted-files-or-a-replaced-volume)"))
     }
@@ -86,27 +91,33 @@ impl FileWatch {
         actions: &mut Vec<Action>,
     ) {
         let Turn { now, is_periodic, .. } = turn;
-        let since = now.since(self.checked_at);
-        let has_news = self.noted_at.is_none_or(|at| now.since(at) >= NOTE_INTERVAL)
-            && cx.state.service.execution_record.has_news();
+        let since_check = now.since(self.checked_at);
+        let may_persist = self.progress_persisted_at.is_none_or(|at| now.since(at) >= PERSIST_INTERVAL);
+        let persists_progress = may_persist && cx.state.service.execution_record.has_unwritten_progress();
+        let is_routine_check = is_periodic && since_check >= CHECK_INTERVAL;
         let awaits_vouch =
-            || !cx.metadata.is_vouched && (cx.core.must_relearn() || identity.is_adrift(&cx.core));
-        let is_wanted = (is_periodic && since >= CHECK_INTERVAL)
-            || has_news
-            || (since >= VOUCH_INTERVAL && awaits_vouch());
-        if is_wanted && !self.is_checking && !cx.metadata.is_unwritten() {
-            self.checked_at = now;
-            self.is_checking = true;
-            cx.metadata.has_used_vouch = false;
-            self.noted_at = has_news.then_some(now).or(self.noted_at);
-            actions.push(Action::CheckDirectory);
+            || !cx.metadata.is_vouched && (cx.core.must_relearn() || identity.belongs_to_no_set(&cx.core));
+        let polls_for_vouch = || since_check >= VOUCH_INTERVAL && awaits_vouch();
+        let is_due = is_routine_check || persists_progress || polls_for_vouch();
+        let is_busy = self.is_checking || cx.metadata.is_unwritten();
+        if !is_due || is_busy {
+            return;
         }
+
+        self.checked_at = now;
+        self.is_checking = true;
+        cx.metadata.has_used_vouch = false;
+        if persists_progress {
+            self.progress_persisted_at = Some(now);
+        }
+        actions.push(Action::CheckDirectory);
     }
 
     /// Handles an operator's `rsl vouch`. The command's marker is removed as soon as the member's log is
     /// complete.
     pub(super) fn take_vouch(cx: &mut Context) {
-        if !std::mem::replace(&mut cx.metadata.is_vouched, true) && cx.core.must_relearn() {
+        let was_vouched = std::mem::replace(&mut cx.metadata.is_vouched, true);
+        if !was_vouched && cx.core.must_relearn() {
             tracing::warn!(
                 "an operator has vouched for this directory: it votes although it may lack something"
             );
@@ -125,11 +136,8 @@ impl FileWatch {
         actions: &mut Vec<Action>,
     ) -> bool {
         self.is_checking = false;
-        let Some(DirectoryCheck { place, lost, checkpoint, lacks_identity, is_vouched, free_space }) =
-            check.map(|check| *check)
-        else {
-            return false;
-        };
+        let Some(check) = check else { return false };
+        let DirectoryCheck { place, lost, checkpoint, lacks_identity, is_vouched, free_space } = *check;
         let path = cx.files.directory().path().display();
         match place {
             Err(error) => {
@@ -141,22 +149,26 @@ impl FileWatch {
             Ok(Whereabouts::Moved) => cx.reports.tell_moved(now, &path),
             // The replica keeps running: after a restart it would find an empty directory, and the state in
             // memory may be the last copy.
-            Ok(Whereabouts::Gone) if !std::mem::replace(&mut self.is_gone, true) => {
+            Ok(Whereabouts::Gone) if !self.is_directory_deleted => {
+                self.is_directory_deleted = true;
                 cx.events.push(Event::Differs)
             }
             Ok(Whereabouts::Gone | Whereabouts::AtItsPath) => {}
         }
-        if cx.settings.engine.spaces_checkpoints {
-            cx.events.extend(free_space.map(Event::FreeSpace));
+        if cx.settings.engine.spaces_checkpoints
+            && let Some(free_space) = free_space
+        {
+            cx.events.push(Event::FreeSpace(free_space));
         }
         if is_vouched && !cx.metadata.has_used_vouch {
             FileWatch::take_vouch(cx);
         }
         self.withdraw_damaged_files(cx);
+
         // `lost` is out of date if another checkpoint has become current during the check.
-        let is_current = !self.is_gone && checkpoint == cx.files.current_checkpoint();
-        let renews = is_current && (self.repair_files(cx, lost) || lacks_identity);
-        if renews {
+        let is_current = !self.is_directory_deleted && checkpoint == cx.files.current_checkpoint();
+        let renews_metadata = is_current && (self.repair_files(cx, lost) || lacks_identity);
+        if renews_metadata {
             cx.metadata.order(MetadataWrite::Renew);
             if let Some(mark) = cx.core.return_mark() {
                 cx.metadata.order(MetadataWrite::Returning(Some(mark)));
@@ -165,7 +177,7 @@ impl FileWatch {
         if let Some(problem) = self.problem() {
             cx.reports.tell_lost_files(now, &problem);
         }
-        renews
+        renews_metadata
     }
 
     fn withdraw_damaged_files(&mut self, cx: &mut Context) {
@@ -187,26 +199,35 @@ impl FileWatch {
         let checkpoint = cx.files.current_checkpoint();
         // The newest log may contain decrees below the number in its file name [V7-21]. A restart still needs
         // a checkpoint that reaches that number.
-        let newest = cx.files.index().files().last().map(|log| log.name);
-        let is_news = |name: &FileName| !self.lost.contains(name);
+        let newest_log = cx.files.index().files().last().map(|log| log.name);
+        let is_newly_lost = |name: &FileName| !self.lost.contains(name);
         let has_lost_newest =
-            newest.map(FileName::Log).is_some_and(|log| lost.contains(&log) && is_news(&log));
-        let begins = has_lost_newest || (!self.has_repaired && lost.iter().any(is_news));
+            newest_log.map(FileName::Log).is_some_and(|log| lost.contains(&log) && is_newly_lost(&log));
+        let begins_repair = has_lost_newest || (!self.has_repaired && lost.iter().any(is_newly_lost));
         let has_lost_log = lost.iter().any(|name| matches!(name, FileName::Log(_)));
         if lost.is_empty() && !self.lost.is_empty() {
             tracing::warn!("a new checkpoint has replaced the deleted files");
         }
-        // A repair ends when nothing is missing, or when there is a new checkpoint and no log is missing.
-        self.repairs_after.take_if(|before| lost.is_empty() || (*before != checkpoint && !has_lost_log));
+
+        if let Some(repair) = self.repair {
+            let is_replaced = checkpoint != repair.old_checkpoint && !has_lost_log;
+            if lost.is_empty() || is_replaced {
+                self.repair = None;
+            }
+        }
         self.lost = lost;
-        if begins {
+
+        if begins_repair {
             RareBranch::FilesDeleted.reached();
-            self.repairs_after = Some(checkpoint);
+            self.repair = Some(FileRepair { old_checkpoint: checkpoint });
             self.has_repaired = true;
             cx.events.push(Event::FilesDamaged);
-        } else if self.is_repairing() && cx.core.role() == Role::Secondary {
-            cx.events.extend(newest.map(|name| Event::SaveCheckpoint(name.previous())));
+        } else if self.is_repairing()
+            && cx.core.role() == Role::Secondary
+            && let Some(newest_log) = newest_log
+        {
+            cx.events.push(Event::SaveCheckpoint(newest_log.previous()));
         }
-        begins
+        begins_repair
     }
 }

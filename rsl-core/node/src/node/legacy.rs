@@ -204,7 +204,10 @@ impl LegacyNode {
 
     /// Answers the status queries of the learn port, and leaves all other events waiting [PROTO-171].
     pub(super) fn paused_turn(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let is_query = |event: &mut Event| matches!(event, Event::Message { from, .. } if from.direction == Direction::Learn);
+        let is_query = |event: &mut Event| match event {
+            Event::Message { from, .. } => from.direction == Direction::Learn,
+            _ => false,
+        };
         let queries: Vec<Event> = self.events.extract_if(.., is_query).collect();
         if !queries.is_empty() {
             self.run_core(now, queries);
@@ -239,7 +242,7 @@ impl LegacyNode {
             self.dispatcher.order_effect(now, effect, role, || self.core.status(), &mut deferred, actions);
         }
         actions.push(Action::Flush);
-        self.dispatcher.order_rest(now, deferred, &mut self.metadata, actions);
+        self.dispatcher.order_deferred(now, deferred, &mut self.metadata, actions);
     }
 
     pub(super) fn is_writing(&self) -> bool {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::context::{Context, Turn};
+use super::dispatcher::checkpoint_in;
 use super::file_watch::FileWatch;
 use super::membership::Wishes;
 use super::peers::{Founding, Inviters, Links, Peers, PipeliningSwitch};
@@ -32,7 +33,7 @@ use crate::wire::admin::{Findings, Wanted};
 const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// A replica that has lost its identity file may not become primary for this long after startup, so that it
 /// can first hear from its set.
-const LISTENING_TIME: Duration = Duration::from_secs(1);
+const LOST_IDENTITY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -74,15 +75,16 @@ impl Member {
         actions: &mut Vec<Action>,
     ) -> Member {
         let mut identity =
-            IdentityState::new(record, (&cx.core, &cx.state), started, &cx.settings, random, now);
+            IdentityState::new(record, &cx.core, &cx.state, started, &cx.settings, random, now);
         let takes_state = matches!(cx.state.service.repairs.lock().pending, Some(Repair::TakeState(_)));
         // Copying another member's state repairs every kind of divergence, except different log entries.
         if takes_state && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests) {
             identity.note_difference(None);
         }
         let may_lead_at_once = cx.abstains_until == now;
-        if identity.is_adrift(&cx.core) && !cx.core.must_relearn() && may_lead_at_once {
-            cx.abstains_until = now + LISTENING_TIME;
+        let has_lost_identity = identity.belongs_to_no_set(&cx.core) && !cx.core.must_relearn();
+        if has_lost_identity && may_lead_at_once {
+            cx.abstains_until = now + LOST_IDENTITY_DELAY;
         }
         let differs = identity.differs().is_some();
         cx.state.differs.store(differs, Ordering::Relaxed);
@@ -117,34 +119,43 @@ impl Member {
     /// ahead of all others, so that they apply to the whole iteration of the event loop.
     fn add_conditions(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let Turn { now, environment, .. } = turn;
-        let identity = &mut self.identity;
-        // The right to vote: which set this directory belongs to, and whether it may found one.
-        if cx.metadata.is_vouched {
-            identity.vouch(now, &cx.core, actions);
-            *cx.state.set_identity.lock() = identity.machine.settled();
+        self.update_right_to_vote(cx, now, actions);
+
+        let identity = &self.identity;
+        if let Some(may_pipeline) = self.pipelining.may_begin(now, &cx.core, identity, environment) {
+            cx.events.insert(0, Event::MayPipeline(may_pipeline));
         }
-        identity.machine.set_adrift(identity.is_adrift(&cx.core));
-        identity.note_founders(&cx.core, actions);
-        if cx.core.must_relearn() {
-            cx.events.insert(0, Event::Founding(identity.founding(&cx.core, actions)));
-        }
-        if let Some(yes) = self.pipelining.may_begin(now, &cx.core, identity, environment) {
-            cx.events.insert(0, Event::MayPipeline(yes));
-        }
+
         let awaits_identity = identity.machine.is_awaited();
         if self.awaits_identity != awaits_identity {
             self.awaits_identity = awaits_identity;
             cx.events.insert(0, Event::AwaitsIdentity(awaits_identity));
         }
+
         let has_legacy_peers = environment.has_legacy_peers();
         // A silent connection does not prove that a member runs the legacy library, because the operating
         // system also accepts connections for a frozen process. Only the member's messages count.
-        let has_spoken = || identity.machine.features().any(|(_, features)| features == Some(0));
-        cx.reports.check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining() && has_spoken());
+        let has_heard_legacy = || identity.machine.features().any(|(_, features)| features == Some(0));
+        cx.reports
+            .check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining() && has_heard_legacy());
         if self.has_legacy_peers != has_legacy_peers {
             self.has_legacy_peers = has_legacy_peers;
             let interval = if has_legacy_peers { LEGACY_READ_INTERVAL } else { Duration::ZERO };
             cx.events.insert(0, Event::ReadInterval(interval));
+        }
+    }
+
+    /// Updates which set this directory belongs to, and whether it may found one.
+    fn update_right_to_vote(&mut self, cx: &mut Context, now: Instant, actions: &mut Vec<Action>) {
+        let identity = &mut self.identity;
+        if cx.metadata.is_vouched {
+            identity.vouch(now, &cx.core, actions);
+            *cx.state.set_identity.lock() = identity.machine.settled();
+        }
+        identity.machine.set_adrift(identity.belongs_to_no_set(&cx.core));
+        identity.note_founders(&cx.core, actions);
+        if cx.core.must_relearn() {
+            cx.events.insert(0, Event::Founding(identity.founding(&cx.core, actions)));
         }
     }
 
@@ -153,11 +164,11 @@ impl Member {
         if turn.is_periodic || self.wishes.deadline().is_some_and(|at| at <= turn.now) {
             cold_path();
             let is_ready = readiness::unready(cx, self.trouble(cx), turn.now).is_none();
-            let had_need = self.wishes.needs_checkpoint();
+            let needed_checkpoint = self.wishes.needs_checkpoint();
             self.wishes.watch(cx, peers!(self), turn.now, is_ready, actions);
             // A `Summary` asks the secondaries for the checkpoint, so send one at once.
-            if self.wishes.needs_checkpoint() && !had_need {
-                self.summaries.has_answer = true;
+            if self.wishes.needs_checkpoint() && !needed_checkpoint {
+                self.summaries.should_send = true;
             }
         }
     }
@@ -177,7 +188,7 @@ impl Member {
         self.refusals.enter(&configuration.members);
         self.summaries.enter(&configuration.members);
         self.wishes.enter(now, configuration);
-        self.service.note_news();
+        self.service.request_evaluation();
         self.links.enter(configuration, cx.settings.engine.member);
         self.links.agree_on_limit(cx, now);
         cx.wants_links = true;
@@ -217,11 +228,14 @@ impl Member {
 
     /// Answers the engine's `CanBecomePrimary` query. Returns `None` if the application must answer instead.
     #[cold]
-    fn own_answer(&self, cx: &Context, now: Instant) -> Option<Answer> {
+    fn answer_can_become_primary(&self, cx: &Context, now: Instant) -> Option<Answer> {
         // A replica that has lost its identity file must not lead: it would give the set a new identity, and
         // it has also lost its recorded list of members [V7-45].
-        let is_adrift = self.identity.is_adrift(&cx.core) && !self.identity.machine.is_set_nameless();
-        if is_adrift || now < cx.abstains_until || self.identity.has_other_list_for(cx.core.reached().1) {
+        let lacks_identity =
+            self.identity.belongs_to_no_set(&cx.core) && !self.identity.machine.is_set_nameless();
+        let abstains = now < cx.abstains_until;
+        let has_wrong_list = self.identity.has_other_list_for(cx.configuration_number());
+        if lacks_identity || abstains || has_wrong_list {
             return Some(Answer::MayLead(None));
         }
         if !cx.state.progress.lacks_state() {
@@ -251,9 +265,7 @@ impl Member {
             NodeEvent::Engine(event) => {
                 if let Event::Traffic(member) = event {
                     self.links.note_traffic(now, member);
-                } else if super::dispatcher::checkpoint_in(&event)
-                    .is_some_and(|decree| decree > cx.core.passed())
-                {
+                } else if checkpoint_in(&event).is_some_and(|decree| decree > cx.core.passed()) {
                     // Treat the copied checkpoint like a membership change, because the log entries that the
                     // replica skips may contain such a change.
                     self.summaries.differences.forget_checksums(&cx.members);
@@ -315,7 +327,7 @@ impl Member {
         match cx.core.role() {
             // Hide the primary role from the application if the replica leads only to commit an operator's
             // instruction to skip a command [V7-52].
-            Role::Primary if progress.lacks_state() || self.service.leads_untold() => Role::Secondary,
+            Role::Primary if progress.lacks_state() || self.service.leads_only_to_skip() => Role::Secondary,
             // A primary that runs another Prepare, to exceed a higher promised ballot, still appears as
             // primary to the application [V7-42].
             Role::Preparing if progress.is_leading() && cx.core.is_primary() => Role::Primary,
@@ -342,23 +354,30 @@ impl Member {
         self.file_watch.watch(cx, &self.identity, turn, actions);
         if turn.is_periodic {
             cold_path();
-            self.refusals.forget_told();
-            let of_service = self.service.compare(cx, now);
-            self.summaries.judge(cx, &mut self.identity, now, of_service);
+            self.refusals.reset_rate_limit();
+            let service_findings = self.service.compare(cx, now);
+            self.summaries.judge(cx, &mut self.identity, now, service_findings);
             Founding::report_stranded(cx, &self.identity, now);
         }
         self.founding.watch(cx, &self.identity, turn);
-        // Send the summaries. They also ask the secondaries for a checkpoint if a repair of files or a new
-        // member needs one. For the latter, any decree will do.
-        if mem::take(&mut self.summaries.has_answer) || turn.is_periodic {
+        if mem::take(&mut self.summaries.should_send) || turn.is_periodic {
             cold_path();
             self.summaries.update_held(&cx.core, is_logged);
-            let is_repairing = self.file_watch.is_repairing() || cx.core.is_replacing_files();
-            let for_repair = if is_repairing { cx.core.status().copy_at } else { None };
-            let wants_checkpoint = for_repair.or(self.wishes.needs_checkpoint().then_some(Decree(1)));
-            self.summaries.send(cx, (&self.identity, &mut self.links), turn, wants_checkpoint, actions);
+            let wants_checkpoint = self.checkpoint_to_request(cx);
+            self.summaries.send(cx, &self.identity, &mut self.links, turn, wants_checkpoint, actions);
         }
         self.restart.take()
+    }
+
+    /// The decree of the checkpoint that the summaries ask the secondaries to save, if a repair of files or a
+    /// new member needs one.
+    fn checkpoint_to_request(&self, cx: &Context) -> Option<Decree> {
+        let is_repairing = self.file_watch.is_repairing() || cx.core.is_replacing_files();
+        if is_repairing && let Some(decree) = cx.core.status().copy_at {
+            return Some(decree);
+        }
+        // For a new member, any decree will do.
+        self.wishes.needs_checkpoint().then_some(Decree(1))
     }
 
     /// Inspects an effect before it becomes an action, and may change it. Returns false if it must be
@@ -375,7 +394,7 @@ impl Member {
             Effect::Send { to, message, .. } => self.links.sent(now, *to, message),
             Effect::Peers(configuration) => self.enter(cx, now, configuration, actions),
             Effect::Ask { question, ask: Question::CanBecomePrimary } => {
-                if let Some(answer) = self.own_answer(cx, now) {
+                if let Some(answer) = self.answer_can_become_primary(cx, now) {
                     cx.events.push(Event::Answered { question: *question, answer });
                     return false;
                 }
@@ -389,9 +408,10 @@ impl Member {
                 return false;
             }
             Effect::Apply(apply) => {
-                if self.service.leads_without_state(cx, apply) {
+                if self.service.hides_from_application(cx, apply) {
                     return false;
-                } else if let Apply::Execute { vote, .. } = apply {
+                }
+                if let Apply::Execute { vote, .. } = apply {
                     self.service.read_ahead(cx, vote);
                     if let Some(members) = vote.reconfiguration() {
                         self.summaries.differences.forget_checksums(members);

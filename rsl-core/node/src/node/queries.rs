@@ -121,9 +121,9 @@ impl ReplicaNode {
 
     /// Returns the learn ports to try in the next round of attempts to copy a state on disk.
     pub fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
-        let further = self.member.state_sources(&self.cx, &mut links);
+        let additional = self.member.state_sources(&self.cx, &mut links);
         let peers = self.learn_ports(links);
-        peers.iter().copied().chain(further.into_iter().filter(|port| !peers.contains(port))).collect()
+        peers.iter().copied().chain(additional.into_iter().filter(|port| !peers.contains(port))).collect()
     }
 
     /// The learn ports of the peers that belong to this set.
@@ -147,11 +147,13 @@ impl ReplicaNode {
             members.nodes.iter().chain(&self.cx.members.nodes).filter_map(features).collect();
         add_newcomers(&self.cx.state, probes, &mut self.cx.events);
         let mut absent = self.cx.core.absent_from(members, probes);
-        for (member, why) in
-            probes.iter().filter_map(|probe| Some((probe.0, self.impostor(members.get(probe.0)?, probe)?)))
-        {
-            absent.retain(|(other, _)| *other != member);
-            absent.push((member, why));
+        for probe @ (member, _) in probes {
+            if let Some(proposed) = members.get(*member)
+                && let Some(why) = self.wrong_replica_at(proposed, probe)
+            {
+                absent.retain(|(other, _)| other != member);
+                absent.push((*member, why));
+            }
         }
         // Ignore the engine's `NoCheckpoint` if a checkpoint was saved. The application is notified of a
         // checkpoint before the engine is, and may add a member at once.
@@ -161,33 +163,36 @@ impl ReplicaNode {
 
     /// Returns an `Absence` if the replica at a member's proposed address belongs to another set, or uses the
     /// wrong directory. The directory is checked only for current voters.
-    fn impostor(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
+    fn wrong_replica_at(&self, proposed: &Node, (member, answer): &Probe) -> Option<Absence> {
         let own = *self.cx.state.set_identity.lock();
-        let (status, word) = answer.filter(|(status, _)| status.header.member == *member)?;
-        // `word` is the replica's `Announcement`. If the ids of the directories cannot be compared, accept a
-        // replica that is in a configuration and has not lost its right to vote.
-        let has_its_directory = match (word, self.member.identity.machine.directory_of(*member)) {
-            (Some(word), Some(directory)) => word.directory == directory,
-            _ => {
-                status.header.configuration > 0
-                    && word.is_none_or(|word| word.voting_status != Some(VotingStatus::InDoubt))
-            }
-        };
+        let (status, announcement) = answer.filter(|(status, _)| status.header.member == *member)?;
+        let is_in_doubt = announcement.is_some_and(|its| its.voting_status == Some(VotingStatus::InDoubt));
+
         // If a script has deleted a member's history, the member keeps reporting its former set until it is
         // invited to a new one. Such a member can be recognized: it cannot vote, and its only log entry is
         // the one in its checkpoint [V7-55].
-        let may_be_cleaned = !self.cx.members.contains(*member)
-            && !self.cx.state.stored.is_on()
-            && status.header.decree.0 <= status.log.checkpointed_decree.0.saturating_add(1)
-            && word.is_some_and(|word| word.voting_status == Some(VotingStatus::InDoubt));
-        let theirs = if may_be_cleaned { None } else { word.and_then(|word| word.claim.settled) };
-        if own.zip(theirs).is_some_and(|(own, theirs)| own != theirs) {
-            Some(Absence::OtherSet)
-        } else {
-            let known = self.cx.members.get(*member)?;
-            (known.is_voting() && is_move(known, proposed) && !has_its_directory)
-                .then_some(Absence::OtherDirectory)
+        let has_only_checkpoint =
+            status.header.decree.0 <= status.log.checkpointed_decree.0.saturating_add(1);
+        let may_switch_sets = !self.cx.members.contains(*member) && !self.cx.state.stored.is_on();
+        let may_be_cleaned = may_switch_sets && has_only_checkpoint && is_in_doubt;
+        let theirs = announcement.and_then(|its| its.claim.settled);
+        let is_of_other_set = own.zip(theirs).is_some_and(|(own, theirs)| own != theirs);
+        if is_of_other_set && !may_be_cleaned {
+            return Some(Absence::OtherSet);
         }
+
+        // If the ids of the directories cannot be compared, accept a replica that is in a configuration and
+        // has not lost its right to vote.
+        let has_its_directory = match (announcement, self.member.identity.machine.directory_of(*member)) {
+            (Some(announcement), Some(directory)) => announcement.directory == directory,
+            _ => status.header.configuration > 0 && !is_in_doubt,
+        };
+        let known = self.cx.members.get(*member)?;
+        let is_moved_voter = known.is_voting() && is_move(known, proposed);
+        if is_moved_voter && !has_its_directory {
+            return Some(Absence::OtherDirectory);
+        }
+        None
     }
 
     /// Returns the messages that grant the right to vote to proposed members that have a new directory. The
@@ -227,11 +232,11 @@ pub(super) fn questions_for(
     let nodes: Vec<Node> = goal.nodes.iter().filter(|node| !lists.knows(node)).cloned().collect();
     // Leave room for the `NON_VOTING` marker in the host name, because every new member starts as a
     // non-voting member.
-    let longest = MAX_HOST_NAME - NON_VOTING.len();
+    let max_host_len = MAX_HOST_NAME - NON_VOTING.len();
     let lacks_vote = |node: &&Node| !members.get(node.id).is_some_and(Node::is_voting);
-    if let Some(node) = nodes.iter().filter(lacks_vote).find(|node| node.host().len() > longest) {
+    if let Some(node) = nodes.iter().filter(lacks_vote).find(|node| node.host().len() > max_host_len) {
         return Err(ChangeRefused::Edit(format!(
-            "host name of member {} is longer than {longest} bytes",
+            "host name of member {} is longer than {max_host_len} bytes",
             node.id
         )));
     }
@@ -269,7 +274,8 @@ pub(super) fn add_newcomers(state: &NodeState, probes: &[Probe], events: &mut Ve
     for (member, probe) in probes {
         match probe {
             // A member of another set may have taken the address.
-            Some((_, Some(word))) if word.claim.settled.is_some_and(|set| Some(set) != own) => {}
+            Some((_, Some(announcement)))
+                if announcement.claim.settled.is_some_and(|set| Some(set) != own) => {}
             Some((answer, _)) if answer.header.member == *member => {
                 events.push(Event::Newcomer(Box::new(*answer)))
             }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::readiness::News;
+use super::readiness::AbsenceReport;
 use crate::engine::Report;
 use crate::format::Subject;
 use crate::state_check::{Difference, Finding};
@@ -14,7 +14,7 @@ use crate::wire::{Obstacle, Refusal};
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     /// Rate-limits the diagnostic messages, separately for each message text and peer.
-    said: TopicLimits<&'static str, MemberId>,
+    rate_limits: TopicLimits<&'static str, MemberId>,
     /// Rate-limits the alerts about divergence, separately for each peer. The topic is (subject, kind,
     /// whether the position is known).
     differences: TopicLimits<(Subject, &'static str, bool), MemberId>,
@@ -42,7 +42,7 @@ impl Reports {
         if !is_excluded {
             self.excluded_since = None;
         } else if now.since(since) >= LEGACY_ALERT_DELAY
-            && self.said.allows(now, ("legacy member", MemberId::EMPTY)).is_some()
+            && self.rate_limits.allows(now, ("legacy member", MemberId::EMPTY)).is_some()
         {
             tracing::error!(
                 see = "docs/RECOVERY.md#a-legacy-member-cannot-follow",
@@ -53,7 +53,7 @@ impl Reports {
     }
 
     pub(super) fn tell_stranded(&mut self, now: Instant, member: MemberId, obstacles: &str) {
-        if self.said.allows(now, ("stranded", member)).is_some() {
+        if self.rate_limits.allows(now, ("stranded", member)).is_some() {
             tracing::error!(
                 alert = true,
                 see = "docs/RECOVERY.md#a-legacy-member-cannot-follow",
@@ -63,7 +63,7 @@ impl Reports {
     }
 
     pub(super) fn tell_unfinished_change(&mut self, now: Instant, obstacle: &Obstacle) {
-        if self.said.allows(now, ("unfinished change", MemberId::EMPTY)).is_some() {
+        if self.rate_limits.allows(now, ("unfinished change", MemberId::EMPTY)).is_some() {
             tracing::error!(
                 alert = true,
                 see = "docs/RECOVERY.md#a-change-of-the-members-does-not-end",
@@ -73,13 +73,13 @@ impl Reports {
     }
 
     pub(super) fn tell_silent_connection(&mut self, now: Instant, member: MemberId) {
-        if let Some(left_out) = self.said.allows(now, ("silent connection", member)) {
+        if let Some(left_out) = self.rate_limits.allows(now, ("silent connection", member)) {
             tracing::warn!(%member, left_out, "the connection to this member is open, but nothing is answered on it: it is replaced");
         }
     }
 
     pub(super) fn tell_other_limit(&mut self, now: Instant, member: MemberId, limit: u64, own: u64) {
-        if self.said.allows(now, ("other limit", member)).is_some() {
+        if self.rate_limits.allows(now, ("other limit", member)).is_some() {
             let its_mib = limit >> 20;
             let own_mib = own >> 20;
             tracing::warn!(%member, its_mib, own_mib, "this member has another max_message_size: the smallest one counts for all");
@@ -87,7 +87,7 @@ impl Reports {
     }
 
     pub(super) fn tell_outdated(&mut self, now: Instant, member: MemberId) {
-        if self.said.allows(now, ("outdated", MemberId::EMPTY)).is_some() {
+        if self.rate_limits.allows(now, ("outdated", MemberId::EMPTY)).is_some() {
             tracing::error!(
                 alert = true,
                 "this directory is an old one: member {member} knows that this member has voted from another directory, or that its \
@@ -98,7 +98,7 @@ impl Reports {
     }
 
     pub(super) fn tell_outdated_list(&mut self, now: Instant) {
-        if self.said.allows(now, ("outdated list", MemberId::EMPTY)).is_some() {
+        if self.rate_limits.allows(now, ("outdated list", MemberId::EMPTY)).is_some() {
             tracing::warn!(
                 "the list of members in this replica's settings is outdated: after the loss of its disk, it could \
                  found a second, empty set. Before its next start, give it the present members' list and \
@@ -115,7 +115,7 @@ impl Reports {
         configuration: u32,
     ) {
         self.refusal = Some((now, member, refusal));
-        if self.said.allows(now, ("refusal", member)).is_some() {
+        if self.rate_limits.allows(now, ("refusal", member)).is_some() {
             tracing::warn!(
                 "member {member}, which is in configuration {configuration}, does not count this replica: {refusal}"
             );
@@ -130,7 +130,7 @@ impl Reports {
     }
 
     pub(super) fn tell_no_summaries(&mut self, now: Instant, member: MemberId) {
-        if self.said.allows(now, ("no summaries", member)).is_some() {
+        if self.rate_limits.allows(now, ("no summaries", member)).is_some() {
             tracing::warn!(
                 %member,
                 see = "docs/RECOVERY.md#a-member-is-down",
@@ -153,7 +153,7 @@ impl Reports {
     }
 
     pub(super) fn tell_wrong_clock(&mut self, now: Instant, seconds_ahead: f64) {
-        if self.said.allows(now, ("wrong clock", MemberId::EMPTY)).is_some() {
+        if self.rate_limits.allows(now, ("wrong clock", MemberId::EMPTY)).is_some() {
             tracing::error!(
                 alert = true,
                 seconds_ahead,
@@ -164,7 +164,7 @@ impl Reports {
     }
 
     pub(super) fn tell_time_ahead(&mut self, now: Instant, ahead: Duration) {
-        if self.said.allows(now, ("time ahead", MemberId::EMPTY)).is_some() {
+        if self.rate_limits.allows(now, ("time ahead", MemberId::EMPTY)).is_some() {
             tracing::error!(
                 alert = true,
                 seconds = ahead.as_secs(),
@@ -181,7 +181,7 @@ impl Reports {
     }
 
     pub(super) fn tell_moved(&mut self, now: Instant, path: &dyn std::fmt::Display) {
-        if self.said.allows(now, ("moved", MemberId::EMPTY)).is_some() {
+        if self.rate_limits.allows(now, ("moved", MemberId::EMPTY)).is_some() {
             tracing::error!(
                 alert = true,
                 %path,
@@ -192,32 +192,36 @@ impl Reports {
     }
 
     pub(super) fn tell_lost_files(&mut self, now: Instant, problem: &str) {
-        if self.said.allows(now, ("lost files", MemberId::EMPTY)).is_some() {
+        if self.rate_limits.allows(now, ("lost files", MemberId::EMPTY)).is_some() {
             tracing::error!(alert = true, "this replica has lost files: {problem}");
         }
     }
 
     pub(super) fn tell_unwritten_identity(&mut self, now: Instant, error: &std::io::Error) {
-        if self.said.allows(now, ("identity file", MemberId::EMPTY)).is_some() {
+        if self.rate_limits.allows(now, ("identity file", MemberId::EMPTY)).is_some() {
             tracing::error!(%error, "the identity file cannot be written");
         }
     }
 
-    pub(super) fn tell_absence(own: MemberId, news: &News) {
-        match news {
-            News::Out { member, seconds, why } if *member == own => {
+    pub(super) fn tell_absence(own: MemberId, report: &AbsenceReport) {
+        match report {
+            AbsenceReport::Absent { member, seconds, why } if *member == own => {
                 tracing::warn!(seconds, "the set cannot count on this replica: {why}");
             }
-            News::Out { member, seconds, why } => {
+            AbsenceReport::Absent { member, seconds, why } => {
                 tracing::warn!(%member, seconds, "the set cannot count on this member: {why}")
             }
-            News::Back(member) => tracing::info!(%member, "the set can count on this member again"),
+            AbsenceReport::Returned(member) => {
+                tracing::info!(%member, "the set can count on this member again")
+            }
         }
     }
 
     pub(super) fn tell(&mut self, now: Instant, report: &Report) {
         let (text, from) = report.text();
-        let Some(left_out) = self.said.allows(now, (text, from.unwrap_or(MemberId::EMPTY))) else { return };
+        let Some(left_out) = self.rate_limits.allows(now, (text, from.unwrap_or(MemberId::EMPTY))) else {
+            return;
+        };
         let from = from.map(|from| from.to_string());
         let see = report.entry();
         match report {

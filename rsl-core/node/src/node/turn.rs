@@ -64,17 +64,17 @@ impl ReplicaNode {
         }
         let has_work =
             self.cx.wants_links || self.cx.metadata.is_due() || self.dispatcher.appends.has_progress();
-        if has_work || self.cx.events.iter().any(|event| self.cx.core.concern(event) != Concern::Bookkeeping)
-        {
+        let is_urgent = |event| self.cx.core.concern(event) != Concern::Bookkeeping;
+        if has_work || self.cx.events.iter().any(is_urgent) {
             return Some(Instant(0));
         }
-        let events = self
-            .cx
-            .events
-            .first()
-            .map(|_| self.waiting_since.map_or(Instant(0), |at| at + BOOKKEEPING_DELAY));
+        let of_events = if self.cx.events.is_empty() {
+            None
+        } else {
+            Some(self.waiting_since.map_or(Instant(0), |since| since + BOOKKEEPING_DELAY))
+        };
         let of_member = self.member.deadline(&self.cx, self.core_due_at.is_none());
-        [events, self.core_due_at, self.dispatcher.batch_delay.deadline(), of_member]
+        [of_events, self.core_due_at, self.dispatcher.batch_delay.deadline(), of_member]
             .into_iter()
             .flatten()
             .min()
@@ -113,6 +113,7 @@ impl ReplicaNode {
             self.take(now, event, actions);
         }
         self.arrived = arrived;
+
         // Add the node's own events and the client requests, and run the engine.
         let turn = Turn { now, is_periodic: now >= self.cx.absences.check_at(), environment };
         self.dispatcher.note_served_logs(&mut self.cx.events);
@@ -124,10 +125,11 @@ impl ReplicaNode {
             _ if is_checked => self.check_short_turn(turn, actions),
             concern => self.run_steps(concern, turn, actions),
         }
+
         // Let the member's parts react to the result, and turn the engine's effects into actions.
-        let appends = |effect: &Effect| matches!(effect, Effect::Append { .. });
+        let is_append = |effect: &Effect| matches!(effect, Effect::Append { .. });
         let is_logged =
-            !self.dispatcher.appends.are_pending() && !self.dispatcher.output.effects.iter().any(appends);
+            !self.dispatcher.appends.are_pending() && !self.dispatcher.output.effects.iter().any(is_append);
         let restart = self.member.end_turn(&mut self.cx, turn, is_logged, actions);
         if let Some(reason) = restart {
             self.dispatcher.output.effects.push(Effect::Stop(reason));
@@ -145,22 +147,22 @@ impl ReplicaNode {
     /// Returns which parts of the engine must run to handle the pending events. Steps are skipped only if all
     /// events have the same concern, and no timer is due.
     fn concern(&self, turn: Turn<'_>) -> Concern {
-        let is_late = |at: Option<Instant>| at.is_some_and(|at| at <= turn.now);
-        let mut concerns = self.cx.events.iter().map(|event| self.cx.core.concern(event));
-        let common = concerns.next().filter(|first| concerns.all(|other| other == *first));
-        let is_due = turn.is_periodic
-            || self.cx.wants_links
-            || is_late(self.core_due_at)
-            || is_late(self.waiting_since.map(|at| at + BOOKKEEPING_DELAY));
-        match common {
-            Some(concern) if !is_due => concern,
-            _ => Concern::Everything,
+        let has_passed = |deadline: Option<Instant>| deadline.is_some_and(|deadline| deadline <= turn.now);
+        let bookkeeping_due_at = self.waiting_since.map(|since| since + BOOKKEEPING_DELAY);
+        let is_timer_due = turn.is_periodic || has_passed(self.core_due_at) || has_passed(bookkeeping_due_at);
+        if is_timer_due || self.cx.wants_links {
+            return Concern::Everything;
         }
+        let mut concerns = self.cx.events.iter().map(|event| self.cx.core.concern(event));
+        let Some(first) = concerns.next() else { return Concern::Everything };
+        if concerns.all(|other| other == first) { first } else { Concern::Everything }
     }
 
     fn run_steps(&mut self, concern: Concern, turn: Turn<'_>, actions: &mut Vec<Action>) {
         match concern {
-            Concern::Bookkeeping => drop(self.waiting_since.get_or_insert(turn.now)),
+            Concern::Bookkeeping => {
+                self.waiting_since.get_or_insert(turn.now);
+            }
             Concern::Reads => {
                 self.cx.core.handle_reads(
                     turn.now,
@@ -204,7 +206,7 @@ impl ReplicaNode {
         // During a repair, such as skipping a command, accept the peers' messages without asking the
         // application. The application has no state then, and its thread is busy copying another member's
         // state.
-        if self.cx.settings.accept_all_messages || self.member.service.counts_without_state() {
+        if self.cx.settings.accept_all_messages || self.member.service.votes_without_state() {
             while let Some(answers) = self.dispatcher.accept_messages() {
                 self.cx.core.handle(now, answers, &mut self.dispatcher.output);
             }
@@ -249,7 +251,7 @@ impl ReplicaNode {
         actions.push(Action::Flush);
         self.member.service.hold_execution(&self.cx, actions);
         self.order_identity_write();
-        self.dispatcher.order_rest(now, deferred, &mut self.cx.metadata, actions);
+        self.dispatcher.order_deferred(now, deferred, &mut self.cx.metadata, actions);
     }
 
     /// Stops the engine. The only actions that this adds to `actions` are aborts of the requests that the

@@ -80,27 +80,31 @@ impl<T: Answer> Batch<'_, T> {
     /// The first error that `apply` returns.
     pub fn run<E>(mut self, mut apply: impl FnMut(&[u8], Position) -> Result<T, E>) -> Result<Notes, E> {
         let skipped = &self.rules.skipped;
-        let skipped = &skipped[skipped.partition_point(|at| at.decree < self.vote.decree())..];
+        let skipped = &skipped[skipped.partition_point(|skip| skip.decree < self.vote.decree())..];
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
             // Only a state in memory may stop in the middle of a batch. A state on disk would commit the
             // partial batch.
             if self.notebook.is_none() && self.service.is_abandoned() {
                 break;
             }
-            let at = Position { decree: self.vote.decree(), index };
+            let position = Position { decree: self.vote.decree(), index };
             let id = match request.kind {
                 Kind::Numbered(id) | Kind::Checked(id) => {
-                    Some(Once::Numbered((id, (self.fingerprint)(request.command))))
+                    Some(DedupId::Numbered(id, (self.fingerprint)(request.command)))
                 }
-                Kind::Keyed(key) => Some(Once::Keyed((key, (self.fingerprint)(request.command)))),
+                Kind::Keyed(key) => Some(DedupId::Keyed(key, (self.fingerprint)(request.command))),
                 _ => None,
             };
             let done = match request.kind {
                 Kind::Checkpoint => Done::Checkpoint,
                 kind if !kind.has_command() => Done::Alarm,
-                _ if let Some(answer) = id.and_then(|id| self.repeat(id, &request)) => Done::Repeated(answer),
-                _ if skipped.contains(&at) => {
-                    tracing::warn!("the command at position {at} is skipped, as an operator has ordered");
+                _ if let Some(answer) = id.and_then(|id| self.outcome_if_duplicate(id, &request)) => {
+                    Done::Repeated(answer)
+                }
+                _ if skipped.contains(&position) => {
+                    tracing::warn!(
+                        "the command at position {position} is skipped, as an operator has ordered"
+                    );
                     // Remember the skipped request. Otherwise the command would be applied when the client
                     // retries it.
                     if let Some(id) = id {
@@ -110,7 +114,7 @@ impl<T: Answer> Batch<'_, T> {
                 }
                 _ => {
                     (self.applying)(Some(index));
-                    let answer = apply(request.command, at)?;
+                    let answer = apply(request.command, position)?;
                     self.note_answer(index, id, &answer);
                     Done::Applied(answer)
                 }
@@ -118,35 +122,41 @@ impl<T: Answer> Batch<'_, T> {
             (self.done)(done);
         }
         (self.applying)(None);
-        let notes = self
-            .notebook
-            .map(|(notebook, at)| notebook.notes(at, self.time, self.rules, &self.clients.read()));
+        let notes = self.notebook.map(|(notebook, position)| {
+            notebook.notes(position, self.time, self.rules, &self.clients.read())
+        });
         Ok(notes.unwrap_or_default())
     }
 
     /// Returns the outcome for a request that must not be applied, such as a duplicate. `None` if the request
     /// is to be applied.
-    fn repeat(&mut self, once: Once, request: &Request<'_>) -> Option<Result<T, NoAnswer>> {
-        let (id, fingerprint) = match once {
-            Once::Numbered(numbered) => numbered,
-            Once::Keyed(key) => {
+    fn outcome_if_duplicate(
+        &mut self,
+        dedup_id: DedupId,
+        request: &Request<'_>,
+    ) -> Option<Result<T, NoAnswer>> {
+        let (id, fingerprint) = match dedup_id {
+            DedupId::Numbered(id, fingerprint) => (id, fingerprint),
+            DedupId::Keyed(key, fingerprint) => {
                 let clients = self.clients.read();
-                let found = clients.keys.find(key, request.time.unwrap_or_default(), self.time)?;
+                let found =
+                    clients.keys.find((key, fingerprint), request.time.unwrap_or_default(), self.time)?;
                 return Some(found.and_then(|answer| T::decode(answer).map_err(|_| NoAnswer::Lost)));
             }
         };
         let mut clients = self.clients.write();
         // The first `Checked` request changes the table of clients, so a store must rewrite it.
-        if matches!(request.kind, Kind::Checked(_))
-            && clients.begin_checking()
-            && let Some((notebook, _)) = &mut self.notebook
-        {
+        let is_first_checked = matches!(request.kind, Kind::Checked(_)) && clients.begin_checking();
+        if is_first_checked && let Some((notebook, _)) = &mut self.notebook {
             notebook.rewrite();
         }
-        repeated(&clients, (id, fingerprint)).or(forgotten(id, clients.agreed_forgotten(id.client)).map(Err))
+        if let Some(outcome) = duplicate_outcome(&clients, id, fingerprint) {
+            return Some(outcome);
+        }
+        refuse_if_evicted(id, clients.agreed_forgotten(id.client)).map(Err)
     }
 
-    fn note_answer(&mut self, index: u32, id: Option<Once>, answer: &T) {
+    fn note_answer(&mut self, index: u32, id: Option<DedupId>, answer: &T) {
         let encoded = self.answers.add(index, answer);
         let Some(id) = id else { return };
         if let Err(error) = &encoded {
@@ -157,16 +167,16 @@ impl<T: Answer> Batch<'_, T> {
     }
 
     /// Records the request and its answer for later duplicates, in memory and in the notes of a store.
-    fn remember(&mut self, once: Once, answer: Option<Vec<u8>>) {
-        let (id, fingerprint) = match once {
-            Once::Numbered(numbered) => numbered,
-            Once::Keyed(key) => {
+    fn remember(&mut self, dedup_id: DedupId, answer: Option<Vec<u8>>) {
+        let (id, fingerprint) = match dedup_id {
+            DedupId::Numbered(id, fingerprint) => (id, fingerprint),
+            DedupId::Keyed(key, fingerprint) => {
                 let time = self.time;
                 let answer = answer.as_deref();
                 if let Some((notebook, _)) = &mut self.notebook {
-                    notebook.keyed((key.0, key.1.stored), time, answer);
+                    notebook.keyed((key, fingerprint.stored), time, answer);
                 }
-                return self.clients.write().keys.remember(key, time, answer);
+                return self.clients.write().keys.remember((key, fingerprint), time, answer);
             }
         };
         if let Some((notebook, _)) = &mut self.notebook {
@@ -178,20 +188,18 @@ impl<T: Answer> Batch<'_, T> {
     }
 }
 
-/// A request with the fingerprint of its command.
-type Numbered = (RequestId, Fingerprint);
-
-/// The identifier that is used to detect duplicates of a request.
+/// What identifies a request for the detection of duplicates, with the fingerprint of its command.
 #[derive(Clone, Copy)]
-enum Once {
-    Numbered(Numbered),
-    Keyed((Key, Fingerprint)),
+enum DedupId {
+    Numbered(RequestId, Fingerprint),
+    Keyed(Key, Fingerprint),
 }
 
 /// Returns the stored answer or an error for a duplicate request, and `None` for a new request.
-pub(super) fn repeated<T: Answer>(
+pub(super) fn duplicate_outcome<T: Answer>(
     clients: &Clients,
-    (id, fingerprint): Numbered,
+    id: RequestId,
+    fingerprint: Fingerprint,
 ) -> Option<Result<T, NoAnswer>> {
     match clients.find(id.client, id.number) {
         Known::New => None,
@@ -205,6 +213,6 @@ pub(super) fn repeated<T: Answer>(
 
 /// Refuses a request from an evicted client if the request number is at most `up_to`, the highest number that
 /// the client may have used.
-pub(super) fn forgotten(id: RequestId, up_to: Option<u64>) -> Option<NoAnswer> {
+pub(super) fn refuse_if_evicted(id: RequestId, up_to: Option<u64>) -> Option<NoAnswer> {
     up_to.filter(|up_to| id.number <= *up_to).map(|up_to| NoAnswer::Forgotten { up_to })
 }

@@ -14,6 +14,7 @@ use rsl_core_protocol::format::Unfinished;
 use rsl_core_protocol::types::{Decree, Instant, RareBranch};
 use rsl_core_protocol::wire::Vote;
 
+use super::state::BatchInput;
 use super::state_check::canary::Canary;
 use super::state_check::proof::caught;
 use super::streams::Saver;
@@ -23,7 +24,7 @@ use crate::service_data::request::Head;
 use crate::service_data::rules::TooOld;
 use crate::service_data::{Clients, DigestRecord, Kind, cure_of_unreadable};
 use crate::shared::ServiceState;
-use crate::state_check::{MIN_DIGEST_PAUSE, QUICK_DIGEST};
+use crate::state_check::{DigestNeed, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is
 /// executed.
@@ -81,7 +82,7 @@ pub struct Core<A> {
     version: AtomicU32,
     /// The earliest time for the next routine digest. A digest may be computed earlier if an operator or a
     /// member is waiting for it, or if it must be compared with a digest in the log.
-    digest_at: Mutex<Instant>,
+    next_digest_at: Mutex<Instant>,
     state: RwLock<State<A>>,
     /// The table of clients. It has its own lock, so that submitting a write does not wait for the
     /// application.
@@ -103,7 +104,7 @@ impl<A: Application> Core<A> {
             is_cleared: AtomicBool::new(false),
             traits: application.traits(),
             version: AtomicU32::new(0),
-            digest_at: Mutex::default(),
+            next_digest_at: Mutex::default(),
             state: RwLock::new(State::new(application)),
             clients: RwLock::default(),
             recent: Recent::new(stream_memory),
@@ -189,11 +190,11 @@ impl<A: Application> Core<A> {
         let service = host.service();
         let decree = vote.decree();
         // The indexes of the requests that are not applied. Streams leave them out.
-        let mut repeats = Vec::new();
+        let mut unapplied = Vec::new();
         let mut count = 0;
         let mut done = |done| {
             if matches!(done, Done::Repeated(_) | Done::Skipped) {
-                repeats.push(count);
+                unapplied.push(count);
             }
             count += 1;
             callers.hold(done);
@@ -203,22 +204,20 @@ impl<A: Application> Core<A> {
                 callers.release();
             }
         };
+
         let mut state = self.state.write();
         let head = Head::of(vote, state.time);
         state.is_torn = true;
         // If applying fails, this member must stop acting as leader. `clients` may hold answers from the
         // failed transaction, and a leader would return those answers for duplicate requests.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
-            if head.time < state.time {
-                self.clients.write().keys.turn_back(state.time.0 - head.time.0);
-            }
-            state.enter(decree, head, service.skips_in(decree));
-            if head.has_records || self.is_on_disk() {
-                judge(&mut state, vote, head, &service);
-            }
-            self.apply(&mut state, vote, (host, &service), &mut done)
+            self.prepare_batch(&mut state, vote, head, &service);
+            self.apply(&mut state, vote, host, &service, &mut done)
         });
-        applied.inspect_err(|_| self.end_term())?;
+        if let Err(ended) = applied {
+            self.end_term();
+            return Err(ended);
+        }
         if count != vote.request_count() {
             let why = if service.is_abandoned() {
                 "a batch is incomplete"
@@ -227,29 +226,46 @@ impl<A: Application> Core<A> {
             };
             return Err(io::Error::other(why).into());
         }
+
         // The batch is complete. Publish it, and answer the remaining callers.
         state.is_torn = false;
-        self.recent.add(vote, state.time, repeats, state.answers.take());
+        self.recent.add(vote, state.time, unapplied, state.answers.take());
         self.publish(&mut state, &service, Some(head));
         drop(state);
         callers.release();
         callers.applied(decree);
-        if head.has_records
-            && let Some(canary) = &mut *self.canary.lock()
-        {
-            // An agreed digest may show that the canary, which detects shared data, is no longer needed.
-            let decided = service.applied.lock().agreement.decided(decree);
-            if let Some(digest) = decided {
-                canary.see_digest(digest);
+
+        if head.has_records {
+            self.show_digest_to_canary(decree, &service);
+            if self.is_on_disk() && head.only_records {
+                self.keep_covering_digest(host, &service)?;
             }
-        }
-        if self.is_on_disk() && head.has_records && head.only_records {
-            self.keep_covering_digest(host, &service)?;
         }
         if self.is_on_disk() && self.state.read().is_sync_due(host) {
             self.state.write().stored_position(host)?;
         }
         Ok(head.check.and_then(|is_demanded| self.due_digest(decree, is_demanded, host.now(), &service)))
+    }
+
+    /// Applies what precedes the commands of a batch: its time, its version, its skips and its digests.
+    fn prepare_batch(&self, state: &mut State<A>, vote: &Vote, head: Head, service: &ServiceState) {
+        if head.time < state.time {
+            self.clients.write().keys.turn_back(state.time.0 - head.time.0);
+        }
+        state.enter(vote.decree(), head, service.skips_in(vote.decree()));
+        if head.has_records || self.is_on_disk() {
+            compare_with_digests(state, vote, head, service);
+        }
+    }
+
+    /// An agreed digest may show that the canary, which detects shared data, has done its job.
+    fn show_digest_to_canary(&self, decree: Decree, service: &ServiceState) {
+        if let Some(canary) = &mut *self.canary.lock() {
+            let decided = service.applied.lock().agreement.decided(decree);
+            if let Some(digest) = decided {
+                canary.see_digest(digest);
+            }
+        }
     }
 
     /// Persists the log's latest digest in the store, so that the member can verify its state after a
@@ -279,7 +295,8 @@ impl<A: Application> Core<A> {
         &self,
         state: &mut State<A>,
         vote: &Vote,
-        (host, service): (&impl CoreHost, &ServiceState),
+        host: &impl CoreHost,
+        service: &ServiceState,
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
         let decree = vote.decree();
@@ -287,14 +304,17 @@ impl<A: Application> Core<A> {
         let is_traced = service.execution_record.begin(decree);
         // If the application fails before the first command, the failure is not attributed to any command.
         let mut applying = |index: Option<u32>| {
-            unfinished = (index.is_some() || unfinished.is_some()).then_some(Unfinished { decree, index });
+            if index.is_some() || unfinished.is_some() {
+                unfinished = Some(Unfinished { decree, index });
+            }
             if is_traced && let Some(at) = unfinished {
                 service.execution_record.note(at);
             }
         };
         let apply = || {
             let is_trusted = self.has_versions() || service.is_readable(decree);
-            state.apply((vote, is_trusted), (host, service), &self.clients, &mut applying, done)?;
+            let input = BatchInput { vote, is_trusted, service, clients: &self.clients };
+            state.apply(input, host, &mut applying, done)?;
             self.set_alarm(state, host)
         };
         let failure = match catch_unwind(AssertUnwindSafe(apply)) {
@@ -341,7 +361,7 @@ impl<A: Application> Core<A> {
         if applied.rules != state.rules {
             applied.rules = state.rules.clone();
             self.version.fetch_max(state.rules.version, Ordering::Release);
-            service.has_news.store(true, Ordering::Relaxed);
+            service.wants_evaluation.store(true, Ordering::Relaxed);
         }
         state.answers.publish(applied);
     }
@@ -355,20 +375,25 @@ impl<A: Application> Core<A> {
         now: Instant,
         service: &ServiceState,
     ) -> Option<DueDigest> {
-        let has_time = now >= *self.digest_at.lock();
+        let is_pause_over = now >= *self.next_digest_at.lock();
         let applied = &mut *service.applied.lock();
-        // `None` means that the digest is optional. Only then may a primary delegate it.
-        let is_needed = applied.agreement.needs_digest(decree);
-        if is_needed.is_none() && self.is_recovered() && service.may_delegate.load(Ordering::Relaxed) {
+        let need = applied.agreement.needs_digest(decree);
+        let is_optional = need == DigestNeed::Optional;
+        if is_optional && self.is_recovered() && service.may_delegate.load(Ordering::Relaxed) {
             RareBranch::DigestDelegated.reached();
             applied.delegated = Some(decree);
             applied.last_delegated = Some(decree);
             applied.ended_check = decree;
-            service.has_news.store(true, Ordering::Relaxed);
+            service.wants_evaluation.store(true, Ordering::Relaxed);
             return None;
         }
         applied.delegated = None;
-        if self.traits.has_digest && is_needed.unwrap_or(has_time || is_demanded) && !service.is_abandoned() {
+        let is_wanted = match need {
+            DigestNeed::Required => true,
+            DigestNeed::Optional => is_pause_over || is_demanded,
+            DigestNeed::Useless => false,
+        };
+        if is_wanted && self.traits.has_digest && !service.is_abandoned() {
             applied.left_out = None;
             return Some(DueDigest { decree, since: now });
         }
@@ -385,13 +410,13 @@ impl<A: Application> Core<A> {
         let digest = caught(|| self.state.read().application.digest());
         let ended = host.now();
         let took = ended.since(due.since);
-        *self.digest_at.lock() = ended + took * MIN_DIGEST_PAUSE;
+        *self.next_digest_at.lock() = ended + took * MIN_DIGEST_PAUSE;
         let applied = &mut *service.applied.lock();
         applied.ended_check = due.decree;
         applied.digest_count += 1;
         applied.digest_took = took;
         applied.failed_digest = digest.as_ref().err().map(|error| format!("its digest fails: {error}"));
-        service.has_news.store(true, Ordering::Relaxed);
+        service.wants_evaluation.store(true, Ordering::Relaxed);
         match digest {
             Ok(digest) => applied.add_digest(due.decree, digest),
             Err(error) => {
@@ -411,12 +436,19 @@ impl<A: Application> Core<A> {
 
 /// Compares the state with the digests that the log entry `vote` contains. Runs before the batch is applied,
 /// so that a store saves the result in the same transaction as its new log position [V7-58].
-fn judge<A: Application>(state: &mut State<A>, vote: &Vote, head: Head, service: &ServiceState) {
+fn compare_with_digests<A: Application>(
+    state: &mut State<A>,
+    vote: &Vote,
+    head: Head,
+    service: &ServiceState,
+) {
     let applied = &mut *service.applied.lock();
-    for kind in vote.request_slices().take_while(|_| head.has_records).filter_map(Kind::about_the_past) {
-        if let Kind::Digest(record) = kind {
-            applied.agreement.execute(record, applied.digest_at(record.decree));
-            service.has_news.store(true, Ordering::Relaxed);
+    if head.has_records {
+        for kind in vote.request_slices().filter_map(Kind::about_the_past) {
+            if let Kind::Digest(record) = kind {
+                applied.agreement.execute(record, applied.digest_at(record.decree));
+                service.wants_evaluation.store(true, Ordering::Relaxed);
+            }
         }
     }
     let verdict = applied.agreement.to_store(state.rules.version);

@@ -50,11 +50,11 @@ pub type ReadNote<'a> = &'a dyn Fn(u32) -> io::Result<Option<Vec<u8>>>;
 #[derive(Debug, Default)]
 pub struct Notebook {
     /// The highest key among the valid metadata entries in the store.
-    last: u32,
+    last_key: u32,
     /// The size of note 1, the full table of clients.
-    base: usize,
+    table_len: usize,
     /// The total size of the notes from 2 on.
-    later: usize,
+    increments_len: usize,
     /// The answers of the present batch.
     answers: Vec<u8>,
     /// Note 1 must be written again.
@@ -96,27 +96,30 @@ fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
 /// entry (key 0) whose values are all zero marks an unfinished load.
 pub(super) fn read_position(note: ReadNote<'_>) -> io::Result<StoredPosition> {
     let head = read_head(note)?;
-    Ok(if head == Default::default() && note(0)?.is_some() { StoredPosition::LOADING } else { head.0 })
+    let is_loading = head == Default::default() && note(0)?.is_some();
+    let (position, ..) = head;
+    Ok(if is_loading { StoredPosition::LOADING } else { position })
 }
 
 impl Notebook {
     /// Reads all of the library's metadata entries (notes) from a store.
     pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Rules, Clients)> {
-        let (_, time, last) = read_head(note)?;
+        let (_, time, last_key) = read_head(note)?;
         let verdict = read_verdict(&note(0)?.unwrap_or_default())?;
-        let mut notebook = Notebook { last, verdict, ..Notebook::default() };
+        let mut notebook = Notebook { last_key, verdict, ..Notebook::default() };
         let mut clients = Clients::default();
         let mut rules = Rules::default();
-        for key in 1..=last {
+        for key in 1..=last_key {
             let bytes = note(key)?.ok_or_else(|| io::Error::other(format!("note {key} is missing")))?;
-            let mut rest = &bytes[..];
+            let mut unread = &bytes[..];
             if key == 1 {
-                (notebook.base, (rules, clients, _)) = (bytes.len(), load_head(&mut rest)?);
+                (rules, clients, _) = load_head(&mut unread)?;
+                notebook.table_len = bytes.len();
                 continue;
             }
-            notebook.later += bytes.len();
-            while !rest.is_empty() {
-                clients.read_record(&mut rest)?;
+            notebook.increments_len += bytes.len();
+            while !unread.is_empty() {
+                clients.read_record(&mut unread)?;
             }
         }
         Ok((notebook, time, rules, clients))
@@ -148,31 +151,43 @@ impl Notebook {
         let mut notes = Vec::new();
         // With many idempotency keys, the full table of clients and keys is large. So allow more incremental
         // metadata entries before rewriting that table.
-        let has_many = self.last >= MAX_NOTES && self.last as usize >= self.base / 1024;
-        let is_full = self.last == 0 || has_many || self.later + answers.len() > self.base + MAX_EXCESS_BYTES;
-        if self.is_outdated || (is_full && !answers.is_empty()) {
-            let mut base = Vec::new();
+        let are_too_many = self.last_key >= MAX_NOTES && self.last_key as usize >= self.table_len / 1024;
+        let are_too_large = self.increments_len + answers.len() > self.table_len + MAX_EXCESS_BYTES;
+        let needs_table = self.last_key == 0 || are_too_many || are_too_large;
+        if self.is_outdated || (needs_table && !answers.is_empty()) {
+            let mut table = Vec::new();
             rules
-                .save(&mut base)
-                .and_then(|()| clients.save(Time::default(), &mut base))
+                .save(&mut table)
+                .and_then(|()| clients.save(Time::default(), &mut table))
                 .expect("memory takes it");
-            *self = Notebook { last: 1, base: base.len(), verdict: self.verdict, ..Notebook::default() };
-            notes.push((1, base));
+            *self = Notebook {
+                last_key: 1,
+                table_len: table.len(),
+                verdict: self.verdict,
+                ..Notebook::default()
+            };
+            notes.push((1, table));
         } else if !answers.is_empty() {
-            self.last += 1;
-            self.later += answers.len();
-            notes.push((self.last, answers));
+            self.last_key += 1;
+            self.increments_len += answers.len();
+            notes.push((self.last_key, answers));
         }
+        notes.push((0, self.encode_head(position, time)));
+        Notes(notes)
+    }
+
+    fn encode_head(&self, position: StoredPosition, time: Time) -> Vec<u8> {
         let magic = if self.verdict.is_certain { CONTRADICTED } else { MAGIC };
         let mut head =
-            [&magic[..], &position.encode(), &time.0.to_le_bytes(), &self.last.to_le_bytes()].concat();
+            [&magic[..], &position.encode(), &time.0.to_le_bytes(), &self.last_key.to_le_bytes()].concat();
         if self.verdict != StoredVerdict::default() {
             head.extend(self.verdict.applied_by.to_le_bytes());
             head.extend(self.verdict.record.map(DigestRecord::encode).unwrap_or_default());
-            head.extend(self.verdict.is_contradicted.then_some(1));
+            if self.verdict.is_contradicted {
+                head.push(1);
+            }
         }
-        notes.push((0, head));
-        Notes(notes)
+        head
     }
 }
 

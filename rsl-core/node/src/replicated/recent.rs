@@ -52,19 +52,24 @@ impl AppliedDecree {
         Position::after(self.vote.decree())
     }
 
+    fn find_offsets(&self) -> Vec<usize> {
+        let mut offsets = Vec::new();
+        let mut offset = 0;
+        for (index, request) in self.vote.request_slices().enumerate() {
+            if index % OFFSET_INTERVAL == 0 {
+                offsets.push(offset);
+            }
+            offset += request.len();
+        }
+        offsets
+    }
+
     /// Iterates over the requests and their indexes, starting at the nearest cached offset before `index`.
     fn requests_near(&self, index: usize) -> impl Iterator<Item = (u32, &[u8])> {
-        let find_offsets = || {
-            let starts = self
-                .vote
-                .request_slices()
-                .scan(0, |len, request| Some(std::mem::replace(len, *len + request.len())));
-            starts.step_by(OFFSET_INTERVAL).collect()
-        };
         let slot = index.min((self.vote.request_count() as usize).saturating_sub(1)) / OFFSET_INTERVAL;
-        let len = if slot == 0 { 0 } else { self.offsets.get_or_init(find_offsets)[slot] };
+        let offset = if slot == 0 { 0 } else { self.offsets.get_or_init(|| self.find_offsets())[slot] };
         let count = slot * OFFSET_INTERVAL;
-        (0..self.vote.request_count()).skip(count).zip(self.vote.request_slices_after(count, len))
+        (0..self.vote.request_count()).skip(count).zip(self.vote.request_slices_after(count, offset))
     }
 
     /// The applied commands from position `from` on. A request that only carries a time is returned with

@@ -18,7 +18,7 @@ use super::{Application, Batch, CoreHost, Done, Notebook, Notes, read_head};
 use crate::service_data::request::Head;
 use crate::service_data::rules::{TooOld, load_head_as};
 use crate::service_data::{Clients, DigestRecord, Fingerprint, Position, Rules, Time};
-use crate::shared::Traits;
+use crate::shared::{ServiceState, Traits};
 use crate::state_check::StoredVerdict;
 
 /// A state on disk is made durable this often, so that a restarted member has little to replay.
@@ -40,6 +40,15 @@ pub struct State<A> {
     pub(super) snapshot_digest: OnceLock<u64>,
     /// For a state on disk: the tracker of the store's metadata entries, and the time of the last sync.
     notebook: Option<(Notebook, Instant)>,
+}
+
+/// The parts of a [`Batch`] that do not come from the state.
+pub(super) struct BatchInput<'a> {
+    pub(super) vote: &'a Vote,
+    /// See [`Batch::is_trusted`].
+    pub(super) is_trusted: bool,
+    pub(super) service: &'a ServiceState,
+    pub(super) clients: &'a RwLock<Clients>,
 }
 
 pub(super) fn fingerprint_of<A: Application>(traits: Traits) -> fn(&[u8]) -> Fingerprint {
@@ -101,34 +110,30 @@ impl<A: Application> State<A> {
     /// Applies a decree's time, version and skipped commands to the state, before the decree's batch is
     /// applied.
     pub(super) fn enter(&mut self, decree: Decree, head: Head, skips: Vec<Position>) {
-        if head.time < self.time {
-            // Setting the time back shifts the clock by which idempotency keys expire, so the table of keys
-            // in the store must be rewritten.
-            if let Some((notebook, _)) = &mut self.notebook {
-                notebook.rewrite();
-            }
+        let turns_time_back = head.time < self.time;
+        let raises_version = head.version > self.rules.version;
+        // The store holds the rules, and the clock by which idempotency keys expire. Setting the time back
+        // shifts that clock.
+        let outdates_notes = turns_time_back || raises_version || !skips.is_empty();
+        if outdates_notes && let Some((notebook, _)) = &mut self.notebook {
+            notebook.rewrite();
         }
+
         self.snapshot_digest.take();
         self.decree = decree;
         self.time = head.time;
-        if head.version > self.rules.version || !skips.is_empty() {
-            if head.version > self.rules.version {
-                RareBranch::VersionRaised.reached();
-                tracing::info!(version = head.version, %decree, "the set has a new version of its service");
-            }
-            self.rules.version = self.rules.version.max(head.version);
-            self.rules.skipped.extend(skips);
-            if let Some((notebook, _)) = &mut self.notebook {
-                notebook.rewrite();
-            }
+        if raises_version {
+            RareBranch::VersionRaised.reached();
+            tracing::info!(version = head.version, %decree, "the set has a new version of its service");
+            self.rules.version = head.version;
         }
+        self.rules.skipped.extend(skips);
     }
 
     pub(super) fn apply(
         &mut self,
-        (vote, is_trusted): (&Vote, bool),
-        (host, service): (&impl CoreHost, &crate::shared::ServiceState),
-        clients: &RwLock<Clients>,
+        BatchInput { vote, is_trusted, service, clients }: BatchInput<'_>,
+        host: &impl CoreHost,
         applying: &mut dyn FnMut(Option<u32>),
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> io::Result<()> {
@@ -211,7 +216,10 @@ impl<A: Application> State<A> {
             let mut notebook = Notebook::default();
             let loading =
                 notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &clients);
-            application.as_store().map_or(Ok(()), |store| store.sync(loading))?;
+            if let Some(store) = application.as_store() {
+                store.sync(loading)?;
+            }
+
             let service = host.service();
             let mut from = Watched::new(from, &service);
             let loaded = application.load(&mut from);
@@ -225,12 +233,12 @@ impl<A: Application> State<A> {
         if let Some(store) = application.as_store() {
             // A store's own notes say what it holds, whether or not a checkpoint was loaded into it.
             let note = |key| store.note(key);
-            let notebook = &mut self.notebook;
-            let read;
-            (read, self.time, self.rules, clients) = Notebook::read(&note)?;
+            let notebook;
+            (notebook, self.time, self.rules, clients) = Notebook::read(&note)?;
             TooOld::check(self.rules.version, own_version)?;
-            *notebook = Some((read, host.now()));
-            self.decree = read_head(&note)?.0.decree;
+            self.notebook = Some((notebook, host.now()));
+            let (stored, ..) = read_head(&note)?;
+            self.decree = stored.decree;
         }
         application.loaded(self.rules.version);
         Ok(clients)

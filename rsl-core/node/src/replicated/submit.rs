@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rsl_core_protocol::types::Instant;
 
-use super::batch::{forgotten, repeated};
+use super::batch::{duplicate_outcome, refuse_if_evicted};
 use super::{Application, Core};
 use crate::service_data::clients::MAX_CLIENTS;
 use crate::service_data::{Fingerprint, Key, Kind, NoAnswer, RequestId, Time};
@@ -106,21 +106,22 @@ impl<A: Application> Core<A> {
     ) -> Result<(Kind, Option<Time>), TooEarly> {
         let version = self.version();
         if needs > version {
-            return Err(TooEarly::Version {
-                version,
-                may_rise: needs <= self.traits.version
-                    && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest),
-            });
-        } else if let Kind::Keyed(key) = &kind
+            let may_rise = needs <= self.traits.version
+                && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest);
+            return Err(TooEarly::Version { version, may_rise });
+        }
+        if let Kind::Keyed(key) = &kind
             && service.common_features.load(Ordering::Acquire) & key.feature() == 0
             && !self.clients().keys.uses_feature_of(key)
         {
             // The first such key in the log would stop any member whose release cannot read it [V7-62].
             let may_come = service.missing_features.load(Ordering::Acquire) & key.feature() == 0;
             return Err(TooEarly::Keys { may_come });
-        } else if self.admits_as_it_is(needs, kind) {
+        }
+        if self.admits_as_it_is(needs, kind) {
             return Ok((kind, None));
         }
+
         let (own, now) = clocks();
         let clock = service.clock.lock().ok_or(TooEarly::Clocks)?;
         let time = clock.time_for_request(own, now);
@@ -166,9 +167,13 @@ impl<A: Application> Core<A> {
         if !self.is_recovered() {
             return Submission::Recovering;
         }
-        repeated(&clients, (id, fingerprint))
-            .or_else(|| forgotten(id, clients.forgotten_up_to(id.client)).map(Err))
-            .map_or_else(|| Submission::Submitted(submit()), Submission::Known)
+        if let Some(outcome) = duplicate_outcome(&clients, id, fingerprint) {
+            return Submission::Known(outcome);
+        }
+        if let Some(refusal) = refuse_if_evicted(id, clients.forgotten_up_to(id.client)) {
+            return Submission::Known(Err(refusal));
+        }
+        Submission::Submitted(submit())
     }
 
     /// Starts a write that will be forwarded to the leader, and returns its retry state. `timeout` covers all
@@ -179,10 +184,12 @@ impl<A: Application> Core<A> {
     /// execution, because the members may disagree on which clients were evicted before the first request of
     /// [`Kind::Checked`].
     pub fn begin_forwarding(&self, kind: Kind, timeout: Duration) -> Result<Retries, NoAnswer> {
-        if let Kind::Checked(id) = kind {
-            forgotten(id, self.clients().forgotten_up_to(id.client)).map_or(Ok(()), Err)?;
+        if let Kind::Checked(id) = kind
+            && let Some(refusal) = refuse_if_evicted(id, self.clients().forgotten_up_to(id.client))
+        {
+            return Err(refusal);
         }
-        Ok(Retries { is_once: kind != Kind::Command, timeout, may_be_executed: false })
+        Ok(Retries { is_deduplicated: kind != Kind::Command, timeout, may_be_executed: false })
     }
 }
 
@@ -232,7 +239,7 @@ pub enum Next {
 #[derive(Clone, Debug)]
 pub struct Retries {
     /// True if the write has a request number or an idempotency key, so that a retry cannot apply it twice.
-    is_once: bool,
+    is_deduplicated: bool,
     timeout: Duration,
     may_be_executed: bool,
 }
@@ -249,7 +256,7 @@ impl Retries {
         let has_time = elapsed < self.timeout;
         match failure {
             Failure::NotTaken if has_time => Next::Retry,
-            Failure::Unknown if has_time && self.is_once => {
+            Failure::Unknown if has_time && self.is_deduplicated => {
                 self.may_be_executed = true;
                 Next::Retry
             }
@@ -329,8 +336,8 @@ mod tests {
     #[test]
     fn only_a_numbered_write_is_retried_when_it_may_be_executed() {
         let (early, timeout) = (Duration::ZERO, Duration::from_secs(1));
-        let mut plain = Retries { is_once: false, timeout, may_be_executed: false };
-        let mut numbered = Retries { is_once: true, ..plain };
+        let mut plain = Retries { is_deduplicated: false, timeout, may_be_executed: false };
+        let mut numbered = Retries { is_deduplicated: true, ..plain };
         for (failure, elapsed, next) in [
             (Failure::NotTaken, early, [Next::Retry, Next::Retry]),
             (Failure::NotTaken, timeout, [Next::Fail, Next::Fail]),

@@ -57,7 +57,7 @@ struct Client {
     fingerprint: Option<Fingerprint>,
     /// The value of the counter `Clients::requests` at the client's last request. It orders the clients by
     /// last use.
-    used: u64,
+    last_use: u64,
 }
 
 impl Client {
@@ -75,7 +75,7 @@ pub struct Clients {
     /// Counts the requests, to give each client its place in `by_use`.
     requests: u64,
     answer_bytes: usize,
-    /// No answer bytes are kept for clients whose `used` is below this value.
+    /// No answer bytes are kept for clients whose `last_use` is below this value.
     answers_from: u64,
     /// The clients that were evicted since the first `Kind::Checked` request, or all if there was none yet.
     forgotten: Forgotten,
@@ -123,14 +123,17 @@ impl Forgotten {
         into.write_u8(self.floor.is_some().into())?;
         into.write_u64::<LE>(self.floor.unwrap_or_default())?;
         into.write_u64::<LE>(self.last.len() as u64)?;
-        self.last
-            .iter()
-            .flat_map(|(client, last)| [*client, *last])
-            .try_for_each(|value| into.write_u64::<LE>(value))
+        for (client, number) in &self.last {
+            into.write_u64::<LE>(*client)?;
+            into.write_u64::<LE>(*number)?;
+        }
+        Ok(())
     }
 
     fn load(from: &mut dyn Read) -> io::Result<Forgotten> {
-        let floor = (from.read_u8()? != 0).then_some(from.read_u64::<LE>()?);
+        let has_floor = from.read_u8()? != 0;
+        let floor = from.read_u64::<LE>()?;
+        let floor = has_floor.then_some(floor);
         let mut forgotten = Forgotten { last: BTreeMap::new(), floor };
         for _ in 0..read_count(from, MAX_FORGOTTEN)? {
             forgotten.add(from.read_u64::<LE>()?, from.read_u64::<LE>()?);
@@ -139,10 +142,10 @@ impl Forgotten {
     }
 }
 
-fn read_count(from: &mut dyn Read, most: usize) -> io::Result<u64> {
+fn read_count(from: &mut dyn Read, limit: usize) -> io::Result<u64> {
     let count = from.read_u64::<LE>()?;
-    if count > most as u64 {
-        return Err(io::Error::other(format!("{count} clients, at most {most} are kept")));
+    if count > limit as u64 {
+        return Err(io::Error::other(format!("{count} clients, at most {limit} are kept")));
     }
     Ok(count)
 }
@@ -176,7 +179,9 @@ impl Clients {
 
     /// Sets the fingerprint of the client's last request.
     pub(crate) fn set_fingerprint(&mut self, client: u64, fingerprint: Option<Fingerprint>) {
-        self.clients.entry(client).and_modify(|known| known.fingerprint = fingerprint);
+        if let Some(known) = self.clients.get_mut(&client) {
+            known.fingerprint = fingerprint;
+        }
     }
 
     /// Reads one client record. If two consecutive records have the same client and number, the first holds
@@ -235,7 +240,9 @@ impl Clients {
     /// tracking has already started.
     pub(crate) fn begin_checking(&mut self) -> bool {
         let is_first = self.earlier.is_none();
-        self.earlier.get_or_insert_with(|| std::mem::take(&mut self.forgotten));
+        if is_first {
+            self.earlier = Some(std::mem::take(&mut self.forgotten));
+        }
         is_first
     }
 
@@ -256,25 +263,25 @@ impl Clients {
     pub(crate) fn answered(&mut self, client: u64, number: u64, answer: Option<Vec<u8>>) {
         let answer = answer.filter(|answer| answer.len() <= MAX_ANSWER_BYTES).map(Vec::into_boxed_slice);
         self.requests += 1;
-        let known = Client { number, answer, fingerprint: None, used: self.requests };
+        let known = Client { number, answer, fingerprint: None, last_use: self.requests };
         self.answer_bytes += known.answer_len();
-        self.by_use.insert(known.used, client);
+        self.by_use.insert(known.last_use, client);
         if let Some(before) = self.clients.insert(client, known) {
-            self.by_use.remove(&before.used);
+            self.by_use.remove(&before.last_use);
             self.answer_bytes -= before.answer_len();
         }
         if self.clients.len() > MAX_CLIENTS
             && let Some((_, client)) = self.by_use.pop_first()
-            && let Some(silent) = self.clients.remove(&client)
+            && let Some(evicted) = self.clients.remove(&client)
         {
-            self.answer_bytes -= silent.answer_len();
-            self.forgotten.add(client, silent.number);
+            self.answer_bytes -= evicted.answer_len();
+            self.forgotten.add(client, evicted.number);
         }
         while self.answer_bytes > MAX_ANSWER_BYTES
-            && let Some((used, client)) = self.by_use.range(self.answers_from..).next()
+            && let Some((last_use, client)) = self.by_use.range(self.answers_from..).next()
             && let Some(oldest) = self.clients.get_mut(client)
         {
-            self.answers_from = used + 1;
+            self.answers_from = last_use + 1;
             self.answer_bytes -= oldest.answer_len();
             oldest.answer.take_if(|answer| !answer.is_empty());
         }
@@ -291,7 +298,9 @@ impl Clients {
             into.write_all(MAGIC_TIME)?;
             into.write_u64::<LE>(time.0)?;
             into.write_u8(self.earlier.is_some().into())?;
-            self.earlier.iter().try_for_each(|earlier| earlier.save(into))?;
+            if let Some(earlier) = &self.earlier {
+                earlier.save(into)?;
+            }
         }
         let has_forgotten = self.forgotten != Forgotten::default();
         into.write_all(if has_forgotten { MAGIC_FORGOTTEN } else { MAGIC })?;
@@ -302,8 +311,11 @@ impl Clients {
         into.write_u64::<LE>((self.clients.len() + fingerprints - left_out) as u64)?;
         for client in self.by_use.values() {
             let known = &self.clients[client];
-            let fingerprint = if left_out == 0 { known.fingerprint } else { None };
-            left_out -= usize::from(fingerprint != known.fingerprint);
+            let mut fingerprint = known.fingerprint;
+            if left_out > 0 && fingerprint.is_some() {
+                fingerprint = None;
+                left_out -= 1;
+            }
             write_records(
                 RequestId { client: *client, number: known.number },
                 fingerprint.map(|fingerprint| fingerprint.stored),
@@ -327,7 +339,9 @@ impl Clients {
         }
         if magic == *MAGIC_TIME {
             time = Time(from.read_u64::<LE>()?);
-            clients.earlier = (from.read_u8()? != 0).then(|| Forgotten::load(from)).transpose()?;
+            if from.read_u8()? != 0 {
+                clients.earlier = Some(Forgotten::load(from)?);
+            }
             from.read_exact(&mut magic)?;
         }
         if magic != *MAGIC && magic != *MAGIC_FORGOTTEN {
@@ -353,12 +367,14 @@ pub(crate) fn write_records(
     answer: Option<&[u8]>,
     into: &mut dyn Write,
 ) -> io::Result<()> {
-    let fingerprint = fingerprint.map(u64::to_le_bytes);
-    for bytes in fingerprint.iter().map(|bytes| Some(&bytes[..])).chain([answer]) {
+    let mut write_record = |bytes: Option<&[u8]>| {
         into.write_all([id.client, id.number].map(u64::to_le_bytes).as_flattened())?;
-        write_bytes(bytes, into)?;
+        write_bytes(bytes, into)
+    };
+    if let Some(fingerprint) = fingerprint {
+        write_record(Some(&fingerprint.to_le_bytes()))?;
     }
-    Ok(())
+    write_record(answer)
 }
 
 /// Encodes an idempotency key for the metadata in a store. `time` is the time of the batch that applied the
@@ -384,15 +400,15 @@ pub(crate) fn write_bytes(bytes: Option<&[u8]>, into: &mut dyn Write) -> io::Res
     into.write_all(bytes.unwrap_or_default())
 }
 
-/// Reads an answer of this length, and keeps at most `most` bytes of it.
-pub(crate) fn read_bytes(length: u64, most: u64, from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
+/// Reads an answer of this length, and keeps at most `limit` bytes of it.
+pub(crate) fn read_bytes(length: u64, limit: u64, from: &mut dyn Read) -> io::Result<Option<Vec<u8>>> {
     if length == UNKNOWN_ANSWER {
         return Ok(None);
     }
     // The buffer grows as bytes arrive, so that a wrong length reserves no memory.
     let mut bytes = from.take(length);
     let mut answer = Vec::with_capacity(length.min(4096) as usize);
-    (&mut bytes).take(most).read_to_end(&mut answer)?;
+    (&mut bytes).take(limit).read_to_end(&mut answer)?;
     if bytes.limit() > 0 {
         io::copy(&mut bytes, &mut io::sink())?;
     }

@@ -61,8 +61,12 @@ impl DigestRecord {
             _ => return None,
         }
         .map(u32::from_le_bytes);
-        let basis = *[Basis::Majority, Basis::OlderBuild(version), Basis::Operator]
-            .get(usize::try_from(basis).ok()?)?;
+        let basis = match basis {
+            0 => Basis::Majority,
+            1 => Basis::OlderBuild(version),
+            2 => Basis::Operator,
+            _ => return None,
+        };
         let decree = Decree(u64::from_le_bytes(*decree));
         let digest = u64::from_le_bytes(*digest);
         Some(DigestRecord { decree, digest, since, scheme, basis })

@@ -60,32 +60,38 @@ impl Fingerprint {
     /// Computes the fingerprint of a command. The command is hashed as JSON if possible, and otherwise as
     /// plain bytes.
     pub fn of(command: &[u8]) -> Fingerprint {
-        let stored = fingerprint(command);
+        let stored = stored_hash(command);
         // An encoded `Option` has the byte 1 before its value, so skip that byte to find the JSON. The
         // `stored` hash treats such a command as plain bytes, and therefore depends on the order of the
         // fields.
         let json = command.strip_prefix(&[1]).unwrap_or(command);
-        match matches!(json.first(), Some(b'{' | b'[')).then(|| loosely(json)).flatten() {
-            Some((loose, fields, has_other_forms)) => Fingerprint {
-                fields,
-                ..Fingerprint::new(stored, loose, has_other_forms || json.len() < command.len())
-            },
-            None => Fingerprint::new(stored, stored, false),
+        if !starts_like_json(json) {
+            return Fingerprint::new(stored, stored, false);
         }
+        let Some(LooseHash { hash, fields, has_other_forms }) = loose_hash(json) else {
+            return Fingerprint::new(stored, stored, false);
+        };
+        let is_in_option = json.len() < command.len();
+        Fingerprint { fields, ..Fingerprint::new(stored, hash, has_other_forms || is_in_option) }
     }
 
     /// The fingerprint of a command whose bytes may come in any order.
     pub(crate) fn of_unordered(command: &[u8]) -> Fingerprint {
         let sum = command.iter().fold(0, |sum: u64, byte| sum.wrapping_add(mix(1, (*byte).into())));
-        Fingerprint::new(fingerprint(command), sum, true)
+        Fingerprint::new(stored_hash(command), sum, true)
     }
 
     /// Whether the repeated request certainly has a different command from the first request.
     pub(crate) fn contradicts(self, repeat: Fingerprint) -> bool {
         let has_other_fields = self.fields.is_part_of(repeat.fields) || repeat.fields.is_part_of(self.fields);
-        self.stored != repeat.stored
-            && !has_other_fields
-            && self.loose.map_or(!repeat.has_other_forms, |loose| Some(loose) != repeat.loose)
+        if self.stored == repeat.stored || has_other_fields {
+            return false;
+        }
+        match self.loose {
+            Some(loose) => Some(loose) != repeat.loose,
+            // Only the stored hashes can be compared, and they may differ between forms of one command.
+            None => !repeat.has_other_forms,
+        }
     }
 }
 
@@ -105,7 +111,7 @@ const EMPTY: [&str; 10] = [
 
 /// A JSON array or object whose closing bracket has not been read yet.
 #[derive(Default)]
-struct Open {
+struct Container {
     /// The sum of the items' hashes, which does not depend on their order.
     sum: u64,
     items: usize,
@@ -113,44 +119,59 @@ struct Open {
     name: Option<u64>,
 }
 
-/// A hash of JSON that ignores all order, and all fields that are zero, empty or `null`. Also returns a
-/// summary of the fields, and says whether the hash has left anything out. `None` if the brackets and quotes
-/// do not match.
-fn loosely(json: &[u8]) -> Option<(u64, Fields, bool)> {
-    let mut open = Vec::<Open>::new();
-    let mut rest = json;
+/// A hash of JSON that ignores all order, and all fields that are zero, empty or `null`.
+struct LooseHash {
+    hash: u64,
+    fields: Fields,
+    /// The hash has ignored something.
+    has_other_forms: bool,
+}
+
+const fn starts_like_json(bytes: &[u8]) -> bool {
+    matches!(bytes.first(), Some(b'{' | b'['))
+}
+
+/// Hashes JSON loosely. `None` if the brackets and quotes do not match.
+fn loose_hash(json: &[u8]) -> Option<LooseHash> {
+    let mut open = Vec::<Container>::new();
+    let mut unread = json;
     let mut has_other_forms = false;
     let mut fields = Fields::default();
     loop {
-        rest = &rest[rest.iter().position(|byte| !matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n'))?..];
-        let is_token = !matches!(rest[0], b'}' | b']');
+        unread =
+            &unread[unread.iter().position(|byte| !matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n'))?..];
+        let is_token = !matches!(unread[0], b'}' | b']');
         // Hash the next token, or the array or object that ends here. An empty value has the hash 0.
-        let value = match rest[0] {
+        let value = match unread[0] {
             b'{' | b'[' if open.len() == MAX_DEPTH => return None,
             b'{' | b'[' => {
-                open.push(Open::default());
-                rest = &rest[1..];
+                open.push(Container::default());
+                unread = &unread[1..];
                 continue;
             }
             end @ (b'}' | b']') => {
-                let Open { sum, items, .. } = open.pop()?;
+                let Container { sum, items, .. } = open.pop()?;
                 has_other_forms |= end == b']' && items > 1;
-                rest = &rest[1..];
+                unread = &unread[1..];
                 sum
             }
             _ => {
-                let token = rest.split_off(..token_length(rest)?)?;
+                let token = unread.split_off(..token_length(unread)?)?;
                 let is_empty = EMPTY.iter().any(|empty| empty.as_bytes() == token);
                 if is_empty { 0 } else { token.iter().fold(1, |hash, byte| mix(hash, (*byte).into())) }
             }
         };
         let Some(parent) = open.last_mut() else {
-            return rest.trim_ascii().is_empty().then_some((value, fields, has_other_forms));
+            return unread.trim_ascii().is_empty().then_some(LooseHash {
+                hash: value,
+                fields,
+                has_other_forms,
+            });
         };
         // A token before a colon is a field's name. The top six bits of a hash select its bit in `fields`.
-        if let Some(after) = rest.trim_ascii_start().strip_prefix(b":") {
+        if let Some(after) = unread.trim_ascii_start().strip_prefix(b":") {
             parent.name = Some(value);
-            rest = after;
+            unread = after;
             fields.names |= 1 << (value >> 58);
             continue;
         }
@@ -171,19 +192,25 @@ fn token_length(json: &[u8]) -> Option<usize> {
         return json.iter().position(|byte| b",:]} \t\r\n".contains(byte)).filter(|length| *length > 0);
     };
     let mut is_escaped = false;
-    let is_end = |byte: &u8| {
-        let is_end = !is_escaped && *byte == b'"';
-        is_escaped = !is_escaped && *byte == b'\\';
-        is_end
-    };
-    text.iter().position(is_end).map(|length| length + 2)
+    for (index, &byte) in text.iter().enumerate() {
+        if byte == b'"' && !is_escaped {
+            // Count both quotes.
+            return Some(index + 2);
+        }
+        is_escaped = !is_escaped && byte == b'\\';
+    }
+    None
 }
 
 /// A hash of a command. In JSON the order of an object's members does not count, because another process may
 /// write a map in another order. Checkpoints store the hash, so this function must never change.
-fn fingerprint(command: &[u8]) -> u64 {
-    let as_json = matches!(command.first(), Some(b'{' | b'[')).then(|| of_json(command.trim_ascii_end()));
-    as_json.flatten().unwrap_or_else(|| checksum(command))
+fn stored_hash(command: &[u8]) -> u64 {
+    if starts_like_json(command)
+        && let Some(hash) = json_hash(command.trim_ascii_end())
+    {
+        return hash;
+    }
+    checksum(command)
 }
 
 const fn mix(hash: u64, more: u64) -> u64 {
@@ -191,40 +218,55 @@ const fn mix(hash: u64, more: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
+/// An opening bracket whose closing bracket [`json_hash`] has not read yet.
+enum Bracket {
+    Array,
+    Object { hash_before: u64, sum_of_fields: u64 },
+}
+
 /// Hashes JSON. `None` unless the brackets and quotes match.
-fn of_json(json: &[u8]) -> Option<u64> {
-    // For each open JSON object: the hash of the input before the object, and the sum of its fields' hashes
-    // so far. `None` for an array.
-    let mut open: Vec<Option<(u64, u64)>> = Vec::new();
+fn json_hash(json: &[u8]) -> Option<u64> {
+    let mut open: Vec<Bracket> = Vec::new();
     let mut hash = 0;
-    let mut is_text = false;
+    let mut is_in_string = false;
     let mut is_escaped = false;
     for &byte in json {
         hash = match byte {
-            _ if is_text => {
-                is_text = is_escaped || byte != b'"';
+            _ if is_in_string => {
+                is_in_string = is_escaped || byte != b'"';
                 is_escaped = !is_escaped && byte == b'\\';
                 mix(hash, byte.into())
             }
             b'{' | b'[' if open.len() == MAX_DEPTH => return None,
             b'{' => {
-                open.push(Some((hash, 0)));
+                open.push(Bracket::Object { hash_before: hash, sum_of_fields: 0 });
                 0
             }
-            b',' if let Some(Some((_, sum))) = open.last_mut() => {
-                *sum = sum.wrapping_add(hash);
+            b',' if let Some(Bracket::Object { sum_of_fields, .. }) = open.last_mut() => {
+                *sum_of_fields = sum_of_fields.wrapping_add(hash);
                 0
             }
-            b'}' => open.pop()?.map(|(before, sum)| mix(before, sum.wrapping_add(hash)))?,
-            b']' if open.pop()?.is_some() => return None,
+            b'}' => match open.pop()? {
+                Bracket::Object { hash_before, sum_of_fields } => {
+                    mix(hash_before, sum_of_fields.wrapping_add(hash))
+                }
+                Bracket::Array => return None,
+            },
+            b'[' => {
+                open.push(Bracket::Array);
+                mix(hash, byte.into())
+            }
+            b']' => match open.pop()? {
+                Bracket::Array => mix(hash, byte.into()),
+                Bracket::Object { .. } => return None,
+            },
             _ => {
-                open.extend((byte == b'[').then_some(None));
-                is_text = byte == b'"';
+                is_in_string = byte == b'"';
                 mix(hash, byte.into())
             }
         };
     }
-    (open.is_empty() && !is_text).then_some(hash)
+    (open.is_empty() && !is_in_string).then_some(hash)
 }
 
 #[cfg(test)]
@@ -275,13 +317,13 @@ mod tests {
             ("text", "text ", false),
         ] {
             assert_eq!(
-                fingerprint(one.as_bytes()) == fingerprint(other.as_bytes()),
+                stored_hash(one.as_bytes()) == stored_hash(other.as_bytes()),
                 is_same,
                 "{one} {other}"
             );
         }
         let deep = ["[".repeat(1000), "]".repeat(1000)].concat();
-        assert_eq!(fingerprint(deep.as_bytes()), checksum(deep.as_bytes()));
-        assert_eq!(fingerprint(br#"{"a":[1],"b":2}"#), 16_112_275_048_746_826_570);
+        assert_eq!(stored_hash(deep.as_bytes()), checksum(deep.as_bytes()));
+        assert_eq!(stored_hash(br#"{"a":[1],"b":2}"#), 16_112_275_048_746_826_570);
     }
 }

@@ -28,14 +28,14 @@ impl Key {
     }
 
     /// Adjusts the idempotency key so that a slow clock cannot make it expire early. `written` is the
-    /// request's timestamp, `latest` is the latest plausible time, and `of_set` is the time of the set. The
-    /// request counts as written at `latest`.
+    /// request's timestamp, `latest` is the latest plausible time, and `time_of_set` is the time of the set.
+    /// The request counts as written at `latest`.
     ///
     /// Every release measures retention by the time of the set, which jumps forward when a majority has
     /// correct clocks again. So the retention is extended by the amount that the time of the set may be
     /// behind.
-    pub(crate) fn written_at(self, written: Time, latest: Time, of_set: Time) -> Key {
-        let start = of_set.min(latest).max(written);
+    pub(crate) fn written_at(self, written: Time, latest: Time, time_of_set: Time) -> Key {
+        let start = time_of_set.min(latest).max(written);
         Key {
             retention: self.retention.saturating_add(latest.0.saturating_sub(start.0)),
             turned_back: self.turned_back.saturating_add(start.0 - written.0),
@@ -136,11 +136,12 @@ impl Keys {
 
     /// Whether one more key would exceed the limit, even after the expired keys are dropped.
     fn is_full(&self, key: Key, now: u64) -> bool {
-        let most = usize::try_from(key.memory / KEY_COST).unwrap_or(usize::MAX);
-        let excess = (self.known.len() + 1).saturating_sub(most);
-        let ended = ..=(now, [u64::MAX; 2]);
-        let ended = self.answered.range(ended).map(|(expiry, _)| expiry).chain(self.unanswered.range(ended));
-        ended.take(excess).count() < excess
+        let max_keys = usize::try_from(key.memory / KEY_COST).unwrap_or(usize::MAX);
+        let excess = (self.known.len() + 1).saturating_sub(max_keys);
+        let until_now = ..=(now, [u64::MAX; 2]);
+        let expired =
+            self.answered.range(until_now).map(|(expiry, _)| expiry).chain(self.unanswered.range(until_now));
+        expired.take(excess).count() < excess
     }
 
     /// Stores the key and the answer of a new request, and drops the expired keys. [`find`](Self::find) must
@@ -152,6 +153,24 @@ impl Keys {
         answer: Option<&[u8]>,
     ) {
         let now = self.clock(time);
+        self.drop_expired(now);
+
+        // Answers may use half of the memory. Beyond that, those that expire first are dropped, but their
+        // keys stay.
+        let max_answer_bytes = key.memory / 2;
+        let answer = answer.filter(|answer| answer.len() as u64 <= max_answer_bytes).map(Box::from);
+        let until = now.saturating_add(key.retention);
+        let request = key.request.map(Box::new);
+        self.insert(key.hash, FirstUse { until, command: fingerprint, request }, answer);
+        while self.answer_bytes > max_answer_bytes
+            && let Some((expiry, answer)) = self.answered.pop_first()
+        {
+            self.answer_bytes -= answer.len() as u64;
+            self.unanswered.insert(expiry);
+        }
+    }
+
+    fn drop_expired(&mut self, now: u64) {
         while let Some(first) = self.answered.first_entry().filter(|first| first.key().0 <= now) {
             let ((_, hash), answer) = first.remove_entry();
             self.answer_bytes -= answer.len() as u64;
@@ -160,19 +179,6 @@ impl Keys {
         while let Some((_, hash)) = self.unanswered.first().copied().filter(|(until, _)| *until <= now) {
             self.unanswered.pop_first();
             self.known.remove(&hash);
-        }
-        // Answers may use half of the memory. Beyond that, those that expire first are dropped, but their
-        // keys stay.
-        let room = key.memory / 2;
-        let answer = answer.filter(|answer| answer.len() as u64 <= room).map(Box::from);
-        let until = now.saturating_add(key.retention);
-        let request = key.request.map(Box::new);
-        self.insert(key.hash, FirstUse { until, command: fingerprint, request }, answer);
-        while self.answer_bytes > room
-            && let Some((expiry, answer)) = self.answered.pop_first()
-        {
-            self.answer_bytes -= answer.len() as u64;
-            self.unanswered.insert(expiry);
         }
     }
 
@@ -186,7 +192,9 @@ impl Keys {
                 self.answer_bytes += answer.len() as u64;
                 self.answered.insert(expiry, answer);
             }
-            None => drop(self.unanswered.insert(expiry)),
+            None => {
+                self.unanswered.insert(expiry);
+            }
         }
     }
 
@@ -306,19 +314,23 @@ mod tests {
     /// The right time is 1000, and the request has the time of a slow clock [V7-62].
     #[test]
     fn a_slow_clock_neither_ends_nor_prolongs_a_key() {
-        for of_set in [0, 100, 500, 1000] {
+        for time_of_set in [0, 100, 500, 1000] {
             let (mut keys, written) = (Keys::default(), Time(100));
-            let request = (key(1).0.written_at(written, Time(1000), Time(of_set)), 7.into());
-            let time = written.max(Time(of_set));
-            assert_eq!(keys.find(request, written, time), None, "{of_set}");
+            let request = (key(1).0.written_at(written, Time(1000), Time(time_of_set)), 7.into());
+            let time = written.max(Time(time_of_set));
+            assert_eq!(keys.find(request, written, time), None, "{time_of_set}");
             keys.remember(request, time, Some(b"one"));
-            assert_eq!(keys.find(key(1), Time(1009), Time(1009)), Some(Ok(&b"one"[..])), "{of_set}");
-            assert_eq!(keys.find(key(1), Time(1010), Time(1010)), None, "{of_set}");
-            assert_eq!(keys.find(request, written, Time(1010)), Some(Err(NoAnswer::KeyExpired)), "{of_set}");
+            assert_eq!(keys.find(key(1), Time(1009), Time(1009)), Some(Ok(&b"one"[..])), "{time_of_set}");
+            assert_eq!(keys.find(key(1), Time(1010), Time(1010)), None, "{time_of_set}");
+            assert_eq!(
+                keys.find(request, written, Time(1010)),
+                Some(Err(NoAnswer::KeyExpired)),
+                "{time_of_set}"
+            );
         }
         // If the time is certain, the key stays as it is.
-        for of_set in [0, 100, 9000] {
-            assert_eq!(key(1).0.written_at(Time(100), Time(100), Time(of_set)), key(1).0);
+        for time_of_set in [0, 100, 9000] {
+            assert_eq!(key(1).0.written_at(Time(100), Time(100), Time(time_of_set)), key(1).0);
         }
     }
 

@@ -208,10 +208,12 @@ impl Kind {
             Kind::ResetTime => (RESET_TIME, None),
         };
         into.put_u8(if time.is_some() { byte | TIMED } else { byte });
-        let numbers =
-            time.map(|time| time.0).into_iter().chain(id.into_iter().flat_map(|id| [id.client, id.number]));
-        for number in numbers {
-            into.put_u64_le(number);
+        if let Some(time) = time {
+            into.put_u64_le(time.0);
+        }
+        if let Some(id) = id {
+            into.put_u64_le(id.client);
+            into.put_u64_le(id.number);
         }
         match self {
             Kind::Check { is_demanded } => into.put_slice(if is_demanded { DEMANDED_CHECK } else { CHECK }),

@@ -31,9 +31,11 @@ impl Rules {
         into.write_all(MAGIC)?;
         into.write_u32::<LE>(self.version)?;
         into.write_u64::<LE>(self.skipped.len() as u64)?;
-        self.skipped.iter().try_for_each(|at| {
-            into.write_u64::<LE>(at.decree.0).and_then(|()| into.write_u32::<LE>(at.index))
-        })
+        for position in &self.skipped {
+            into.write_u64::<LE>(position.decree.0)?;
+            into.write_u32::<LE>(position.index)?;
+        }
+        Ok(())
     }
 
     /// Like [`save`](Self::save), but also writes the version `build` if it is newer than the set's version.
@@ -49,16 +51,16 @@ impl Rules {
     /// Reads the `Rules` at the start of a checkpoint, and also returns a reader for the rest. `build` is
     /// this build's version of the service.
     fn load(from: &mut dyn Read, build: u32) -> io::Result<(Rules, impl Read)> {
-        let mut first = vec![0; MAGIC.len()];
+        let mut magic = vec![0; MAGIC.len()];
         let mut rules = Rules::default();
         let mut saved_by = 0;
-        from.read_exact(&mut first)?;
-        if first == SAVED_BY {
+        from.read_exact(&mut magic)?;
+        if magic == SAVED_BY {
             saved_by = from.read_u32::<LE>()?;
-            from.read_exact(&mut first)?;
+            from.read_exact(&mut magic)?;
         }
-        if first == MAGIC {
-            first.clear();
+        if magic == MAGIC {
+            magic.clear();
             rules.version = from.read_u32::<LE>()?;
             for _ in 0..from.read_u64::<LE>()? {
                 rules
@@ -70,7 +72,8 @@ impl Rules {
         if saved_by > build {
             return Err(io::Error::other(OfNewerBuild { saved_by, build }));
         }
-        Ok((rules, io::Cursor::new(first).chain(from)))
+        // Unless `magic` began the rules, it belongs to the next section and is read again.
+        Ok((rules, io::Cursor::new(magic).chain(from)))
     }
 }
 
@@ -88,9 +91,9 @@ pub(crate) fn load_head_as(build: u32, from: &mut dyn Read) -> io::Result<(Rules
 /// The version of the build that has saved this state, if that version was higher than the set's at the time.
 /// Otherwise 0.
 pub fn saved_by(from: &mut dyn Read) -> io::Result<u32> {
-    let mut first = Vec::new();
-    from.take(SAVED_BY.len() as u64).read_to_end(&mut first)?;
-    if first == SAVED_BY { from.read_u32::<LE>() } else { Ok(0) }
+    let mut magic = Vec::new();
+    from.take(SAVED_BY.len() as u64).read_to_end(&mut magic)?;
+    if magic == SAVED_BY { from.read_u32::<LE>() } else { Ok(0) }
 }
 
 /// A newer build has saved the state before the version of the set rose.

@@ -7,12 +7,12 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The maximum tracked depth of nested callbacks. Callbacks nest when a callback starts, replays or unloads
 /// another replica. Beyond this depth, the thread is assumed to be inside a callback of every replica.
-const MOST_NESTED: usize = 16;
+const MAX_DEPTH: usize = 16;
 
 // These thread-local variables have no destructor, so they can still be read while the process exits.
 thread_local! {
     static DEPTH: Cell<usize> = const { Cell::new(0) };
-    static REPLICAS: [Cell<usize>; MOST_NESTED] = const { [const { Cell::new(0) }; MOST_NESTED] };
+    static REPLICAS: [Cell<usize>; MAX_DEPTH] = const { [const { Cell::new(0) }; MAX_DEPTH] };
 }
 
 /// Orders callbacks as section 18 of the protocol specification requires: an exclusive callback overlaps no
@@ -55,8 +55,11 @@ impl CallbackLock {
     /// overlap all others.
     pub fn unlocked(&self) -> Inside {
         let depth = DEPTH.replace(DEPTH.get() + 1);
-        REPLICAS
-            .with(|replicas| replicas.get(depth).map(|place| place.set(Arc::as_ptr(&self.replica).addr())));
+        REPLICAS.with(|replicas| {
+            if let Some(slot) = replicas.get(depth) {
+                slot.set(Arc::as_ptr(&self.replica).addr());
+            }
+        });
         Inside(())
     }
 

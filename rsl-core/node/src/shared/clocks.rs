@@ -92,9 +92,9 @@ impl MajorityClock {
     /// Returns the latest plausible wall-clock time at `now`, but no earlier than the request's timestamp,
     /// `time`. Returns `None` if no clock can be trusted.
     pub(crate) fn latest(self, time: Time, now: Instant) -> Option<Time> {
-        let is_later =
-            |latest: &Time| Duration::from_micros(latest.0.saturating_sub(time.0)) > CLOCK_TOLERANCE;
-        Some(Some(self.latest?.shows(now)).filter(is_later).unwrap_or(time))
+        let latest = self.latest?.shows(now);
+        let lead = Duration::from_micros(latest.0.saturating_sub(time.0));
+        Some(if lead > CLOCK_TOLERANCE { latest } else { time })
     }
 }
 
@@ -109,21 +109,21 @@ pub(crate) struct LatestClock {
 }
 
 impl LatestClock {
-    /// Returns the clocks to compare: `others`, plus `as_own` copies of the local clock `own`. If `others`
+    /// Returns the clocks to compare: `others`, plus `own_count` copies of the local clock `own`. If `others`
     /// has fewer than `quorum` clocks, they may all be slow, so even a non-voting member adds its local
     /// clock.
-    pub(crate) fn clocks(others: &[Offset], (own, as_own): (Offset, usize), quorum: usize) -> Vec<Offset> {
-        let count = if others.len() < quorum { as_own.max(1) } else { as_own };
+    pub(crate) fn clocks(others: &[Offset], (own, own_count): (Offset, usize), quorum: usize) -> Vec<Offset> {
+        let count = if others.len() < quorum { own_count.max(1) } else { own_count };
         others.iter().copied().chain(std::iter::repeat_n(own, count)).collect()
     }
 
     /// Returns the latest plausible clock, or `None` if the clocks are far apart and it is unknown which is
-    /// wrong. `clocks` holds the voters' known clocks, and `of_set` is the time of the set.
+    /// wrong. `clocks` holds the voters' known clocks, and `time_of_set` is the time of the set.
     pub(crate) fn among(
         &mut self,
         mut clocks: Vec<Offset>,
         quorum: usize,
-        of_set: Time,
+        time_of_set: Time,
         now: Instant,
     ) -> Option<Offset> {
         clocks.sort_unstable();
@@ -136,12 +136,12 @@ impl LatestClock {
         if quorum > 1 && earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
             self.agreed = Some((latest, now));
         }
-        let after = |known: Offset, lead: Duration| Offset(known.0 + lead.as_micros().cast_signed());
+        let advanced = |known: Offset, lead: Duration| Offset(known.0 + lead.as_micros().cast_signed());
         match self.agreed {
-            Some((agreed, at)) if quorum > 1 => Some(latest.min(after(agreed, now.since(at) / MAX_GAIN))),
+            Some((agreed, at)) if quorum > 1 => Some(latest.min(advanced(agreed, now.since(at) / MAX_GAIN))),
             _ => {
-                let reached = Offset::of(of_set, now).max(*earliest.unwrap_or(&clocks[0]));
-                (latest <= after(reached, MAX_LEAD)).then_some(latest)
+                let reached = Offset::of(time_of_set, now).max(*earliest.unwrap_or(&clocks[0]));
+                (latest <= advanced(reached, MAX_LEAD)).then_some(latest)
             }
         }
     }
@@ -205,8 +205,8 @@ mod tests {
         let far_apart = vec![Offset(1 << 40), Offset(1 << 50)];
         assert_eq!(LatestClock::default().among(far_apart, 2, Time(0), Instant(0)), None);
         // The time in the log shows that the earlier clock is slow.
-        let (clocks, of_set) = (vec![Offset(0), Offset(1 << 50)], Time((1 << 50) - 9000));
-        assert_eq!(LatestClock::default().among(clocks, 2, of_set, Instant(0)), Some(Offset(1 << 50)));
+        let (clocks, time_of_set) = (vec![Offset(0), Offset(1 << 50)], Time((1 << 50) - 9000));
+        assert_eq!(LatestClock::default().among(clocks, 2, time_of_set, Instant(0)), Some(Offset(1 << 50)));
         let mut latest = LatestClock::default();
         assert_eq!([among(&mut latest, &[1], 1, 0), among(&mut latest, &[1, 100], 2, 0)], [1, 100]);
         assert_eq!(among(&mut latest, &[100, 100, 9000], 2, 0), 100);

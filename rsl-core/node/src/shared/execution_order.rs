@@ -120,32 +120,32 @@ pub struct ExecutionOrder {
     is_saving_snapshot: bool,
     /// The executed decree that asked for a checkpoint. Execution waits until the engine sends `Save` or
     /// `Release` for that decree.
-    asked: Option<Decree>,
+    awaits_save_decision: Option<Decree>,
     /// Whether execution is paused until this replica's promotion to primary is announced or
     /// cancelled [PROTO-129].
-    hold: bool,
+    awaits_promotion: bool,
     /// True while log entries are being fetched from another member. Execution then stays behind the fetch,
     /// because a later entry may say that a command in an earlier entry must be skipped [V7-52].
     reads_ahead: bool,
     /// Whether a decree was skipped or has failed. No later decree is executed then.
-    gap: bool,
+    has_gap: bool,
     /// True if the most recently queued role change makes this replica primary.
-    primary: bool,
+    is_primary: bool,
     /// Whether the loop has ended. No job then waits for a decision of the engine.
     is_engine_gone: bool,
     /// Whether the thread ends after the queued jobs.
-    stopping: bool,
+    is_stopping: bool,
     /// Whether the execution thread has ended. After a panic it ends before its jobs are done.
     has_ended: bool,
     /// The commands that the request queue accepted, but that did not reach the engine before it stopped.
-    late: Vec<Command>,
+    unsubmitted: Vec<Command>,
     /// The notifications that are due. The callback thread takes them.
-    due: Vec<Notification>,
+    due_notifications: Vec<Notification>,
     /// The numbers of notifications that were queued, that have become due, and that were delivered.
     /// Execution waits until all due notifications are delivered.
-    queued: u64,
-    reached: u64,
-    delivered: u64,
+    queued_count: u64,
+    due_count: u64,
+    delivered_count: u64,
     /// Whether the application has received `PrimaryRecovered` since this replica last became primary.
     is_recovered: bool,
 }
@@ -163,7 +163,7 @@ impl ExecutionOrder {
         now: Instant,
         work: impl IntoIterator<Item = Apply>,
     ) -> Option<u64> {
-        let before = self.queued;
+        let before = self.queued_count;
         for apply in work {
             match apply {
                 Apply::Execute { vote, tokens, change } => {
@@ -181,7 +181,7 @@ impl ExecutionOrder {
                 Apply::AbortChange { token, reason } => {
                     self.notify(Notification::AbortChange(Cookie(token.0), reason.into()));
                 }
-                Apply::Hold(hold) => self.hold = hold,
+                Apply::Hold(hold) => self.awaits_promotion = hold,
                 Apply::Status { is_primary: true } => {
                     state.request_queue.open();
                     self.promoted();
@@ -194,13 +194,13 @@ impl ExecutionOrder {
                     self.notify(Notification::ConfigurationChanged(Cookie::NONE));
                 }
                 Apply::Save(request) => {
-                    self.answered(request.at);
+                    self.note_save_decision(request.at);
                     self.saves.push(request);
                 }
-                Apply::Release { decree } => self.answered(decree),
+                Apply::Release { decree } => self.note_save_decision(decree),
             }
         }
-        (self.queued > before).then_some(self.queued)
+        (self.queued_count > before).then_some(self.queued_count)
     }
 
     /// Handles the loss of the primary role by closing the request queue. Requests that have not reached the
@@ -209,7 +209,7 @@ impl ExecutionOrder {
         for abort in aborts(state.request_queue.close(), Refused::NotPrimary) {
             self.notify(abort);
         }
-        self.primary = false;
+        self.is_primary = false;
         self.is_recovered = false;
         state.progress.demoted();
         self.notify(Notification::Status(false));
@@ -223,11 +223,11 @@ impl ExecutionOrder {
     /// Queues abort notifications for forwarded requests. Returns the sequence number of the last
     /// notification, or `None` if there are no requests.
     pub fn give_back(&mut self, writes: Vec<(Write, Fate)>) -> Option<u64> {
-        let before = self.queued;
+        let before = self.queued_count;
         for (write, fate) in writes {
             self.notify(Notification::Abort(Cookie(write.token.0), fate.into()));
         }
-        (self.queued > before).then_some(self.queued)
+        (self.queued_count > before).then_some(self.queued_count)
     }
 
     /// Decides what the execution thread does next. The thread calls this after it has finished its last
@@ -244,8 +244,8 @@ impl ExecutionOrder {
     }
 
     fn check_invariants(&self) {
-        assert!(self.delivered <= self.reached, "a notification is delivered only when it is due");
-        assert!(self.reached <= self.queued, "only queued notifications become due");
+        assert!(self.delivered_count <= self.due_count, "a notification is delivered only when it is due");
+        assert!(self.due_count <= self.queued_count, "only queued notifications become due");
         assert!(self.bytes == 0 || !self.jobs.is_empty(), "only queued votes count against the limit");
     }
 
@@ -254,15 +254,15 @@ impl ExecutionOrder {
     pub fn lend(&mut self, state: &NodeState) -> Option<Step> {
         let is_plain =
             matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if vote.reconfiguration().is_none());
-        if self.performer != Performer::Nobody
-            || !is_plain
-            || self.has_more_than_jobs(state)
-            || state.stored.is_on()
+        if self.performer != Performer::Nobody || !is_plain || self.has_work_besides_jobs(state) {
+            return None;
+        }
+        // The event loop must not block. Execution may wait for a store, for the file `execution.txt`, or for
+        // the end of a transfer without a snapshot.
+        let may_block = state.stored.is_on()
             || state.service.execution_record.is_watching()
-            // Do not execute on the event loop while the state is being sent. A transfer without a snapshot
-            // blocks execution until the transfer ends, and the event loop must not block.
-            || state.stored.sending.is_locked()
-        {
+            || state.stored.sending.is_locked();
+        if may_block {
             return None;
         }
         // The first queued job is next in line, but `decide` may still hold it back.
@@ -276,81 +276,97 @@ impl ExecutionOrder {
     pub fn take_back(&mut self, is_whole: bool) {
         assert_eq!(self.performer, Performer::Loop, "only a lent step comes back");
         self.performer = Performer::Nobody;
-        self.gap |= !is_whole;
+        self.has_gap |= !is_whole;
     }
 
     /// Whether the execution thread may have something to do.
     #[must_use]
     pub fn has_work(&self, state: &NodeState) -> bool {
-        !self.jobs.is_empty() || self.has_more_than_jobs(state)
+        !self.jobs.is_empty() || self.has_work_besides_jobs(state)
     }
 
-    fn has_more_than_jobs(&self, state: &NodeState) -> bool {
+    fn has_work_besides_jobs(&self, state: &NodeState) -> bool {
         !self.saves.is_empty() || !self.has_loop() || state.progress.lacks_state()
     }
 
     /// Chooses the next work, in this order of priority: copying a missing state, a save, the notifications
     /// at the front of the queue, and the first job.
     fn decide(&mut self, state: &NodeState) -> Due {
-        let has_loop = self.has_loop();
-        if !has_loop {
-            self.hold = false;
-            self.asked = None;
-            // If a fetch of log entries was interrupted, the next entry might have been an instruction to
-            // skip a queued command. The queued decrees are therefore not executed until the replica
-            // restarts.
-            self.gap |= std::mem::take(&mut self.reads_ahead);
-            self.saves.clear();
+        if !self.has_loop() {
+            self.stop_waiting_for_engine();
         }
-        self.gap |= state.failure().is_some() || state.service.is_abandoned();
-        if state.progress.lacks_state() && !self.gap {
-            if has_loop {
+        self.has_gap |= state.failure().is_some() || state.service.is_abandoned();
+        if state.progress.lacks_state() && !self.has_gap {
+            if self.has_loop() {
                 return Due::CopyState;
             }
-            self.gap = true;
+            self.has_gap = true;
         }
-        let is_notifying = self.delivered < self.reached && !self.stopping;
+
+        let awaits_delivery = self.delivered_count < self.due_count && !self.is_stopping;
         let executed = state.progress.executed();
-        if !is_notifying && let Some(due) = self.saves.iter().position(|save| save.at <= executed) {
+        if !awaits_delivery && let Some(index) = self.saves.iter().position(|save| save.at <= executed) {
             if self.is_saving_snapshot {
                 return Due::Nothing;
             }
-            let next = self.jobs.iter().find(|job| job.is_decree()).map(|job| match job {
-                Job::Execute { vote, .. } => NextVote::Known(vote.clone()),
-                _ => NextVote::OnDisk,
-            });
-            return Due::Step(Step::Save(self.saves.remove(due), next));
+            return Due::Step(Step::Save(self.saves.remove(index), self.next_vote()));
         }
-        if self.reach() {
+        if self.make_front_due() {
             return Due::Notifications;
         }
-        // Stay behind a running fetch (see `reads_ahead`).
-        let is_near = self.reads_ahead
-            && self.bytes < self.limit.min(READ_AHEAD_BYTES)
-            && !matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
+
         // Hold back decrees only. Holding back a notification could deadlock: the engine's checkpoint
         // decision may depend on a callback that is queued after the notification.
-        let waits = self.hold || self.asked.is_some() || is_near;
-        // A state on disk must not get ahead of the log, because the replica would refuse to restart with
-        // such a state.
-        let is_early = state.stored.is_on()
-            && matches!(self.jobs.front(), Some(Job::Execute { vote, .. }) if !state.progress.is_logged(vote.decree()));
-        let is_held = (waits && self.jobs.front().is_some_and(Job::is_decree)) || (is_early && has_loop);
-        match self.jobs.pop_front_if(|_| !is_held && !is_notifying) {
-            Some(job) => {
-                self.gap |= is_early;
-                Due::Step(self.step_for(job))
-            }
-            None if self.stopping => Due::End,
-            None => Due::Nothing,
+        let holds_decrees =
+            self.awaits_promotion || self.awaits_save_decision.is_some() || self.is_close_to_fetch();
+        let is_held = holds_decrees && self.jobs.front().is_some_and(Job::is_decree);
+        let is_ahead_of_log = self.would_get_ahead_of_log(state);
+        let awaits_log = is_ahead_of_log && self.has_loop();
+        let must_wait = is_held || awaits_log || awaits_delivery;
+        if !must_wait && let Some(job) = self.jobs.pop_front() {
+            // Without the loop, the vote will never reach the log.
+            self.has_gap |= is_ahead_of_log;
+            return Due::Step(self.step_for(job));
         }
+        if self.is_stopping { Due::End } else { Due::Nothing }
+    }
+
+    /// Drops the waits and the saves that need the engine, which has ended.
+    fn stop_waiting_for_engine(&mut self) {
+        self.awaits_promotion = false;
+        self.awaits_save_decision = None;
+        // If a fetch of log entries was interrupted, the next entry might have been an instruction to skip a
+        // queued command. The queued decrees are therefore not executed until the replica restarts.
+        self.has_gap |= std::mem::take(&mut self.reads_ahead);
+        self.saves.clear();
+    }
+
+    fn next_vote(&self) -> Option<NextVote> {
+        self.jobs.iter().find(|job| job.is_decree()).map(|job| match job {
+            Job::Execute { vote, .. } => NextVote::Known(vote.clone()),
+            _ => NextVote::OnDisk,
+        })
+    }
+
+    /// Whether execution must wait in order to stay behind a running fetch (see `reads_ahead`).
+    fn is_close_to_fetch(&self) -> bool {
+        let has_long_backlog = self.bytes >= self.limit.min(READ_AHEAD_BYTES)
+            || matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
+        self.reads_ahead && !has_long_backlog
+    }
+
+    /// Whether the next job would bring a state on disk ahead of the log. The replica would refuse to restart
+    /// with such a state.
+    fn would_get_ahead_of_log(&self, state: &NodeState) -> bool {
+        let Some(Job::Execute { vote, .. }) = self.jobs.front() else { return false };
+        state.stored.is_on() && !state.progress.is_logged(vote.decree())
     }
 
     fn step_for(&mut self, job: Job) -> Step {
         match job {
             Job::Execute { vote, tokens, change, since } => {
                 self.bytes -= vote.encoded().len() as u64;
-                if self.gap {
+                if self.has_gap {
                     Step::Abandon(tokens, change)
                 } else {
                     Step::Execute { vote, tokens, change, since }
@@ -359,10 +375,10 @@ impl ExecutionOrder {
             Job::ReadBack { first, last } => {
                 // During shutdown, votes that are only on disk are not executed, nor are the decrees after
                 // them [HARD-349].
-                self.gap |= self.stopping;
-                if self.gap { Step::Abandon(Vec::new(), None) } else { Step::ReadBack(first, last) }
+                self.has_gap |= self.is_stopping;
+                if self.has_gap { Step::Abandon(Vec::new(), None) } else { Step::ReadBack(first, last) }
             }
-            Job::PrimaryRecovered if self.gap => Step::Abandon(Vec::new(), None),
+            Job::PrimaryRecovered if self.has_gap => Step::Abandon(Vec::new(), None),
             Job::PrimaryRecovered => Step::PrimaryRecovered,
             Job::StateCopied(decree) => Step::StateCopied(decree),
             Job::Notify(_) => unreachable!("notifications at the front have become due"),
@@ -373,28 +389,29 @@ impl ExecutionOrder {
     /// the last one, which the thread passes to [`delivered`](Self::delivered) afterwards.
     pub fn take_due(&mut self) -> Option<(Vec<Notification>, u64)> {
         if self.has_ended {
-            self.reach_all();
+            self.make_all_due();
         }
-        (!self.due.is_empty()).then(|| (std::mem::take(&mut self.due), self.reached))
+        (!self.due_notifications.is_empty())
+            .then(|| (std::mem::take(&mut self.due_notifications), self.due_count))
     }
 
     /// Records that the application has received the notifications up to this number.
     pub const fn delivered(&mut self, last: u64) {
-        assert!(last >= self.delivered, "notifications are delivered in order");
-        self.delivered = last;
+        assert!(last >= self.delivered_count, "notifications are delivered in order");
+        self.delivered_count = last;
     }
 
     /// Whether the application has received the notification with this number.
     #[must_use]
     pub const fn is_delivered(&self, number: u64) -> bool {
-        self.delivered >= number
+        self.delivered_count >= number
     }
 
     /// Whether the application has received all notifications. If `is_primary` is true, it must also have
     /// received `PrimaryRecovered`.
     #[must_use]
     pub const fn is_told(&self, is_primary: bool) -> bool {
-        self.delivered == self.queued && (self.is_recovered || !is_primary)
+        self.delivered_count == self.queued_count && (self.is_recovered || !is_primary)
     }
 
     /// The number of waiting jobs.
@@ -412,8 +429,8 @@ impl ExecutionOrder {
 
     /// Refuses further requests, and ends the execution thread after the queued jobs.
     pub fn stop(&mut self, state: &NodeState) {
-        self.late.extend(state.request_queue.shut_down());
-        self.stopping = true;
+        self.unsubmitted.extend(state.request_queue.shut_down());
+        self.is_stopping = true;
     }
 
     /// Records that the execution thread has ended, so that notifications do not wait for it.
@@ -424,23 +441,24 @@ impl ExecutionOrder {
     /// Returns the notifications that remain after the execution thread has ended. Adds an `Abort`
     /// notification for each request that has not reached the engine [PROTO-168].
     pub fn take_last(&mut self, state: &NodeState) -> Vec<Notification> {
-        self.reach_all();
-        let mut left = std::mem::take(&mut self.due);
-        left.extend(aborts(std::mem::take(&mut self.late), Refused::ShuttingDown));
+        self.make_all_due();
+        let mut notifications = std::mem::take(&mut self.due_notifications);
+        notifications.extend(aborts(std::mem::take(&mut self.unsubmitted), Refused::ShuttingDown));
         let unsent = state.request_queue.take_forwards().into_iter();
-        left.extend(unsent.map(|write| Notification::Abort(Cookie(write.token.0), Refused::NotForwarded)));
-        left
+        notifications
+            .extend(unsent.map(|write| Notification::Abort(Cookie(write.token.0), Refused::NotForwarded)));
+        notifications
     }
 
     /// Records that the application has received the `PrimaryRecovered` notification.
     pub(crate) const fn recovered(&mut self) {
-        self.is_recovered = self.primary;
+        self.is_recovered = self.is_primary;
     }
 
-    /// Queues votes from the log before all other jobs. `rest` is the range of later decrees that are still
+    /// Queues votes from the log before all other jobs. `unread` is the range of later decrees that are still
     /// only on disk.
-    pub(crate) fn read_back(&mut self, votes: Vec<Vote>, rest: Option<(Decree, Decree)>, since: Instant) {
-        if let Some((first, last)) = rest {
+    pub(crate) fn read_back(&mut self, votes: Vec<Vote>, unread: Option<(Decree, Decree)>, since: Instant) {
+        if let Some((first, last)) = unread {
             self.jobs.push_front(Job::ReadBack { first, last });
         }
         for vote in votes.into_iter().rev() {
@@ -451,22 +469,22 @@ impl ExecutionOrder {
 
     /// Records that a decree cannot be executed, so that no later decree is executed either.
     pub(crate) const fn note_gap(&mut self) {
-        self.gap = true;
+        self.has_gap = true;
     }
 
     pub(crate) const fn has_gap(&self) -> bool {
-        self.gap
+        self.has_gap
     }
 
     pub(crate) const fn has_loop(&self) -> bool {
-        !self.stopping && !self.is_engine_gone
+        !self.is_stopping && !self.is_engine_gone
     }
 
     /// Returns true if no decree can be executed during the current save, because execution has stopped or a
     /// second save is queued.
     #[must_use]
     pub fn stands_at_save(&self) -> bool {
-        !self.saves.is_empty() || !self.has_loop() || self.gap
+        !self.saves.is_empty() || !self.has_loop() || self.has_gap
     }
 
     pub(crate) const fn set_saving_snapshot(&mut self, yes: bool) {
@@ -476,29 +494,29 @@ impl ExecutionOrder {
     /// Records that the application asked for a checkpoint while executing `decree`. The execution thread
     /// then waits until the engine replies with `Save` or `Release` for that decree.
     pub(crate) const fn ask(&mut self, decree: Decree) {
-        self.asked = Some(decree);
+        self.awaits_save_decision = Some(decree);
     }
 
     fn notify(&mut self, notification: Notification) {
-        self.queued += 1;
+        self.queued_count += 1;
         self.jobs.push_back(Job::Notify(notification));
     }
 
     /// Marks the notifications at the front of the queue as due. Returns whether there were any.
-    fn reach(&mut self) -> bool {
-        let before = self.reached;
+    fn make_front_due(&mut self) -> bool {
+        let before = self.due_count;
         while let Some(Job::Notify(next)) = self.jobs.pop_front_if(|job| matches!(job, Job::Notify(_))) {
-            self.due.push(next);
-            self.reached += 1;
+            self.due_notifications.push(next);
+            self.due_count += 1;
         }
-        self.reached > before
+        self.due_count > before
     }
 
     /// Makes all notifications due, and drops all other jobs.
-    fn reach_all(&mut self) {
+    fn make_all_due(&mut self) {
         self.jobs.retain(|job| matches!(job, Job::Notify(_)));
         self.bytes = 0;
-        self.reach();
+        self.make_front_due();
     }
 
     /// Keeps the vote in memory, or records that it must be read from the log. The log is used if the memory
@@ -513,7 +531,7 @@ impl ExecutionOrder {
         limit: u64,
     ) {
         let decree = vote.decree();
-        if tokens.is_empty() && change.is_none() && !self.primary {
+        if tokens.is_empty() && change.is_none() && !self.is_primary {
             match self.jobs.back_mut() {
                 Some(Job::ReadBack { last, .. }) if decree.follows(*last) && limit < u64::MAX => {
                     *last = decree;
@@ -533,16 +551,16 @@ impl ExecutionOrder {
     /// Queues the notification that this replica has become primary. It goes before the waiting decrees, but
     /// after the jobs that end this replica's previous term as primary.
     fn promoted(&mut self) {
-        self.hold = false;
-        self.primary = true;
-        let at = self.jobs.iter().rposition(|job| !job.is_decree()).map_or(0, |last| last + 1);
-        self.queued += 1;
-        self.jobs.insert(at, Job::Notify(Notification::Status(true)));
+        self.awaits_promotion = false;
+        self.is_primary = true;
+        let index = self.jobs.iter().rposition(|job| !job.is_decree()).map_or(0, |last| last + 1);
+        self.queued_count += 1;
+        self.jobs.insert(index, Job::Notify(Notification::Status(true)));
     }
 
     /// Handles the engine's decision about a decree that asked for a checkpoint.
-    fn answered(&mut self, decree: Decree) {
-        self.asked.take_if(|asked| *asked == decree);
+    fn note_save_decision(&mut self, decree: Decree) {
+        self.awaits_save_decision.take_if(|asked| *asked == decree);
     }
 
     /// Adds a StateCopied notification. If two are pending, only the newer one is delivered [XFER-25].

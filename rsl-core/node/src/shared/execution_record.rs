@@ -46,6 +46,12 @@ struct NoteFile {
     is_tracing: bool,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Durability {
+    Cached,
+    Synced,
+}
+
 impl fmt::Debug for ExecutionRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ExecutionRecord").field("applied", &self.applied).finish_non_exhaustive()
@@ -97,7 +103,7 @@ impl ExecutionRecord {
     }
 
     /// Whether a decree has been applied since `execution.txt` was last written.
-    pub(crate) fn has_news(&self) -> bool {
+    pub(crate) fn has_unwritten_progress(&self) -> bool {
         self.applied.load(SeqCst) > self.written.load(SeqCst)
     }
 
@@ -112,30 +118,35 @@ impl ExecutionRecord {
         if !self.is_watching() {
             return false;
         }
-        if !std::mem::replace(&mut file.note.is_starting, true) {
-            self.write(&mut file, false);
+        if !file.note.is_starting {
+            file.note.is_starting = true;
+            self.write(&mut file, Durability::Cached);
         }
-        file.is_tracing && !file.names_later(decree)
+        file.is_tracing && !file.has_unfinished_after(decree)
     }
 
+    /// Records the command that the application is about to apply.
     pub(crate) fn note(&self, unfinished: Unfinished) {
         let mut file = self.file.lock();
         // If this is the command that failed before the restart, the reason for that failure is kept.
-        if self.is_watching() && file.note.unfinished.replace(unfinished) != Some(unfinished) {
+        if self.is_watching() && file.note.unfinished != Some(unfinished) {
+            file.note.unfinished = Some(unfinished);
             file.note.why.clear();
-            self.write(&mut file, false);
+            self.write(&mut file, Durability::Cached);
         }
     }
 
     /// Records that the application has applied the batch of a decree.
     pub(crate) fn finish(&self, decree: Decree) {
         self.applied.fetch_max(decree.0, SeqCst);
-        if let Some(mut file) = self.is_watching().then(|| self.file.lock())
-            && !file.names_later(decree)
-            && file.note.unfinished.take().is_some()
-        {
+        if !self.is_watching() {
+            return;
+        }
+        let mut file = self.file.lock();
+        if file.note.unfinished.is_some() && !file.has_unfinished_after(decree) {
+            file.note.unfinished = None;
             file.note.why.clear();
-            self.write(&mut file, false);
+            self.write(&mut file, Durability::Cached);
         }
     }
 
@@ -147,7 +158,7 @@ impl ExecutionRecord {
         if let Some(named) = file.note.unfinished.filter(|named| named.decree <= decree) {
             self.applied.fetch_max(named.decree.0, SeqCst);
             file.note = ExecutionNote::default();
-            self.write(&mut file, true);
+            self.write(&mut file, Durability::Synced);
         }
     }
 
@@ -156,7 +167,7 @@ impl ExecutionRecord {
         let mut file = self.file.lock();
         file.note.unfinished = Some(unfinished);
         file.note.why = why.chars().take(4096).collect();
-        self.write(&mut file, true);
+        self.write(&mut file, Durability::Synced);
         file.directory = None;
     }
 
@@ -165,17 +176,21 @@ impl ExecutionRecord {
     pub(crate) fn write_progress(&self, progress: &Progress) {
         let mut file = self.file.lock();
         let executed = progress.finished();
-        let is_through = !progress.lacks_state() && executed.0 >= self.end_of_start.load(SeqCst);
-        let ends_start = is_through && !file.names_later(executed) && self.is_starting.swap(false, SeqCst);
-        if ends_start && file.directory.is_some() && (file.note.is_starting || file.note.unfinished.is_some())
-        {
+        let has_replayed = !progress.lacks_state() && executed.0 >= self.end_of_start.load(SeqCst);
+        let mut ends_start = false;
+        if has_replayed && !file.has_unfinished_after(executed) {
+            ends_start = self.is_starting.swap(false, SeqCst);
+        }
+        let has_start_marks = file.note.is_starting || file.note.unfinished.is_some();
+        if ends_start && has_start_marks && file.directory.is_some() {
             // Sync this write if startup wrote each command's position to the file. Otherwise a power failure
             // could bring back old contents, which would say that an applied command never finished.
-            let is_durable = std::mem::take(&mut file.is_tracing);
+            let durability = if file.is_tracing { Durability::Synced } else { Durability::Cached };
+            file.is_tracing = false;
             file.note = ExecutionNote::default();
-            self.write(&mut file, is_durable);
-        } else if self.has_news() {
-            self.write(&mut file, false);
+            self.write(&mut file, durability);
+        } else if self.has_unwritten_progress() {
+            self.write(&mut file, Durability::Cached);
         }
     }
 
@@ -183,8 +198,8 @@ impl ExecutionRecord {
     /// second, because a background check of the files may hang while holding that lock.
     pub(crate) fn close(&self) {
         if let Some(mut file) = self.file.try_lock_for(std::time::Duration::from_secs(1)) {
-            if self.has_news() {
-                self.write(&mut file, false);
+            if self.has_unwritten_progress() {
+                self.write(&mut file, Durability::Cached);
             }
             file.directory = None;
             file.file = None;
@@ -193,10 +208,10 @@ impl ExecutionRecord {
 
     /// Writes `execution.txt`, and ignores errors. That is safe because only `rsl skip` needs the file, and
     /// `rsl skip` is refused if the file is missing.
-    fn write(&self, file: &mut NoteFile, is_durable: bool) {
+    fn write(&self, file: &mut NoteFile, durability: Durability) {
         file.note.applied = Decree(self.applied.load(SeqCst));
         self.written.store(file.note.applied.0, SeqCst);
-        if let Err(error) = file.write(is_durable) {
+        if let Err(error) = file.write(durability) {
             tracing::debug!(%error, "{EXECUTION_FILE} cannot be written");
         }
     }
@@ -205,12 +220,13 @@ impl ExecutionRecord {
 impl NoteFile {
     /// Returns whether the file names a command after `decree` that the application began to apply but did
     /// not finish.
-    fn names_later(&self, decree: Decree) -> bool {
+    fn has_unfinished_after(&self, decree: Decree) -> bool {
         self.note.unfinished.is_some_and(|unfinished| unfinished.decree > decree)
     }
 
-    fn write(&mut self, is_durable: bool) -> io::Result<()> {
-        let (Some((disk, directory)), text) = (&self.directory, self.note.encode()) else { return Ok(()) };
+    fn write(&mut self, durability: Durability) -> io::Result<()> {
+        let Some((disk, directory)) = &self.directory else { return Ok(()) };
+        let text = self.note.encode();
         let file = match &self.file {
             Some(file) => file,
             None => {
@@ -227,6 +243,10 @@ impl NoteFile {
             file.sync()?;
         }
         file.write_at(0, text.as_bytes())?;
-        if is_durable { file.sync().and_then(|()| disk.sync_dir(directory)) } else { Ok(()) }
+        if durability == Durability::Synced {
+            file.sync().and_then(|()| disk.sync_dir(directory))
+        } else {
+            Ok(())
+        }
     }
 }

@@ -71,7 +71,7 @@ pub struct ServiceState {
     pub(crate) missing_features: AtomicU64,
     /// Makes the event loop send reports at once. It is set, for example, when a digest is ready or a
     /// checkpoint needs a digest.
-    pub(crate) has_news: AtomicBool,
+    pub(crate) wants_evaluation: AtomicBool,
     /// True if this member, while it is primary, may leave the computation of digests to the
     /// secondaries [V7-65].
     pub(crate) may_delegate: AtomicBool,

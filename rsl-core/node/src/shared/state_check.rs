@@ -38,12 +38,12 @@ impl ServiceState {
     pub(crate) fn may_publish(&self, decree: Decree) -> bool {
         let mut applied = self.applied.lock();
         let checked = applied.checked_from(decree.next());
-        let may = checked.counts() || (checked == Checked::Unchecked && applied.owes_first_checkpoint);
-        if !may && applied.to_cover < Some(decree) {
+        let is_allowed = checked.counts() || (checked == Checked::Unchecked && applied.owes_first_checkpoint);
+        if !is_allowed && applied.to_cover < Some(decree) {
             applied.to_cover = Some(decree);
-            self.has_news.store(true, Ordering::Relaxed);
+            self.wants_evaluation.store(true, Ordering::Relaxed);
         }
-        may
+        is_allowed
     }
 
     /// Returns whether another member may copy the live state, and whether the set may rely on this state

@@ -17,7 +17,7 @@ pub struct Stored {
     /// The last decree that the application was given.
     given: AtomicU64,
     /// The application is executing the decree `given`, or has panicked in it.
-    is_midway: AtomicBool,
+    is_executing: AtomicBool,
     /// The highest promised ballot, which is sent with copies of the state. `None` while the replica may have
     /// lost a higher promise.
     pub(crate) promised: Mutex<Option<Ballot>>,
@@ -62,29 +62,29 @@ impl Stored {
     /// panic can be detected.
     pub(crate) fn execute<T>(&self, decree: Decree, execute: impl FnOnce() -> T) -> T {
         self.give(decree);
-        self.is_midway.store(true, Ordering::Relaxed);
+        self.is_executing.store(true, Ordering::Relaxed);
         let result = execute();
-        self.is_midway.store(false, Ordering::Relaxed);
+        self.is_executing.store(false, Ordering::Relaxed);
         result
     }
 
     /// Whether a panic has left a decree half executed. The caller holds the lock of the callbacks.
     pub(crate) fn is_torn(&self) -> bool {
-        self.is_midway.load(Ordering::Relaxed)
+        self.is_executing.load(Ordering::Relaxed)
     }
 
     /// Checks the position that the application reports as durable, because the log before that position may
     /// then be deleted.
-    pub(crate) fn check(&self, said: Option<StoredPosition>) -> io::Result<StoredPosition> {
-        let said = said.unwrap_or_default();
+    pub(crate) fn check(&self, reported: Option<StoredPosition>) -> io::Result<StoredPosition> {
+        let reported = reported.unwrap_or_default();
         let given = Decree(self.given.load(Ordering::Relaxed));
-        if said.is_loading() {
+        if reported.is_loading() {
             return Err(io::Error::other("its stored position says that a load has not ended"));
-        } else if said.decree < given {
+        } else if reported.decree < given {
             return Err(io::Error::other(format!(
-                "its stored position is {said}, although it has executed {given}"
+                "its stored position is {reported}, although it has executed {given}"
             )));
         }
-        Ok(said)
+        Ok(reported)
     }
 }

@@ -11,6 +11,9 @@ use rsl_core_storage::{
     give_up_damaged_journal,
 };
 
+/// The disk space that a start needs for the metadata files.
+const METADATA_BYTES: u64 = 1 << 20;
+
 /// Fails if the replica is restarting within its process and its directory is gone. Otherwise the restart
 /// would create a new, empty directory [HARD-399].
 pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> {
@@ -30,16 +33,12 @@ pub(super) fn make_room(start: &Start<'_>) {
         IdentityAtStart::Kept(identity) => identity.member == start.node.id,
         found => matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_)),
     };
-    if let Some(path) = start.data_directory().ok().filter(is_own) {
-        let journal = start.journal.and_then(|journal| start.disk.free_space(journal).ok());
-        // Equal free space is taken to mean that the journal and the directory share a volume.
-        let is_shared = journal.is_some() && journal == start.disk.free_space(&path).ok();
-        Directory::make_room_to_start(
-            start.disk,
-            &path,
-            (1 << 20) + if is_shared { JOURNAL_SIZE } else { 0 },
-        );
-    }
+    let Some(path) = start.data_directory().ok().filter(is_own) else { return };
+    let free_at_journal = start.journal.and_then(|journal| start.disk.free_space(journal).ok());
+    // Equal free space is taken to mean that the journal and the directory share a volume.
+    let shares_volume = free_at_journal.is_some() && free_at_journal == start.disk.free_space(&path).ok();
+    let journal_bytes = if shares_volume { JOURNAL_SIZE } else { 0 };
+    Directory::make_room_to_start(start.disk, &path, METADATA_BYTES + journal_bytes);
 }
 
 /// Opens the journal, if one is configured.
@@ -92,9 +91,15 @@ fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Resul
         Ok(directory) => return Ok(directory),
         Err(error) => error,
     };
-    let is_damage = matches!(&error, DirectoryError::Io { source, .. } | DirectoryError::Journal { source, .. } if source.kind() == io::ErrorKind::InvalidData);
+    let is_damage = match &error {
+        DirectoryError::Io { source, .. } | DirectoryError::Journal { source, .. } => {
+            source.kind() == io::ErrorKind::InvalidData
+        }
+        _ => false,
+    };
     let path = start.data_directory()?;
-    if !(is_damage && start.repair_damage && give_up_damaged_journal(disk, &path, start.members)?) {
+    let may_repair = is_damage && start.repair_damage;
+    if !may_repair || !give_up_damaged_journal(disk, &path, start.members)? {
         return Err(error);
     }
     tracing::error!(alert = true, %error, "the replica starts without its journal, and catches up before it votes");

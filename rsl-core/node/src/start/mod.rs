@@ -159,13 +159,15 @@ impl Start<'_> {
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
         right_to_vote::take_over(&self, &directory)?;
+
         // Find out whose directory this is, and whether the given list of members fits it.
         let found = IdentityAtStart::read(&**self.disk, directory.path());
-        let is_first = matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_));
-        let mut identity = self
-            .has_identity
-            .then(|| right_to_vote::open_identity(&self, &directory, found, random))
-            .transpose()?;
+        let had_no_identity = matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_));
+        let mut identity = if self.has_identity {
+            Some(right_to_vote::open_identity(&self, &directory, found, random)?)
+        } else {
+            None
+        };
         let list = match &mut identity {
             Some(record) => right_to_vote::check_list(&self, &directory, record)?,
             None => GivenList::Fits,
@@ -188,18 +190,22 @@ impl Start<'_> {
         if let (GivenList::GrowsSoleMember, Some(given), Some(record)) = (list, self.members, &mut identity) {
             right_to_vote::found_longer_list(given, &directory, record, &restored.recovered)?;
         }
-        log_notes(&restored.notes, is_first);
+        log_notes(&restored.notes, had_no_identity);
         if let Some(given) = self.members {
             warn_about_other_members(given, &restored.recovered.voting_configuration);
         }
+
         // Prepare the log, the journal and the other files for the running replica.
         let votes = restored.unpassed_votes()?;
         let progress = directory.progress().map_err(StartError::Progress)?;
         let Restored { recovered, mut log, notes, saving_refused } = restored;
-
-        let key =
-            journal.as_deref().map(|journal| directory::note_journal(journal, &directory, &mut log, random));
-        let journal = journal.zip(key.transpose()?);
+        let journal = match journal {
+            Some(journal) => {
+                let key = directory::note_journal(&*journal, &directory, &mut log, random)?;
+                Some((journal, key))
+            }
+            None => None,
+        };
         let way_back = target.way_back();
         if resume.is_some() || way_back.is_some() {
             // Serve older log files too, so that lagging members can catch up without copying the state.
@@ -249,19 +255,17 @@ impl Start<'_> {
             None => restore_or_learn(directory, &settings, target),
         };
         // If the application has failed, that failure is the cause of any error from the restore.
-        match target.failure() {
-            Some(why) => Err(StartError::Application(why)),
-            None => match restored {
-                // The application has refused a copied checkpoint. Restore again without a state.
-                Err(error)
-                    if matches!(*error.reason, RestoreReason::Refused { is_copy: true, .. })
-                        && target.does_without_state(error.to_string()) =>
-                {
-                    self.restore(directory, target)
-                }
-                restored => Ok(restored?),
-            },
+        if let Some(why) = target.failure() {
+            return Err(StartError::Application(why));
         }
+        // If the application has refused a copied checkpoint, restore again without a state.
+        if let Err(error) = &restored
+            && matches!(*error.reason, RestoreReason::Refused { is_copy: true, .. })
+            && target.does_without_state(error.to_string())
+        {
+            return self.restore(directory, target);
+        }
+        Ok(restored?)
     }
 
     fn check_stored_state(&self, resume: &Resume, recovered: &Recovered) -> Result<(), StartError> {
@@ -272,21 +276,21 @@ impl Start<'_> {
         // There are two exceptions. If its log may be incomplete, its member list may be stale, so other
         // members may exist. Just after a membership change, the removed members still offer their state.
         let has_just_changed = *number > 1 && recovered.accepted.header().decree <= *initial_decree;
-        if resume.lacks_state() && is_alone && recovered.relearn.is_none() && !has_just_changed {
+        let may_have_source = !is_alone || recovered.relearn.is_some() || has_just_changed;
+        if resume.lacks_state() && !may_have_source {
             return Err(StartError::NoSource);
         }
         Ok(())
     }
 }
 
-/// Writes the messages that were collected while restoring the state to the diagnostic log. `is_first` means
-/// that the directory had no identity file.
-fn log_notes(notes: &[Note], is_first: bool) {
+/// Writes the messages that were collected while restoring the state to the diagnostic log.
+fn log_notes(notes: &[Note], had_no_identity: bool) {
     for note in notes {
         match note {
             // A restored backup looks like a legacy directory whose logs were deleted, so the replica treats
             // both as data loss.
-            Note::LogsMissing { checkpoint } if is_first && checkpoint.0 > 0 => tracing::info!(
+            Note::LogsMissing { checkpoint } if had_no_identity && checkpoint.0 > 0 => tracing::info!(
                 "first start from the checkpoint of decree {checkpoint} without a log after it, as is normal for a restored \
                  backup. Start all members: this one votes when all others have answered, and it has learned what they have"
             ),

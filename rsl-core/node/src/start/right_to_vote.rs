@@ -14,7 +14,7 @@ use crate::storage::{
     CheckpointReader, Directory, DirectoryError, IdentityAtStart, Listing, checkpoint_fingerprint,
     read_lineage, read_record,
 };
-use crate::types::{Configuration, Decree, DirectoryId, MemberId, MemberSet};
+use crate::types::{Configuration, Decree, DirectoryId, MemberId, MemberSet, Node};
 use crate::wire::ListHash;
 
 /// The maximum number of neighbouring directories that a starting replica examines. A process with many sets
@@ -64,81 +64,98 @@ pub(crate) fn open_identity(
         }
         unreadable => return Err(failed(io::Error::other(unreadable.to_string())).into()),
     };
-    let current =
-        |directory| Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
-    let (is_cleaned, newest) = examine_history(directory, known.as_ref(), node.id).map_err(failed)?;
+
+    let History { is_cleaned, newest_checkpoint } =
+        examine_history(directory, known.as_ref(), node.id).map_err(failed)?;
     // The directory counts as empty if it belonged to another member, and a script has deleted that member's
     // history.
     let is_reused = is_cleaned && known.as_ref().is_some_and(|known| known.identity.member != node.id);
-    is_reused.then(|| directory.forget_history()).transpose().map_err(failed)?;
-    let own_record = if is_reused { None } else { known };
-    // Without a usable record, the directory gets a new identity.
-    let Some(mut record) = own_record else {
-        let file = current(random_directory_id(random));
-        let files = Listing::read(disk, directory.path()).map_err(failed)?;
-        let has_log = files.logs.iter().any(|log| files.size(FileName::Log(*log)) > 0);
-        let mut record: DirectoryRecord = lineage.map_or_else(|| file.into(), |lineage| lineage.record(file));
-        // If the directory has a log but no file of this library, a legacy program has written that log.
-        if has_log
-            && !is_lost
-            && record.lineage().is_none()
-            && directory.progress().map_err(failed)? == Progress::default()
-        {
-            record.is_provisional = true;
-            record.checkpoint =
-                checkpoint_fingerprint(disk, directory.path(), files.checkpoints.last().copied());
-        }
+    if is_reused {
+        directory.forget_history().map_err(failed)?;
+    }
+    let usable_record = if is_reused { None } else { known };
+
+    let Some(mut record) = usable_record else {
+        let identity = identity_of(node, random_directory_id(random));
+        let mut record = match lineage {
+            Some(lineage) => lineage.record(identity),
+            None => identity.into(),
+        };
         record.past.has_lost_identity = is_lost;
+        mark_if_legacy(directory, &mut record).map_err(failed)?;
         write_identity(directory, &record);
         return Ok(record);
     };
-    let known = record.identity;
-    let was_cleaned = record.past.is_cleaned;
-    // Detect that `ChangeReplicaSet` has added this member to an existing configuration. The member never
-    // voted in that configuration, so it cannot have lost a promise.
-    let is_named = |configuration: &Configuration| {
-        let own = configuration.members.nodes.iter().filter(|listed| listed.id == node.id).cloned().collect();
-        let entries = ListHash::entries(&MemberSet { nodes: own, ..MemberSet::default() });
-        let Past { voted_in, list, .. } = &record.past;
-        configuration.number == *voted_in && !list.is_empty() && entries.iter().any(|own| !list.contains(own))
-    };
-    if known.member != node.id
-        && newest.and_then(|header| header.configuration).as_ref().is_some_and(is_named)
-    {
-        tracing::warn!(
-            "this directory comes from member {}, and an operator has given it to this one",
-            known.member
-        );
-        record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
-        record.generation = 0;
-        record.members = Vec::new();
-        directory.write_record(&record).map_err(failed)?;
+    let owner = record.identity.member;
+    if owner == node.id {
+        update_own_record(node, directory, &mut record, is_cleaned);
         return Ok(record);
-    } else if known.member != node.id {
-        if start.members.is_some_and(|members| !members.contains(known.member)) {
-            let other = OtherMember { path, found: known.member, own: node.id };
-            return Err(StartError::OtherMember(Box::new(other)));
-        }
+    }
+
+    // The directory comes from another member.
+    let configuration = newest_checkpoint.and_then(|header| header.configuration);
+    if configuration.is_some_and(|configuration| was_added_by_operator(node.id, &configuration, &record.past))
+    {
+        tracing::warn!("this directory comes from member {owner}, and an operator has given it to this one");
+    } else if start.members.is_some_and(|members| !members.contains(owner)) {
+        let other = OtherMember { path, found: owner, own: node.id };
+        return Err(StartError::OtherMember(Box::new(other)));
+    } else {
         tracing::warn!(
             "this directory comes from member {}, and lacks whatever this member has promised: the replica catches up with the \
              others before it votes. Unless you have copied it on purpose, check which volume is mounted \
              (see docs/RECOVERY.md#an-old-directory)",
-            known.member
+            owner
         );
         // Mark the log as incomplete first, and replace the identity second. In the opposite order, a crash
         // in between would leave no sign that the directory came from another member.
         directory.disown().map_err(failed)?;
-        record.identity = current(random_directory_id(random)).claiming(known.claim, known.settled_at);
-        record.generation = 0;
-        record.members = Vec::new();
-        directory.write_record(&record).map_err(failed)?;
-        return Ok(record);
     }
-    // The directory is this member's own. Record a new address, or that its history was deleted.
-    let mut file = current(known.directory);
-    file.claim = known.claim;
-    file.settled_at = known.settled_at;
-    if file != known {
+    let Identity { claim, settled_at, .. } = record.identity;
+    record.identity = identity_of(node, random_directory_id(random)).claiming(claim, settled_at);
+    record.generation = 0;
+    record.members = Vec::new();
+    directory.write_record(&record).map_err(failed)?;
+    Ok(record)
+}
+
+fn identity_of(node: &Node, directory: DirectoryId) -> Identity {
+    Identity::new(directory, node.id, node.ip, node.rsl_port, node.effective_learn_port())
+}
+
+/// Makes a new record provisional if the directory has a log but no file of this library, because a legacy
+/// program has then written that log.
+fn mark_if_legacy(directory: &Directory, record: &mut DirectoryRecord) -> io::Result<()> {
+    let disk = &**directory.disk();
+    let files = Listing::read(disk, directory.path())?;
+    let has_log = files.logs.iter().any(|log| files.size(FileName::Log(*log)) > 0);
+    let had_identity_file = record.past.has_lost_identity || record.lineage().is_some();
+    if has_log && !had_identity_file && directory.progress()? == Progress::default() {
+        record.is_provisional = true;
+        record.checkpoint = checkpoint_fingerprint(disk, directory.path(), files.checkpoints.last().copied());
+    }
+    Ok(())
+}
+
+/// Whether `ChangeReplicaSet` has added the member `own` to an existing configuration. The member never voted
+/// in that configuration, so it cannot have lost a promise.
+fn was_added_by_operator(own: MemberId, configuration: &Configuration, past: &Past) -> bool {
+    if configuration.number != past.voted_in || past.list.is_empty() {
+        return false;
+    }
+    let nodes = configuration.members.nodes.iter().filter(|listed| listed.id == own).cloned().collect();
+    let own_entries = ListHash::entries(&MemberSet { nodes, ..MemberSet::default() });
+    own_entries.iter().any(|entry| !past.list.contains(entry))
+}
+
+/// Records a new address of the directory's own member, or that its history was deleted.
+fn update_own_record(node: &Node, directory: &Directory, record: &mut DirectoryRecord, is_cleaned: bool) {
+    let known = record.identity;
+    let mut current = identity_of(node, known.directory);
+    current.claim = known.claim;
+    current.settled_at = known.settled_at;
+    let has_moved = current != known;
+    if has_moved {
         tracing::warn!(
             directory = %directory.path().display(),
             before = %SocketAddrV4::new(known.ip, known.rsl_port),
@@ -147,30 +164,32 @@ pub(crate) fn open_identity(
              the configuration has to name its new address (see docs/RECOVERY.md#a-member-has-moved)"
         );
     }
+    let was_cleaned = record.past.is_cleaned;
     record.past.is_cleaned |= is_cleaned && known.claim.settled.is_some();
-    if file != known || record.past.is_cleaned != was_cleaned {
-        record.identity = file;
-        write_identity(directory, &record);
+    if has_moved || record.past.is_cleaned != was_cleaned {
+        record.identity = current;
+        write_identity(directory, record);
     }
-    Ok(record)
 }
 
-/// Returns whether an external script has deleted this member's logs and checkpoints, possibly replacing them
-/// with another member's checkpoint. Also returns the header of the newest checkpoint [V7-55].
+/// What the logs and checkpoints of a directory show.
+struct History {
+    /// An external script has deleted this member's logs and checkpoints, and may have replaced them with
+    /// another member's checkpoint [V7-55].
+    is_cleaned: bool,
+    newest_checkpoint: Option<CheckpointHeader>,
+}
+
 fn examine_history(
     directory: &Directory,
     known: Option<&DirectoryRecord>,
     own: MemberId,
-) -> io::Result<(bool, Option<CheckpointHeader>)> {
+) -> io::Result<History> {
     let disk = &**directory.disk();
     let files = Listing::read(disk, directory.path())?;
     let header = |decree: &Decree| {
-        Some(
-            CheckpointReader::open(disk, &directory.file(FileName::Checkpoint(*decree)))
-                .ok()?
-                .header()
-                .clone(),
-        )
+        let reader = CheckpointReader::open(disk, &directory.file(FileName::Checkpoint(*decree))).ok()?;
+        Some(reader.header().clone())
     };
     let owner = known.map_or(own, |known| known.identity.member);
     // A checkpoint written by another member suggests that a script has copied it here. This holds only if a
@@ -178,15 +197,15 @@ fn examine_history(
     // too.
     let has_run = known.is_some_and(|known| known.past.voted_in > 0)
         || directory.progress().is_ok_and(|progress| progress.chosen > Decree::ZERO);
-    let is_seed = |decree: &Decree| {
+    let is_copied_by_script = |decree: &Decree| {
         has_run
             && !files.history().any(|name| name == copy_mark(*decree))
             && header(decree).is_some_and(|header| header.member != owner)
     };
-    Ok((
-        files.logs.is_empty() && files.checkpoints.iter().all(is_seed),
-        files.checkpoints.last().and_then(header),
-    ))
+    Ok(History {
+        is_cleaned: files.logs.is_empty() && files.checkpoints.iter().all(is_copied_by_script),
+        newest_checkpoint: files.checkpoints.last().and_then(header),
+    })
 }
 
 /// The result of comparing the member list given at startup with the list recorded for the first
@@ -214,10 +233,11 @@ pub(crate) fn check_list(
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
     let given = if record.past.voted_in <= 1 { start.members } else { None };
     let recorded = &record.past.list;
-    let Some(given) = given.map(ListHash::entries).filter(|given| !recorded.is_empty() && given != recorded)
-    else {
+    let Some(given) = given.map(ListHash::entries) else { return Ok(GivenList::Fits) };
+    if recorded.is_empty() || given == *recorded {
         return Ok(GivenList::Fits);
-    };
+    }
+
     let files = Listing::read(&**start.disk, directory.path()).map_err(failed)?;
     let has_grown = recorded.iter().all(|entry| given.contains(entry));
     // Versions 1 and 2 can change their members only by a restart with another list. That list is stored too,
@@ -225,7 +245,9 @@ pub(crate) fn check_list(
     let may_differ = record.past.is_cleaned || !start.version.has_configuration();
     if !files.checkpoints.is_empty() {
         return Ok(if may_differ { GivenList::Fits } else { GivenList::Other });
-    } else if !(has_grown || files.logs.is_empty() || may_differ) {
+    }
+    let may_replace_list = has_grown || files.logs.is_empty() || may_differ;
+    if !may_replace_list {
         return Ok(GivenList::Other);
     }
     if has_grown && recorded.len() == 1 && start.version.has_configuration() {
@@ -293,11 +315,11 @@ pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
     let entries = disk.list(start.working_dir).ok()?.into_iter().filter(|entry| !entry.is_file);
     entries.take(MAX_NEIGHBOURS).find_map(|entry| {
         let path = start.working_dir.join(&entry.name);
-        let is_left = match IdentityAtStart::read(disk, &path) {
+        let is_of_former_id = match IdentityAtStart::read(disk, &path) {
             IdentityAtStart::Kept(known) => !is_listed(known.member) && known.rsl_port == start.node.rsl_port,
             _ => entry.name.parse().is_ok_and(|member| !is_listed(member)),
         };
-        (is_left && has_history(&path)).then_some(path)
+        (is_of_former_id && has_history(&path)).then_some(path)
     })
 }
 

@@ -45,6 +45,17 @@ pub(crate) struct Verdict {
     pub(crate) stops: bool,
 }
 
+/// Whether a member has to compute a requested digest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DigestNeed {
+    /// The log has a digest of that decree, with which the state must be compared.
+    Required,
+    /// The member may skip or delegate the digest to save time.
+    Optional,
+    /// The member replays a part of the log that a later digest covers.
+    Useless,
+}
+
 /// The stored result of comparing a state on disk with the digests in the log. A state in memory needs none,
 /// because replaying the log repeats the comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,7 +85,7 @@ pub(crate) struct Agreement {
     objection: Option<DigestRecord>,
     /// The decree of the newest digest that was found in the log at startup. The replay takes no digests
     /// before that decree.
-    at_start: Decree,
+    newest_at_start: Decree,
     /// The last digest from the log with which the state was compared.
     compared: Option<DigestRecord>,
     /// The decree of the newest digest in the log that the state has matched, or that this build is not
@@ -126,7 +137,7 @@ impl Agreement {
     /// `None` if that digest was logged before startup, or belongs to a decree after `now`.
     pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
         self.expected
-            .filter(|record| self.at_start < record.decree && record.decree <= now)
+            .filter(|record| self.newest_at_start < record.decree && record.decree <= now)
             .map(|record| record.digest)
     }
 
@@ -139,7 +150,7 @@ impl Agreement {
     /// The version of a newer build that changed this state before a rollback, unless the state has matched a
     /// digest since.
     pub(crate) fn withdrawn_build(&self) -> Option<u32> {
-        self.kind.filter(|kind| self.applied_by > kind.version).map(|_| self.applied_by)
+        (self.applied_by > self.kind?.version).then_some(self.applied_by)
     }
 
     pub(crate) fn verdict(&self) -> Option<Verdict> {
@@ -150,8 +161,11 @@ impl Agreement {
         // A mismatch with an older build's digest does not stop a newer build. If this build is not newer,
         // the mismatch comes from a newer build that wrote the store and was then rolled back. In that case
         // the member stops.
-        let waits = matches!(record.basis, Basis::OlderBuild(older) if self.kind.is_some_and(|kind| kind.version > older));
-        Some(Verdict { record, stops: !waits })
+        let is_newer_build = match record.basis {
+            Basis::OlderBuild(older) => self.kind.is_some_and(|kind| kind.version > older),
+            Basis::Majority | Basis::Operator => false,
+        };
+        Some(Verdict { record, stops: !is_newer_build })
     }
 
     /// Registers a digest from the log, for comparison with the state. The state may not have reached the
@@ -172,17 +186,18 @@ impl Agreement {
     /// Remembers the decree of the newest digest that is in the log at startup. Called after the replica has
     /// scanned its log for digests.
     pub(crate) fn begin_replay(&mut self) {
-        self.at_start = self.newest_expected();
+        self.newest_at_start = self.newest_expected();
     }
 
-    /// Returns whether to compute the digest at `decree`. `None` means that the digest is optional, so the
-    /// caller may skip it to save time.
-    pub(crate) fn needs_digest(&self, decree: Decree) -> Option<bool> {
+    /// Returns whether to compute the digest at `decree`.
+    pub(crate) fn needs_digest(&self, decree: Decree) -> DigestNeed {
         let is_of = |record: Option<DigestRecord>| record.is_some_and(|record| record.decree == decree);
         if is_of(self.objection) || (is_of(self.expected) && self.compared.is_none()) {
-            Some(true)
+            DigestNeed::Required
+        } else if decree <= self.newest_at_start {
+            DigestNeed::Useless
         } else {
-            (decree <= self.at_start).then_some(false)
+            DigestNeed::Optional
         }
     }
 
@@ -217,41 +232,54 @@ impl Agreement {
         if self.compared.is_some_and(|last| last.decree > record.decree) {
             return;
         }
-        let last = self.compared.replace(record);
-        self.has_matched |= digest == record.digest;
-        // `is_certain` follows `has_matched` until the first mismatch, and then keeps its value.
-        self.is_certain &= self.contradicted.is_some();
-        self.is_certain |= self.has_matched && self.contradicted.is_none();
-        match (record.basis, digest == record.digest) {
+        let previous = self.compared.replace(record);
+        let is_match = digest == record.digest;
+        self.has_matched |= is_match;
+        // After the first mismatch, `is_certain` keeps its value.
+        if self.contradicted.is_none() {
+            self.is_certain = self.has_matched;
+        }
+        match record.basis {
             // An objection counts only against a state that a newer build has changed.
-            (Basis::OlderBuild(older), false) if self.applied_by > older => {
-                self.contradicted.get_or_insert(record);
+            Basis::OlderBuild(older) => {
+                if !is_match && self.applied_by > older {
+                    self.contradicted.get_or_insert(record);
+                }
             }
-            (Basis::OlderBuild(_), _) => {}
-            (basis, false) => {
-                if last.is_none() {
+            Basis::Majority | Basis::Operator if is_match => self.note_match(record, previous),
+            Basis::Majority | Basis::Operator => {
+                if previous.is_none() {
                     RareBranch::LoadRefuted.reached();
                 }
-                // Keep the first mismatch, because it is closest to where the state diverged.
-                if basis == Basis::Operator || self.contradicted.is_none_or(|first| first.basis != basis) {
-                    self.contradicted = Some(record);
-                }
-                self.is_inherited = false;
-            }
-            (basis, true) => {
-                self.matched = record.decree;
-                self.reproduced = self.reproduced.max(record.decree);
-                self.applied_by = self.kind.map_or(0, |kind| kind.version);
-                // A match clears an earlier mismatch only by an operator's choice, or if that mismatch was
-                // inherited.
-                let lifted = self.contradicted.take_if(|_| basis == Basis::Operator || self.is_inherited);
-                if basis == Basis::Operator
-                    && (lifted.is_some() || last.is_none_or(|last| last.basis != basis))
-                {
-                    self.to_save = record.decree;
-                }
+                self.note_mismatch(record);
             }
         }
+    }
+
+    /// `previous` is the digest with which the state was compared before `record`.
+    fn note_match(&mut self, record: DigestRecord, previous: Option<DigestRecord>) {
+        self.matched = record.decree;
+        self.reproduced = self.reproduced.max(record.decree);
+        self.applied_by = self.kind.map_or(0, |kind| kind.version);
+
+        let is_operators_choice = record.basis == Basis::Operator;
+        let follows_choice = previous.is_some_and(|previous| previous.basis == Basis::Operator);
+        if is_operators_choice && (self.contradicted.is_some() || !follows_choice) {
+            self.to_save = record.decree;
+        }
+        if is_operators_choice || self.is_inherited {
+            self.contradicted = None;
+        }
+    }
+
+    fn note_mismatch(&mut self, record: DigestRecord) {
+        // Keep the first mismatch with a majority, because it is closest to where the state diverged.
+        let keeps_first = record.basis == Basis::Majority
+            && self.contradicted.is_some_and(|first| first.basis == Basis::Majority);
+        if !keeps_first {
+            self.contradicted = Some(record);
+        }
+        self.is_inherited = false;
     }
 
     /// The digest comparison result that a state on disk must store with each batch.
@@ -267,8 +295,10 @@ impl Agreement {
     /// Returns a digest from the log that should match the state at decree `now`. The digest must not be
     /// older than `changed_at`, the decree of the last command.
     pub(crate) fn covering(&self, changed_at: Decree, now: Decree) -> Option<DigestRecord> {
-        self.expected
-            .filter(|record| (changed_at..=now).contains(&record.decree) && self.contradicted.is_none())
+        if self.contradicted.is_some() {
+            return None;
+        }
+        self.expected.filter(|record| (changed_at..=now).contains(&record.decree))
     }
 
     /// Restores the result of the digest comparison that a state on disk has saved. Returns the decree of a

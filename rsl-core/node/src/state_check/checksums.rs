@@ -19,8 +19,9 @@ const SAMPLE_SIZE: usize = 64;
 pub(crate) struct Checksums {
     /// The decree after which the running checksum was 0.
     first: Decree,
-    /// The last decree, and the running checksum after it.
-    last: (Decree, u64),
+    last: Decree,
+    /// The running checksum after the decree `last`.
+    sum: u64,
     /// The kept checksums, grouped by the number of trailing zero bits of their decree. Each group is in
     /// ascending order.
     levels: Vec<VecDeque<(Decree, u64)>>,
@@ -38,7 +39,7 @@ pub(crate) enum Comparison {
 impl Checksums {
     /// Begins a new running checksum, because the state after `decree` was loaded.
     pub(crate) fn restart(&mut self, decree: Decree) {
-        *self = Checksums { first: decree, last: (decree, 0), levels: Vec::new() };
+        *self = Checksums { first: decree, last: decree, sum: 0, levels: Vec::new() };
     }
 
     /// Rebuilds the running checksum from saved samples. The first sample's checksum must be 0.
@@ -54,16 +55,17 @@ impl Checksums {
     /// Adds the next decree, with its checksum. After a gap, the sum begins anew. Returns the new running
     /// checksum.
     pub(crate) fn add(&mut self, decree: Decree, checksum: u64) -> u64 {
-        if decree.follows(self.last.0) {
-            self.keep(decree, self.last.1.wrapping_add(term(decree, checksum)));
-        } else if decree > self.last.0 {
+        if decree.follows(self.last) {
+            self.keep(decree, self.sum.wrapping_add(term(decree, checksum)));
+        } else if decree > self.last {
             self.restart(decree);
         }
-        self.last.1
+        self.sum
     }
 
     fn keep(&mut self, decree: Decree, sum: u64) {
-        self.last = (decree, sum);
+        self.last = decree;
+        self.sum = sum;
         let level = decree.0.trailing_zeros() as usize;
         if self.levels.len() <= level {
             self.levels.resize_with(level + 1, VecDeque::new);
@@ -72,7 +74,7 @@ impl Checksums {
         if kept.len() == SUMS_PER_LEVEL {
             kept.pop_front();
         }
-        kept.push_back(self.last);
+        kept.push_back((decree, sum));
     }
 
     /// The decree after which the running checksum was 0.
@@ -82,7 +84,7 @@ impl Checksums {
 
     /// The last decree that the running checksum covers.
     pub(crate) const fn last(&self) -> Decree {
-        self.last.0
+        self.last
     }
 
     /// The checksums to send to another member, in order of decree: the initial checksum, and the oldest and
@@ -95,9 +97,9 @@ impl Checksums {
     /// of each group in `levels` are always included.
     pub(crate) fn sample_of(&self, size: usize) -> Vec<(Decree, u64)> {
         let levels = || self.levels.iter().filter(|kept| !kept.is_empty());
-        let each = (size / levels().count().max(1)).max(2) - 1;
+        let newest_per_level = (size / levels().count().max(1)).max(2) - 1;
         let mut sums = vec![(self.first, 0)];
-        sums.extend(levels().flat_map(|kept| kept.iter().rev().take(each).chain(kept.front())));
+        sums.extend(levels().flat_map(|kept| kept.iter().rev().take(newest_per_level).chain(kept.front())));
         sums.sort_unstable();
         sums.dedup();
         sums

@@ -26,11 +26,15 @@ pub(crate) const fn span_of((first, last): (Decree, Decree)) -> Span {
 
 /// A command's decree and index, and the running checksum after it. A [`Position`] would add padding.
 #[derive(Clone, Copy, Debug)]
-struct Entry(Decree, u32, u32);
+struct Entry {
+    decree: Decree,
+    index: u32,
+    sum: u32,
+}
 
 impl Entry {
     const fn position(self) -> Position {
-        Position { decree: self.0, index: self.1 }
+        Position { decree: self.decree, index: self.index }
     }
 }
 
@@ -50,34 +54,34 @@ impl CommandChecksums {
 
     pub(crate) fn restart(&mut self, decree: Decree) {
         self.entries.clear();
-        self.entries.push_back(Entry(decree, u32::MAX, 0));
+        self.entries.push_back(Entry { decree, index: u32::MAX, sum: 0 });
         self.reached = decree;
     }
 
-    pub(crate) fn add(&mut self, at: Position, checksum: u32) {
-        let sum = self.entries.back().map_or(0, |last| last.2).wrapping_add(checksum);
+    pub(crate) fn add(&mut self, position: Position, checksum: u32) {
+        let sum = self.entries.back().map_or(0, |last| last.sum).wrapping_add(checksum);
         while self.entries.len() >= self.limits.answer_checksums {
             self.entries.pop_front();
         }
-        self.entries.push_back(Entry(at.decree, at.index, sum));
+        self.entries.push_back(Entry { decree: position.decree, index: position.index, sum });
     }
 
     pub(crate) const fn reach(&mut self, decree: Decree) {
         self.reached = decree;
     }
 
-    /// Returns the number of checksums at or before the position `at`.
-    fn count(&self, at: Position) -> usize {
-        self.entries.partition_point(|entry| entry.position() <= at)
+    /// Returns the number of checksums at or before `position`.
+    fn count(&self, position: Position) -> usize {
+        self.entries.partition_point(|entry| entry.position() <= position)
     }
 
-    /// The running checksum after the commands up to `at`. `None` outside of the covered range.
-    fn after(&self, at: Position) -> Option<u32> {
-        let last = self.count(at).checked_sub(1)?;
-        if at.decree > self.reached {
+    /// The running checksum after the commands up to `position`. `None` outside of the covered range.
+    fn after(&self, position: Position) -> Option<u32> {
+        let last = self.count(position).checked_sub(1)?;
+        if position.decree > self.reached {
             return None;
         }
-        Some(self.entries[last].2)
+        Some(self.entries[last].sum)
     }
 
     /// The running checksums at both ends of a span and at equal steps between them. Empty if the checksums
@@ -86,19 +90,24 @@ impl CommandChecksums {
         let first = self.count(from);
         let end = self.count(to);
         let steps = (first..end).step_by(end.saturating_sub(first).div_ceil(SAMPLE_PARTS).max(1));
-        let between = steps.map(|place| self.entries[place].position()).filter(|at| *at < to);
+        let between = steps.map(|place| self.entries[place].position()).filter(|position| *position < to);
         let all = [from].into_iter().chain(between).chain([to]);
-        all.map(|at| Some((at, self.after(at)?))).collect::<Option<_>>().unwrap_or_default()
+        all.map(|position| Some((position, self.after(position)?))).collect::<Option<_>>().unwrap_or_default()
     }
 
     /// Compares another member's checksums with this member's, and returns the first span in which the
     /// answers differ.
     pub(crate) fn narrow(&self, theirs: &[(Position, u32)]) -> Option<Span> {
         // The difference between the two sums stays constant while the answers agree.
-        let offset = |(at, sum): (Position, u32)| Some(self.after(at)?.wrapping_sub(sum));
-        for pair in theirs.windows(2).take_while(|pair| pair[0].0 < pair[1].0) {
-            if offset(pair[0])? != offset(pair[1])? {
-                return Some((pair[0].0, pair[1].0));
+        let offset = |position, their_sum| Some(self.after(position)?.wrapping_sub(their_sum));
+        for pair in theirs.windows(2) {
+            let (from, sum_at_from) = pair[0];
+            let (to, sum_at_to) = pair[1];
+            if from >= to {
+                break;
+            }
+            if offset(from, sum_at_from)? != offset(to, sum_at_to)? {
+                return Some((from, to));
             }
         }
         None
@@ -121,8 +130,9 @@ mod tests {
         let mut checksums = CommandChecksums::default();
         checksums.restart(Decree(first));
         for decree in (first + 1..=2000).map(Decree) {
-            for at in (0..100).map(|index| Position { decree, index }) {
-                checksums.add(at, at.index + u32::from(wrong.is_some_and(|wrong| at >= wrong)));
+            for position in (0..100).map(|index| Position { decree, index }) {
+                checksums
+                    .add(position, position.index + u32::from(wrong.is_some_and(|wrong| position >= wrong)));
             }
             checksums.reach(decree);
         }

@@ -22,10 +22,23 @@ struct Peer {
     incarnation: u64,
     heard_at: Instant,
     sample: Vec<(Decree, u64)>,
-    /// `same` is the range of decrees in which the peer agrees with this replica. `different` is the range
-    /// that contains a difference, with the time of its discovery. The range in `different` can only shrink.
+    /// The range of decrees in which the peer agrees with this replica.
     same: Option<Decrees>,
-    different: Option<(Decrees, Instant)>,
+    different: Option<Divergence>,
+}
+
+/// A known difference between a peer and this replica.
+#[derive(Clone, Copy, Debug)]
+struct Divergence {
+    /// The range that contains the difference. It can only shrink.
+    decrees: Decrees,
+    found_at: Instant,
+}
+
+impl Peer {
+    fn agrees_in(&self, (first, last): Decrees) -> bool {
+        self.different.is_none() && self.same.is_some_and(|(from, to)| from <= first && last <= to)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -72,12 +85,12 @@ impl Differences {
 
     /// Returns the range of decrees in which `member` is known to differ from this replica.
     pub(crate) fn of(&self, member: MemberId) -> Option<Decrees> {
-        Some(self.peers.get(&member)?.different?.0)
+        Some(self.peers.get(&member)?.different?.decrees)
     }
 
     /// Like [`of`](Self::of), but only for one process of the member.
     pub(crate) fn of_process(&self, member: MemberId, incarnation: u64) -> Option<Decrees> {
-        Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.0)
+        Some(self.peers.get(&member).filter(|peer| peer.incarnation == incarnation)?.different?.decrees)
     }
 
     /// Returns the history hashes that one peer has reported. Only lists that contain a hash for `decree`
@@ -85,14 +98,14 @@ impl Differences {
     /// another qualifying list contradicts the chosen one.
     pub(crate) fn peer_history_with(&self, decree: Decree) -> Vec<(Decree, u64)> {
         // A list is complete only if it includes the initial hash, which is 0.
-        let reaches =
-            |sample: &&Vec<(Decree, u64)>| sample[0].1 == 0 && sample.iter().any(|(at, _)| *at == decree);
-        let mut samples = self.peers.values().map(|peer| &peer.sample).filter(reaches);
-        let longest = samples.clone().min_by_key(|sample| sample[0].0);
-        longest
-            .filter(|longest| !samples.any(|other| samples_differ(longest, other)))
-            .cloned()
-            .unwrap_or_default()
+        let qualifies = |sample: &&Vec<(Decree, u64)>| {
+            matches!(sample.first(), Some((_, 0))) && sample.iter().any(|(at, _)| *at == decree)
+        };
+        let samples = || self.peers.values().map(|peer| &peer.sample).filter(qualifies);
+        let Some(longest) = samples().min_by_key(|sample| sample.first().map(|(start, _)| *start)) else {
+            return Vec::new();
+        };
+        if samples().any(|other| samples_differ(longest, other)) { Vec::new() } else { longest.clone() }
     }
 
     /// Compares this replica's checksums with those that the other members last sent. This replica may have
@@ -108,10 +121,13 @@ impl Differences {
                     peer.same = Some((from.min(first), to.max(last)));
                 }
                 (Some(Comparison::Different(first, last)), None) => {
-                    peer.different = Some(((first, last), now))
+                    peer.different = Some(Divergence { decrees: (first, last), found_at: now })
                 }
-                (Some(Comparison::Different(first, last)), Some((known, _))) if begins_before(known.0) => {
-                    *known = (first.max(known.0).min(known.1), last.min(known.1).max(known.0));
+                (Some(Comparison::Different(first, last)), Some(known)) => {
+                    let (from, to) = known.decrees;
+                    if begins_before(from) {
+                        known.decrees = (first.max(from).min(to), last.min(to).max(from));
+                    }
                 }
                 _ => {}
             }
@@ -123,24 +139,29 @@ impl Differences {
         let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SAMPLE_LIFETIME;
         let different = |member: MemberId| self.peers.get(&member).filter(is_heard)?.different;
         let differing = || members.nodes.iter().filter_map(|node| Some((node.id, different(node.id)?)));
+
         // This replica is wrong if the members that differ from it agree with each other and are a majority.
         let is_of_majority = |one: MemberId| {
             let agrees = |other| !samples_differ(&self.peers[&one].sample, &self.peers[&other].sample);
             members.has_majority(|other| different(other).is_some() && agrees(other))
         };
         let refuting = differing().filter(|(member, _)| is_of_majority(*member));
-        if let Some(decrees) = refuting.map(|(_, (decrees, _))| decrees).min_by_key(|(_, last)| *last) {
+        if let Some(decrees) =
+            refuting.map(|(_, divergence)| divergence.decrees).min_by_key(|(_, last)| *last)
+        {
             return Some(Difference::Own(decrees));
         }
+
         // Otherwise the peer is wrong, if a majority agrees with this replica in the disputed decrees.
-        let judge = |(other, ((first, last), since)): (MemberId, (Decrees, Instant))| {
-            let agrees = |peer: &Peer| {
-                peer.different.is_none() && peer.same.is_some_and(|(from, to)| from <= first && last <= to)
-            };
-            if members.has_majority(|member| member == own || self.peers.get(&member).is_some_and(agrees)) {
-                Some(Difference::Theirs(other, (first, last)))
+        let judge = |(other, Divergence { decrees, found_at }): (MemberId, Divergence)| {
+            let agrees =
+                |member| member == own || self.peers.get(&member).is_some_and(|peer| peer.agrees_in(decrees));
+            if members.has_majority(agrees) {
+                Some(Difference::Theirs(other, decrees))
+            } else if now.since(found_at) >= MAJORITY_TIMEOUT {
+                Some(Difference::Undecided(other, decrees))
             } else {
-                (now.since(since) >= MAJORITY_TIMEOUT).then_some(Difference::Undecided(other, (first, last)))
+                None
             }
         };
         differing().filter_map(judge).max_by_key(|found| matches!(found, Difference::Undecided(..)))

@@ -19,7 +19,7 @@ pub(crate) struct History {
     /// A sparse sample of the hashes, which reaches back to where hashing began.
     sums: Checksums,
     /// One hash for each decree that is still readable from the log, oldest first.
-    all: VecDeque<u64>,
+    recent: VecDeque<u64>,
     /// The membership has not changed since this decree.
     unchanged_from: Decree,
 }
@@ -38,15 +38,18 @@ impl History {
     pub(crate) fn resume(decree: Decree, known: &[(Decree, u64)]) -> History {
         let known = known.iter().position(|(at, _)| *at == decree).map(|place| &known[..=place]);
         let sums = Checksums::resume(known.unwrap_or(&[(decree, 0)]));
-        History { all: sums.after(decree).into_iter().collect(), sums, unchanged_from: decree }
+        History { recent: sums.after(decree).into_iter().collect(), sums, unchanged_from: decree }
     }
 
     /// Adds a committed entry.
     pub(crate) fn add(&mut self, vote: &Vote) {
         let decree = vote.decree();
         if decree.follows(self.last()) {
-            self.all.push_back(self.sums.add(decree, checksum_of(vote)));
-            self.unchanged_from = vote.reconfiguration().map_or(self.unchanged_from, |_| decree);
+            let hash = self.sums.add(decree, checksum_of(vote));
+            self.recent.push_back(hash);
+            if vote.reconfiguration().is_some() {
+                self.unchanged_from = decree;
+            }
         } else if decree > self.last() {
             *self = History::resume(decree, &[]);
         }
@@ -55,7 +58,8 @@ impl History {
     /// Drops the hashes before `first`, because those entries are not read from the log again.
     pub(crate) fn trim(&mut self, first: Decree, limits: &Limits) {
         let needed = usize::try_from(self.last().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
-        self.all.drain(..self.all.len().saturating_sub(needed.saturating_add(2).max(limits.history_hashes)));
+        let kept = needed.saturating_add(2).max(limits.history_hashes);
+        self.recent.drain(..self.recent.len().saturating_sub(kept));
     }
 
     pub(crate) const fn last(&self) -> Decree {
@@ -65,7 +69,7 @@ impl History {
     /// The hash of the log up to and including `decree`, if it is known.
     pub(crate) fn after(&self, decree: Decree) -> Option<u64> {
         let back = usize::try_from(self.last().0.checked_sub(decree.0)?).ok()?;
-        self.all.iter().rev().nth(back).copied().or_else(|| self.sums.after(decree))
+        self.recent.iter().rev().nth(back).copied().or_else(|| self.sums.after(decree))
     }
 
     /// Returns true if the hashes show that a different entry was committed at the decree of `vote`.
@@ -87,12 +91,13 @@ impl History {
         let Some(Comparison::Same(first, last)) = compare(|decree| self.after(decree), theirs) else {
             return false;
         };
-        last == self.last()
-            && (first.previous() == Decree::ZERO || self.after(first.previous()) != self.after(last))
+        let covers_everything = first.previous() == Decree::ZERO;
+        let has_request = self.after(first.previous()) != self.after(last);
+        last == self.last() && (covers_everything || has_request)
     }
 
     /// Returns the initial hash, and the hash after each of `decrees` where it is known, in order of decree.
-    fn at(&self, decrees: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
+    fn hashes_at(&self, decrees: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
         let decrees = decrees.into_iter().chain([self.sums.first()]);
         let mut hashes: Vec<_> = decrees.filter_map(|decree| Some((decree, self.after(decree)?))).collect();
         hashes.sort_unstable();
@@ -105,7 +110,7 @@ impl History {
     pub(crate) fn stated(&self, checkpoint: Option<Decree>) -> HistorySample {
         let rounded =
             (0..HistorySample::MAX - 2).map(|step| Decree(self.last().0 >> (2 * step) << (2 * step)));
-        self.at(rounded.chain(checkpoint)).into_iter().collect()
+        self.hashes_at(rounded.chain(checkpoint)).into_iter().collect()
     }
 
     /// Returns this replica's hashes at the decrees in `theirs`, so that a lagging member has hashes to
@@ -117,7 +122,9 @@ impl History {
 
     /// The hashes that a restarted replica needs to continue from one of these checkpoints.
     pub(crate) fn to_store(&self, checkpoints: impl IntoIterator<Item = Decree>) -> Vec<(Decree, u64)> {
-        self.at(self.sums.sample_of(STORED_HASHES).into_iter().map(|(decree, _)| decree).chain(checkpoints))
+        self.hashes_at(
+            self.sums.sample_of(STORED_HASHES).into_iter().map(|(decree, _)| decree).chain(checkpoints),
+        )
     }
 
     /// Removes from `sample` the hashes that precede the last membership change. Earlier releases do not hash
@@ -130,7 +137,7 @@ impl History {
     /// A sample of the history hashes that members of any release can compare with their own.
     pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
         self.since_change(
-            self.at(self.sums.sample().into_iter().map(|(at, _)| at).chain([self.unchanged_from])),
+            self.hashes_at(self.sums.sample().into_iter().map(|(at, _)| at).chain([self.unchanged_from])),
         )
     }
 
@@ -145,7 +152,8 @@ impl History {
     pub(crate) fn refutes(&self, from: Decree, proof: u64) -> bool {
         let own = self.proof(from);
         // The upper halves say where hashing began. The hashes are comparable only if those are equal.
-        own != 0 && proof != 0 && own >> 32 == proof >> 32 && own != proof
+        let are_comparable = own != 0 && proof != 0 && own >> 32 == proof >> 32;
+        are_comparable && own != proof
     }
 }
 

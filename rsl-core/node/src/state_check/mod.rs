@@ -32,7 +32,7 @@ mod findings;
 mod history;
 mod schedule;
 
-pub(crate) use self::agreed::{Agreement, DigestKind, StoredVerdict, Verdict};
+pub(crate) use self::agreed::{Agreement, DigestKind, DigestNeed, StoredVerdict, Verdict};
 pub(crate) use self::applied::{Applied, MAX_DIGESTS, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 pub use self::checksums::samples_differ;
 pub(crate) use self::checksums::{Checksums, Comparison, compare};

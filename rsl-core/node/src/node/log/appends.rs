@@ -7,17 +7,23 @@ use crate::format;
 use crate::shared::Progress;
 use crate::types::Decree;
 
+/// A batch whose votes may not be durable yet.
+#[derive(Debug)]
+struct UnloggedBatch {
+    last_append: AppendSeq,
+    lowest_decree: Decree,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Appends {
     /// The last append, and the last one that is known to be durable.
     last: AppendSeq,
     durable: AppendSeq,
-    /// The batches whose log entries may not be durable yet. Each element holds the sequence number of the
-    /// batch's last append, and the batch's lowest decree.
-    unlogged: VecDeque<(AppendSeq, Decree)>,
-    /// The latest contents for the progress file. If they have yet to be written, the second value is the log
-    /// append that must be durable before that write.
-    note: Option<(format::Progress, Option<AppendSeq>)>,
+    unlogged: VecDeque<UnloggedBatch>,
+    /// The latest contents for the progress file.
+    progress_file: Option<format::Progress>,
+    /// Set while those contents have yet to be written. This append must be durable first.
+    write_progress_after: Option<AppendSeq>,
     pub(crate) outbox: Outbox,
 }
 
@@ -33,7 +39,7 @@ impl Appends {
 
     /// Whether the progress file has to be written now.
     pub(crate) fn has_progress(&self) -> bool {
-        self.note.is_some_and(|(_, after)| after.is_some_and(|after| after <= self.durable))
+        self.write_progress_after.is_some_and(|append| append <= self.durable)
     }
 
     /// Returns the update of the progress file to write with the current batch, if any. An update that names
@@ -42,18 +48,21 @@ impl Appends {
     /// acknowledgement [HARD-398].
     pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
         let Some(new) = new else {
-            let is_due = self.has_progress();
-            let (note, after) = self.note.as_mut()?;
-            if !is_due {
+            if !self.has_progress() {
                 return None;
             }
-            *after = None;
-            return Some(*note);
+            self.write_progress_after = None;
+            return self.progress_file;
         };
-        let place = |note: format::Progress| (note.log, note.configuration);
-        let is_advance = self.note.is_some_and(|(last, _)| place(last) == place(new));
-        self.note = Some((new, is_advance.then_some(self.last)));
-        (!is_advance).then_some(new)
+        let old = self.progress_file.replace(new);
+        let may_defer = old.is_some_and(|old| old.log == new.log && old.configuration == new.configuration);
+        if may_defer {
+            self.write_progress_after = Some(self.last);
+            None
+        } else {
+            self.write_progress_after = None;
+            Some(new)
+        }
     }
 
     /// Records that a batch was submitted to the log. `through` is the batch's last append, and `first_vote`
@@ -61,7 +70,7 @@ impl Appends {
     pub(crate) fn submitted(&mut self, through: AppendSeq, first_vote: Option<Decree>, progress: &Progress) {
         self.last = through;
         if let Some(first) = first_vote {
-            self.unlogged.push_back((through, first));
+            self.unlogged.push_back(UnloggedBatch { last_append: through, lowest_decree: first });
             self.publish(progress);
         }
     }
@@ -72,14 +81,14 @@ impl Appends {
             return false;
         }
         self.durable = through;
-        while self.unlogged.pop_front_if(|(last, _)| *last <= through).is_some() {}
+        while self.unlogged.pop_front_if(|batch| batch.last_append <= through).is_some() {}
         self.publish(progress);
         true
     }
 
     /// Publishes the first decree whose vote cannot be read from the log yet.
     fn publish(&self, progress: &Progress) {
-        progress.set_unlogged(self.unlogged.iter().map(|(_, first)| *first).min());
+        progress.set_unlogged(self.unlogged.iter().map(|batch| batch.lowest_decree).min());
     }
 }
 

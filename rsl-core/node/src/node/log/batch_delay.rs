@@ -27,10 +27,11 @@ use crate::types::Instant;
 /// The lower and upper bound of the timeout for an entry in flight. The timeout is four times the previous
 /// commit latency. When it expires, the buffered requests move to the engine's own queue. A secondary always
 /// uses the lower bound, because a forwarded request can only time out inside the engine.
-const VOTE_TIMEOUT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
+const MIN_VOTE_TIMEOUT: Duration = Duration::from_millis(5);
+const MAX_VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum time to wait for clients to send their next requests, however long the last log entry took.
-const LONGEST_WAIT: Duration = Duration::from_millis(50);
+const MAX_CLIENT_WAIT: Duration = Duration::from_millis(50);
 
 /// The maximum number of consecutive log entries that are proposed without waiting for the clients' next
 /// requests.
@@ -51,23 +52,23 @@ pub(crate) struct BatchDelay {
     sent_at: Instant,
     /// When this many requests are queued, they are sent without waiting for the log entry in flight or for
     /// more clients.
-    full: usize,
+    full_count: usize,
     /// The commit latency of the last log entry.
     latency: Duration,
     /// The number of further log entries that are proposed without waiting for the clients' next requests.
-    rest: u32,
+    waits_to_skip: u32,
     /// The backoff: if the next wait for clients times out, this many log entries are then sent without
     /// waiting.
-    next_rest: u32,
+    skip_backoff: u32,
     /// Several votes may be in flight.
     is_pipelining: bool,
     pace: Pace,
     /// The time at which the buffered requests go to the engine, even if the previous entry is still in
     /// flight.
-    leaves_at: Option<Instant>,
+    early_send_at: Option<Instant>,
     /// A score from 0 to 8 for how often log entries have overlapped recently. It rises by 2 when an entry is
     /// proposed while another is in flight, and falls by 1 when an entry commits.
-    overlaps: u8,
+    overlap_score: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +81,7 @@ enum Phase {
     Voting { until: Instant },
     /// The last log entry is committed, and its clients are receiving their answers. The next entry waits for
     /// `wanted` requests, or for the deadline `until`.
-    Returning { wanted: usize, until: Instant },
+    AwaitingClients { wanted: usize, until: Instant },
 }
 
 impl Default for BatchDelay {
@@ -90,14 +91,14 @@ impl Default for BatchDelay {
             role: Role::Inactive,
             sent: 0,
             sent_at: Instant(0),
-            full: usize::MAX,
+            full_count: usize::MAX,
             latency: Duration::ZERO,
-            rest: 0,
-            next_rest: 1,
+            waits_to_skip: 0,
+            skip_backoff: 1,
             is_pipelining: false,
             pace: Pace::default(),
-            leaves_at: None,
-            overlaps: 0,
+            early_send_at: None,
+            overlap_score: 0,
         }
     }
 }
@@ -105,24 +106,30 @@ impl Default for BatchDelay {
 impl BatchDelay {
     /// Takes the waiting commands that should be passed to the engine now.
     pub(crate) fn take(&mut self, now: Instant, role: Role, request_queue: &RequestQueue) -> Taken {
-        let has_same_role = std::mem::replace(&mut self.role, role) == role;
+        let has_same_role = self.role == role;
+        self.role = role;
         match self.phase {
             Phase::Voting { until } if has_same_role && now < until => {
-                if !self.begins_early(now, request_queue) {
+                if !self.should_send_early(now, request_queue) {
                     return Taken::default();
                 }
-                self.overlaps = (self.overlaps + 2).min(8);
+                self.overlap_score = (self.overlap_score + 2).min(8);
             }
-            Phase::Returning { wanted, until } if has_same_role => {
+            Phase::AwaitingClients { wanted, until } if has_same_role => {
                 // The event loop is woken when `wanted` requests are waiting.
-                let came = request_queue.count_and_wake_at(wanted) >= wanted;
-                if !came && now < until {
+                let have_arrived = request_queue.count_and_wake_at(wanted) >= wanted;
+                if !have_arrived && now < until {
                     return Taken::default();
                 }
-                self.learn(came && now < until);
+                self.adjust_backoff(have_arrived && now < until);
             }
             _ => {}
         }
+        self.drain_queue(now, role, request_queue)
+    }
+
+    /// Takes all waiting commands, and begins the wait for their commit.
+    fn drain_queue(&mut self, now: Instant, role: Role, request_queue: &RequestQueue) -> Taken {
         self.phase = Phase::Idle;
         // Arm the wake-up before draining the queue, so that no later request is missed.
         request_queue.count_and_wake_at(1);
@@ -133,19 +140,20 @@ impl BatchDelay {
         };
         self.sent = taken.commands.iter().map(count).sum::<usize>() + taken.forwards.len();
         self.sent_at = now;
-        self.leaves_at = None;
+        self.early_send_at = None;
+
         if role != Role::Primary {
             self.pace.forget_votes();
             if role == Role::Secondary && self.sent > 0 {
-                self.phase = Phase::Voting { until: now + VOTE_TIMEOUT.0 };
-                self.full = usize::MAX;
+                self.phase = Phase::Voting { until: now + MIN_VOTE_TIMEOUT };
+                self.full_count = usize::MAX;
             }
         } else if self.sent > 0 {
             self.pace.sent(now);
             self.phase =
-                Phase::Voting { until: now + (4 * self.latency).clamp(VOTE_TIMEOUT.0, VOTE_TIMEOUT.1) };
-            self.full = self.full_after(&taken);
-            if self.begins_early(now, request_queue) {
+                Phase::Voting { until: now + (4 * self.latency).clamp(MIN_VOTE_TIMEOUT, MAX_VOTE_TIMEOUT) };
+            self.full_count = self.requests_per_full_vote(&taken);
+            if self.should_send_early(now, request_queue) {
                 self.phase = Phase::Due;
             }
         }
@@ -154,11 +162,12 @@ impl BatchDelay {
 
     /// Returns whether to pass the waiting requests to the engine while the current log entry is still in
     /// flight. If not, arranges for the event loop to be woken once enough requests have arrived.
-    fn begins_early(&mut self, now: Instant, request_queue: &RequestQueue) -> bool {
-        self.leaves_at = None;
+    fn should_send_early(&mut self, now: Instant, request_queue: &RequestQueue) -> bool {
+        self.early_send_at = None;
         let next_at = if self.may_overlap() { self.pace.next_at(now) } else { None };
         let Some(next_at) = next_at else {
-            return request_queue.count_and_wake_at(self.full) >= self.full && self.is_pipelining;
+            let is_full = request_queue.count_and_wake_at(self.full_count) >= self.full_count;
+            return is_full && self.is_pipelining;
         };
         let waiting = request_queue.count_and_wake_at(1);
         if waiting > 0 && now >= next_at {
@@ -167,14 +176,14 @@ impl BatchDelay {
         // Timers have only millisecond precision, so also wake the event loop whenever the queue has grown by
         // half.
         if request_queue.count_and_wake_at(waiting.saturating_add(1 + waiting / 2)) > 0 {
-            self.leaves_at = Some(next_at);
+            self.early_send_at = Some(next_at);
         }
         false
     }
 
     /// Estimates how many requests fill a log entry, based on the size of the requests in `taken`. A full
     /// entry is proposed without delay.
-    fn full_after(&self, taken: &Taken) -> usize {
+    fn requests_per_full_vote(&self, taken: &Taken) -> usize {
         let requests = match taken.commands.last() {
             Some(Command::Replicate(requests)) => &requests[..],
             _ => &[],
@@ -190,13 +199,13 @@ impl BatchDelay {
     }
 
     /// Sets whether several log entries may be in flight at once.
-    pub(crate) const fn set_pipelining(&mut self, yes: bool) {
-        self.is_pipelining = yes;
+    pub(crate) const fn set_pipelining(&mut self, is_pipelining: bool) {
+        self.is_pipelining = is_pipelining;
     }
 
     /// Whether more requests are likely to arrive while the current log entry is in flight.
     pub(crate) const fn overlaps(&self) -> bool {
-        self.overlaps > 0
+        self.overlap_score > 0
     }
 
     /// Records how long the log took to write a batch.
@@ -211,12 +220,12 @@ impl BatchDelay {
 
     /// Records whether the clients sent their next requests in time. If they did not, the next waits are
     /// skipped, with exponential backoff. A useless wait costs more time than a successful wait saves.
-    fn learn(&mut self, came: bool) {
-        if came {
-            self.next_rest = (self.next_rest / 2).max(1);
+    fn adjust_backoff(&mut self, have_arrived: bool) {
+        if have_arrived {
+            self.skip_backoff = (self.skip_backoff / 2).max(1);
         } else {
-            self.rest = self.next_rest;
-            self.next_rest = (self.next_rest * 4).min(MAX_SKIPPED_WAITS);
+            self.waits_to_skip = self.skip_backoff;
+            self.skip_backoff = (self.skip_backoff * 4).min(MAX_SKIPPED_WAITS);
         }
     }
 
@@ -240,33 +249,45 @@ impl BatchDelay {
     /// next requests. `latency` is the time that the last entry took.
     fn await_clients(&mut self, now: Instant, latency: Duration, request_queue: &RequestQueue) {
         self.latency = latency;
-        self.overlaps = self.overlaps.saturating_sub(1);
+        self.overlap_score = self.overlap_score.saturating_sub(1);
         if self.may_overlap() && self.pace.is_busy() {
             // While several log entries are in flight, `Pace` decides when the next one is proposed,
             // regardless of when the earlier ones commit.
-            if self.begins_early(now, request_queue) {
-                self.leaves_at = Some(now);
+            if self.should_send_early(now, request_queue) {
+                self.early_send_at = Some(now);
             }
             return;
         }
+
         let waiting = request_queue.count_and_wake_at(1);
-        let all = self.sent.saturating_add(waiting);
+        let clients = self.sent.saturating_add(waiting);
         // Wait for only seven eighths of the clients, because some may be slow or may send nothing more.
-        let wanted = (all - all / 8).min(self.full);
-        // If few requests are waiting, most clients had a request in the last log entry, and send the next
-        // one only after they get the answer. Wait for as long as that entry took. Otherwise, requests arrive
-        // independently of the answers, and five eighths of that time is enough.
-        let patience = if waiting <= self.sent / 4 { latency } else { latency * 5 / 8 }.min(LONGEST_WAIT);
-        let patience = if self.may_overlap() { patience.min(self.pace.interval()) } else { patience };
-        let waits = self.rest == 0 && waiting < wanted && all > 1;
-        self.phase = if waits && request_queue.count_and_wake_at(wanted) < wanted {
-            Phase::Returning { wanted, until: now + patience }
-        } else if waits || waiting > 0 {
+        let wanted = (clients - clients / 8).min(self.full_count);
+        let is_worth_waiting = waiting < wanted && clients > 1;
+        let should_wait = is_worth_waiting && self.waits_to_skip == 0;
+        self.phase = if should_wait {
+            // More requests may have arrived since the last count.
+            if request_queue.count_and_wake_at(wanted) < wanted {
+                Phase::AwaitingClients { wanted, until: now + self.client_timeout(waiting) }
+            } else {
+                Phase::Due
+            }
+        } else if waiting > 0 {
             Phase::Due
         } else {
             Phase::Idle
         };
-        self.rest = self.rest.saturating_sub(1);
+        self.waits_to_skip = self.waits_to_skip.saturating_sub(1);
+    }
+
+    /// How long to wait for the clients of the last log entry, if `waiting` requests are queued already.
+    fn client_timeout(&self, waiting: usize) -> Duration {
+        // If few requests are waiting, most clients had a request in the last log entry, and send the next
+        // one only after they get the answer. Wait for as long as that entry took. Otherwise, requests arrive
+        // independently of the answers, and five eighths of that time is enough.
+        let timeout = if waiting <= self.sent / 4 { self.latency } else { self.latency * 5 / 8 };
+        let timeout = timeout.min(MAX_CLIENT_WAIT);
+        if self.may_overlap() { timeout.min(self.pace.interval()) } else { timeout }
     }
 
     /// Returns the time at which the event loop must wake up to check the buffered requests.
@@ -274,8 +295,8 @@ impl BatchDelay {
         match self.phase {
             Phase::Idle => None,
             Phase::Due => Some(Instant(0)),
-            Phase::Voting { until } => Some(self.leaves_at.map_or(until, |at| at.min(until))),
-            Phase::Returning { until, .. } => Some(until),
+            Phase::Voting { until } => Some(self.early_send_at.map_or(until, |at| at.min(until))),
+            Phase::AwaitingClients { until, .. } => Some(until),
         }
     }
 }

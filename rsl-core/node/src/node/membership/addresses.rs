@@ -13,21 +13,22 @@ use std::net::IpAddr;
 use crate::types::{MemberId, MemberSet, Node};
 
 /// The IP address of an entry as text, or else its host name in lower case.
-fn machine(node: &Node) -> Vec<u8> {
+fn host_key(node: &Node) -> Vec<u8> {
     if node.ip.is_unspecified() { node.host().to_ascii_lowercase() } else { node.ip.to_string().into_bytes() }
 }
 
 /// Whether the entry `new` gives a member another address than `old`.
 #[must_use]
 pub fn is_move(old: &Node, new: &Node) -> bool {
-    let address = |node: &Node| (machine(node), node.rsl_port, node.effective_learn_port());
+    let address = |node: &Node| (host_key(node), node.rsl_port, node.effective_learn_port());
     address(old) != address(new)
 }
 
 /// Whether `new` still contains the address of `old`. That is also so if `old` has only a host name, and
 /// `new` adds an IP address to it.
 pub(crate) fn stays_reachable(old: &Node, new: &Node) -> bool {
-    !is_move(old, new) || (old.ip.is_unspecified() && !is_move(old, &Node { ip: old.ip, ..new.clone() }))
+    let only_adds_ip = || old.ip.is_unspecified() && !is_move(old, &Node { ip: old.ip, ..new.clone() });
+    !is_move(old, new) || only_adds_ip()
 }
 
 /// Whether one of two entries lists the address of the other.
@@ -46,7 +47,8 @@ pub(crate) fn is_same_entry(one: &Node, other: &Node) -> bool {
 pub(crate) fn completed(members: &MemberSet, given: &Node) -> Node {
     let Some(known) = members.get(given.id) else { return given.clone() };
     let name = given.host().to_ascii_lowercase();
-    let is_renamed = !name.is_empty() && name != machine(given) && !name.eq_ignore_ascii_case(known.host());
+    let has_name_and_ip = !name.is_empty() && name != host_key(given);
+    let is_renamed = has_name_and_ip && !name.eq_ignore_ascii_case(known.host());
     if stays_reachable(given, known) && !is_renamed { known.voting(given.is_voting()) } else { given.clone() }
 }
 
@@ -56,55 +58,58 @@ pub struct HostNames(pub BTreeMap<Vec<u8>, Vec<IpAddr>>);
 
 impl HostNames {
     pub(crate) fn only_ipv6(&self) -> Vec<Vec<u8>> {
-        let names = self.0.iter().filter(|(_, all)| !all.is_empty() && all.iter().all(IpAddr::is_ipv6));
-        names.map(|(name, _)| name.clone()).collect()
+        let is_only_ipv6 =
+            |addresses: &[IpAddr]| !addresses.is_empty() && addresses.iter().all(IpAddr::is_ipv6);
+        self.0.iter().filter(|(_, addresses)| is_only_ipv6(addresses)).map(|(name, _)| name.clone()).collect()
     }
 
     /// Whether a member is listed at IPv6 or at IPv4 addresses. `None` if it has both, or that is not known.
     fn is_ipv6(&self, node: &Node) -> Option<bool> {
-        let mut all = match String::from_utf8_lossy(node.host()).parse() {
+        let mut addresses = match String::from_utf8_lossy(node.host()).parse() {
             Ok(ip) => vec![ip],
             Err(_) if node.host().is_empty() => Vec::new(),
             Err(_) => self.0.get(node.host())?.clone(),
         };
         if !node.ip.is_unspecified() {
-            all.push(node.ip.into());
+            addresses.push(node.ip.into());
         }
-        let is_ipv6 = all.first()?.is_ipv6();
-        all.iter().all(|ip| ip.is_ipv6() == is_ipv6).then_some(is_ipv6)
+        let is_ipv6 = addresses.first()?.is_ipv6();
+        addresses.iter().all(|ip| ip.is_ipv6() == is_ipv6).then_some(is_ipv6)
     }
 
     /// Whether one member has only IPv4 addresses and the other only IPv6 addresses. They would connect to
     /// each other from addresses that are not listed, so their messages would be dropped.
-    fn are_apart(&self, one: &Node, other: &Node) -> bool {
+    fn differ_in_family(&self, one: &Node, other: &Node) -> bool {
         self.is_ipv6(one).zip(self.is_ipv6(other)).is_some_and(|(one, other)| one != other)
     }
 
     /// Returns a member that the added or moved member `new` must reach but cannot, because one has only IPv4
-    /// and the other only IPv6. `has_steps` is true for a stepwise change, in which the present voters must
+    /// and the other only IPv6. `is_stepwise` is true for a stepwise change, in which the present voters must
     /// reach the wanted members too.
     pub(crate) fn of_other_family(
         &self,
         new: &Node,
         [present, wanted]: [&MemberSet; 2],
-        has_steps: bool,
+        is_stepwise: bool,
     ) -> Option<MemberId> {
         // Ignore a member that the majority already cannot reach. Otherwise a set with both address families
         // could not be repaired.
         let is_cut_off = |node: &Node| {
-            let is_near = |id| present.get(id).is_some_and(|voter| !self.are_apart(node, voter));
-            present.get(node.id).is_some_and(|old| !is_move(old, node)) && !present.has_majority(is_near)
+            let is_reachable = |id| present.get(id).is_some_and(|voter| !self.differ_in_family(node, voter));
+            let stays_in_place = present.get(node.id).is_some_and(|old| !is_move(old, node));
+            stays_in_place && !present.has_majority(is_reachable)
         };
-        if let Some(other) =
-            wanted.nodes.iter().find(|other| self.are_apart(new, other) && !is_cut_off(other))
-        {
-            return Some(other.id);
+        for other in &wanted.nodes {
+            if self.differ_in_family(new, other) && !is_cut_off(other) {
+                return Some(other.id);
+            }
         }
+
         // Only a sole voter can take a whole set to the other family, because its move needs nobody else.
         let decides_alone =
             present.voters().count() == 1 && present.voters().all(|node| wanted.contains(node.id));
-        let is_left = |voter: &Node| wanted.nodes.iter().all(|node| self.are_apart(node, voter));
-        if has_steps && !decides_alone && present.voters().all(is_left) {
+        let is_stranded = |voter: &Node| wanted.nodes.iter().all(|node| self.differ_in_family(node, voter));
+        if is_stepwise && !decides_alone && present.voters().all(is_stranded) {
             return present.voters().map(|voter| voter.id).find(|id| *id != new.id);
         }
         None
@@ -164,13 +169,13 @@ mod tests {
         let [four, six]: [IpAddr; 2] = ["10.0.0.9", "fd00::9"].map(|ip| ip.parse().unwrap());
         let found =
             [("four", vec![four]), ("six", vec![six]), ("both", vec![four, six]), ("bad", Vec::new())];
-        let names = HostNames(found.into_iter().map(|(name, all)| (name.into(), all)).collect());
+        let names = HostNames(found.into_iter().map(|(name, addresses)| (name.into(), addresses)).collect());
         assert_eq!(names.only_ipv6(), [b"six"]);
-        let is_refused = |change: &str, has_steps| {
+        let is_refused = |change: &str, is_stepwise| {
             let (present, wanted) = change.split_once(" > ").unwrap();
             let [present, wanted] = [present, wanted].map(set);
             let mut new = wanted.nodes.iter().filter(|node| !present.nodes.contains(node));
-            new.any(|new| names.of_other_family(new, [&present, &wanted], has_steps).is_some())
+            new.any(|new| names.of_other_family(new, [&present, &wanted], is_stepwise).is_some())
         };
         for change in [
             "1/ 2/ > 1/ 2/ /::3",

@@ -7,7 +7,7 @@ use super::addresses::{completed, is_move, is_same_entry, stays_reachable};
 use crate::types::{Configuration, MemberId, MemberSet, Node};
 use crate::wire::admin::{Edit, MAX_LISTED};
 
-const RESTATE: &str = "cancel that change, or state all wanted members";
+const CANCEL_OR_RESTATE: &str = "cancel that change, or state all wanted members";
 
 /// The member lists of a configuration. During a membership change, the library encodes the target list in
 /// the configuration cookie. The cookies in these lists have that encoded part removed.
@@ -25,15 +25,15 @@ pub(crate) struct Lists {
 
 /// Why a requested membership change is refused.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Misfit {
+pub(crate) enum EditError {
     /// The edit would change nothing. On a first attempt, the id was probably mistyped. On a retry, the
     /// earlier attempt has succeeded.
-    Already(String),
-    Wrong(String),
+    AlreadyDone(String),
+    Invalid(String),
 }
 
-impl From<Misfit> for String {
-    fn from((Misfit::Already(why) | Misfit::Wrong(why)): Misfit) -> String {
+impl From<EditError> for String {
+    fn from((EditError::AlreadyDone(why) | EditError::Invalid(why)): EditError) -> String {
         why
     }
 }
@@ -67,7 +67,7 @@ impl Lists {
     }
 
     /// Returns the target member list that results from `edit`, or the reason why the edit is refused.
-    pub(crate) fn judge(&self, edit: &Edit) -> Result<MemberSet, Misfit> {
+    pub(crate) fn judge(&self, edit: &Edit) -> Result<MemberSet, EditError> {
         let Lists { present, wanted, before, .. } = self;
         let mut members = wanted.clone();
         match edit {
@@ -75,17 +75,18 @@ impl Lists {
             Edit::Cancel => {
                 let why = format!(
                     "no change of the members is unfinished: the members are {}",
-                    names(&present.nodes)
+                    id_list(&present.nodes)
                 );
-                return Err(Misfit::Wrong(why));
+                return Err(EditError::Invalid(why));
             }
             Edit::Set(nodes) => {
-                check_list(nodes).map_err(Misfit::Wrong)?;
+                check_list(nodes).map_err(EditError::Invalid)?;
                 members.nodes = nodes.iter().map(|node| completed(present, node)).collect();
                 // Scripts written for release 1.1.0 cancel a change by listing the original voters. That must
                 // not remove the non-voting members.
                 let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
-                if self.has_wish && is_same(&members, &voters) && !is_same(&members, wanted) {
+                let restores_voters = is_same(&members, &voters) && !is_same(&members, wanted);
+                if self.has_wish && restores_voters {
                     return Ok(before.clone());
                 }
             }
@@ -95,29 +96,33 @@ impl Lists {
                     if votes(before, node.id) || !stays_reachable(known, &completed(present, node)) =>
                 {
                     let why = format!("there is a member {} already", node.id);
-                    return Err(if is_met(wanted, edit) { Misfit::Already(why) } else { Misfit::Wrong(why) });
+                    return Err(if is_met(wanted, edit) {
+                        EditError::AlreadyDone(why)
+                    } else {
+                        EditError::Invalid(why)
+                    });
                 }
                 // A membership change in progress has already added this member as non-voting. The requested
                 // edit continues that change.
                 _ => {
-                    let place = self.place(node.id)?;
-                    members.nodes[place] = completed(present, node);
+                    let index = self.index_of(node.id)?;
+                    members.nodes[index] = completed(present, node);
                 }
             },
             Edit::Promote(id) | Edit::Demote(id) => {
-                let place = self.place(*id)?;
-                members.nodes[place] = wanted.nodes[place].voting(matches!(edit, Edit::Promote(_)));
+                let index = self.index_of(*id)?;
+                members.nodes[index] = wanted.nodes[index].voting(matches!(edit, Edit::Promote(_)));
             }
             Edit::Move(node) => {
-                let place = self.place(node.id)?;
-                let old = &wanted.nodes[place];
-                members.nodes[place] = Node { app_port: old.app_port, ..node.voting(old.is_voting()) };
+                let index = self.index_of(node.id)?;
+                let old = &wanted.nodes[index];
+                members.nodes[index] = Node { app_port: old.app_port, ..node.voting(old.is_voting()) };
             }
             Edit::Remove(id) if present.contains(*id) || wanted.contains(*id) => {
                 members.nodes.retain(|node| node.id != *id)
             }
-            Edit::Remove(id) => return Err(Misfit::Already(self.unknown(*id))),
-            _ => return Err(Misfit::Wrong("this release does not know that change".to_owned())),
+            Edit::Remove(id) => return Err(EditError::AlreadyDone(self.unknown(*id))),
+            _ => return Err(EditError::Invalid("this release does not know that change".to_owned())),
         }
         if !matches!(edit, Edit::Set(_)) {
             self.check_replacements(&members)?;
@@ -131,10 +136,10 @@ impl Lists {
     }
 
     /// The index of a member in the target member list.
-    fn place(&self, id: MemberId) -> Result<usize, Misfit> {
+    fn index_of(&self, id: MemberId) -> Result<usize, EditError> {
         self.wanted.nodes.iter().position(|node| node.id == id).ok_or_else(|| {
-            Misfit::Wrong(if self.present.contains(id) {
-                format!("the unfinished change removes member {id}: {RESTATE}")
+            EditError::Invalid(if self.present.contains(id) {
+                format!("the unfinished change removes member {id}: {CANCEL_OR_RESTATE}")
             } else {
                 self.unknown(id)
             })
@@ -142,19 +147,22 @@ impl Lists {
     }
 
     fn unknown(&self, id: MemberId) -> String {
-        format!("there is no member {id}: the members are {}", names(&self.present.nodes))
+        format!("there is no member {id}: the members are {}", id_list(&self.present.nodes))
     }
 
     /// Refuses an edit that would drop a future voter from the membership change in progress, if that voter
     /// is meant to replace current voters.
-    fn check_replacements(&self, after: &MemberSet) -> Result<(), Misfit> {
+    fn check_replacements(&self, after: &MemberSet) -> Result<(), EditError> {
         let is_dropped = |node: &&Node| !votes(&self.before, node.id) && !votes(after, node.id);
         let leaving: Vec<Node> =
             self.before.voters().filter(|node| !votes(&self.wanted, node.id)).cloned().collect();
-        match self.wanted.voters().find(is_dropped).filter(|_| !leaving.is_empty()) {
-            Some(Node { id, .. }) => Err(Misfit::Wrong(format!(
-                "without member {id}, the unfinished change would still take the vote of {}: {RESTATE}",
-                names(&leaving)
+        if leaving.is_empty() {
+            return Ok(());
+        }
+        match self.wanted.voters().find(is_dropped) {
+            Some(Node { id, .. }) => Err(EditError::Invalid(format!(
+                "without member {id}, the unfinished change would still take the vote of {}: {CANCEL_OR_RESTATE}",
+                id_list(&leaving)
             ))),
             None => Ok(()),
         }
@@ -165,7 +173,7 @@ pub(super) fn votes(members: &MemberSet, id: MemberId) -> bool {
     members.get(id).is_some_and(Node::is_voting)
 }
 
-fn names(nodes: &[Node]) -> String {
+fn id_list(nodes: &[Node]) -> String {
     nodes.iter().map(|node| node.id.to_string()).collect::<Vec<_>>().join(", ")
 }
 

@@ -4,30 +4,41 @@
 
 use std::sync::Arc;
 
-use super::Poll;
 use super::attempts::Attempts;
 use super::judge::{is_same, votes};
 use super::notes::Moment;
 use super::step::{Facts, Step, needs_known_releases, next_step};
-use crate::engine::{Command, Engine, Event, PeerVote, Role};
+use super::{Poll, Term};
+use crate::engine::{Command, Engine, Event, Role};
 use crate::node::context::Context;
 use crate::shared::Cookie;
-use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, RareBranch};
+use crate::types::{Decree, MemberId, MemberSet, Node, RareBranch};
 use crate::wire::{Announcement, Obstacle, WishOffer};
 
-/// The number of a configuration, and the ballot of a primary in it.
-type Term = (u32, Ballot);
 /// The sequence number of the last `MemberNote` received from each member.
 type Rounds = Vec<(MemberId, u64)>;
 
+/// A change of the members that this primary has passed to the engine.
+#[derive(Clone, Copy, Debug)]
+struct Proposal {
+    term: Term,
+    is_from_operator: bool,
+}
+
+/// A running check that this member is still the primary. It succeeds when a majority has acknowledged the
+/// primary since the check began.
+#[derive(Debug)]
+struct LeadershipCheck {
+    term: Term,
+    began: Moment,
+    /// The notes that had arrived when the check began. A successful check confirms them.
+    rounds: Rounds,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Leading {
-    /// The term of this primary's last proposed change, and whether an operator asked for that change.
-    proposed: Option<(Term, bool)>,
-    /// A check in progress that this member is still the primary. Holds the term, the start of the check, and
-    /// the sequence number of each member's last `MemberNote` before that start. The primary confirms those
-    /// messages once a majority has acknowledged it as primary since the start.
-    confirming: Option<(Term, Moment, Rounds)>,
+    last_proposal: Option<Proposal>,
+    leadership_check: Option<LeadershipCheck>,
     /// The notes that the last completed check has confirmed.
     confirmed: Rounds,
     /// The newest decree when the next step became due. A member counts only if it has acknowledged a later
@@ -53,13 +64,16 @@ impl Leading {
     /// has requested it.
     pub(super) fn note_change(&mut self, core: &Engine, command: &Command) {
         if let Command::ChangeConfiguration { token, .. } = command {
-            self.proposed = Some(((core.reached().1, core.promised()), Cookie(token.0) == Cookie::OPERATOR));
+            let (_, configuration) = core.reached();
+            let term = Term { configuration, ballot: core.promised() };
+            let is_from_operator = Cookie(token.0) == Cookie::OPERATOR;
+            self.last_proposal = Some(Proposal { term, is_from_operator });
         }
     }
 
     /// Whether the primary needs a `MemberNote` from every member.
     pub(super) const fn is_asking(&self) -> bool {
-        self.due_since.is_some() || self.confirming.is_some()
+        self.due_since.is_some() || self.leadership_check.is_some()
     }
 
     /// Does the primary's work in one poll. In any other role, the report is empty.
@@ -67,42 +81,36 @@ impl Leading {
         let Poll { now, status, lists, notes, .. } = *poll;
         // A new configuration has to elect a primary. The primary that proposed the operator's change skips
         // the election delay.
-        if let Some((_, true)) = self.proposed.take_if(|((number, _), _)| *number < status.configuration) {
+        let finished = self.last_proposal.take_if(|last| last.term.configuration < status.configuration);
+        if finished.is_some_and(|proposal| proposal.is_from_operator) {
             cx.events.push(Event::Command(Command::AttemptPromotion));
         }
         self.attempts.note_success(poll);
-        let term = (status.configuration, status.promised);
+
+        // Both waits end here, unless a step below renews them.
         let due_since = self.due_since.take();
-        let confirming = self.confirming.take();
+        let running_check = self.leadership_check.take();
         if status.role != Role::Primary || !cx.state.request_queue.is_open() {
             self.confirmed.clear();
             return PrimaryReport::default();
         }
-        // A member's proposed list names the configuration that it is based on. Lists based on any other
-        // configuration are ignored.
-        let offers = notes.fresh(now).filter(|(_, note)| note.configuration == lists.number);
-        let mut offers = offers.filter_map(|(member, note)| Some((member, note.offer.as_ref()?)));
-        let (asker, offer) = offers.find(|(_, offer)| offer.members.verify(status.version).is_ok()).unzip();
-        let mut report = PrimaryReport { obstacle: None, asker, confirmed: self.confirmed.clone() };
+
         // Wait until the previous step is committed and executed.
-        if [status.configuration, status.state_configuration] != [lists.number; 2]
-            || self.proposed.is_some_and(|(last, _)| last == term)
-        {
-            return PrimaryReport { obstacle: Some(Obstacle::Changing), ..report };
+        let (asker, offer) = first_valid_offer(poll).unzip();
+        let is_executed = status.configuration == lists.number && status.state_configuration == lists.number;
+        let has_proposed = self.last_proposal.is_some_and(|last| last.term == Term::of(status));
+        if !is_executed || has_proposed {
+            let confirmed = self.confirmed.clone();
+            return PrimaryReport { obstacle: Some(Obstacle::Changing), asker, confirmed };
         }
-        // A waiting caller needs proof that this is the newest configuration (see `confirming`).
-        let has_caller = notes.fresh(now).any(|(member, note)| note.is_asking && member != poll.own);
-        if has_caller || poll.has_caller {
-            let begin = || (term, notes.moment(now, status), notes.heard(now));
-            let (_, since, heard) = confirming.filter(|(of, ..)| *of == term).unwrap_or_else(begin);
-            if lists.present.has_majority(|member| notes.has_followed(status, member, since)) {
-                report.confirmed.clone_from(&heard);
-                self.confirmed = heard;
-                self.confirming = Some(begin());
-            } else {
-                self.confirming = Some((term, since, heard));
-            }
+
+        // A waiting caller needs proof that this is the newest configuration.
+        let has_remote_caller = notes.fresh(now).any(|(member, note)| note.is_asking && member != poll.own);
+        if has_remote_caller || poll.has_caller {
+            self.check_leadership(poll, running_check);
         }
+
+        let mut report = PrimaryReport { obstacle: None, asker, confirmed: self.confirmed.clone() };
         if offer.is_some() || lists.has_wish {
             report.obstacle = Some(match self.take_step(cx, poll, offer, due_since) {
                 // The operator needs to see the failures, and not the next attempt.
@@ -115,6 +123,20 @@ impl Leading {
         report
     }
 
+    /// Continues the `running` check if it belongs to this term, or else begins one. A check that succeeds is
+    /// followed by the next.
+    fn check_leadership(&mut self, poll: &Poll<'_>, running: Option<LeadershipCheck>) {
+        let Poll { now, status, lists, notes, .. } = *poll;
+        let term = Term::of(status);
+        let begin = || LeadershipCheck { term, began: notes.moment(now, status), rounds: notes.heard(now) };
+        let mut check = running.filter(|check| check.term == term).unwrap_or_else(begin);
+        if lists.present.has_majority(|member| notes.has_followed(status, member, check.began)) {
+            self.confirmed = check.rounds;
+            check = begin();
+        }
+        self.leadership_check = Some(check);
+    }
+
     /// Takes the next step of a membership change, if possible. The target is the member list in `offer`, or
     /// without an offer the committed target list. Returns what the change is waiting for.
     fn take_step(
@@ -124,34 +146,19 @@ impl Leading {
         offer: Option<&WishOffer>,
         due_since: Option<Decree>,
     ) -> Obstacle {
-        let Poll { now, own, status, lists, notes, peers, .. } = *poll;
-        let term = (status.configuration, status.promised);
-        let wanted = offer.map_or(&lists.wanted, |offer| &offer.members);
+        let Poll { now, own, status, lists, .. } = *poll;
+        let change = PendingChange {
+            poll,
+            offer,
+            wanted: offer.map_or(&lists.wanted, |offer| &offer.members),
+            is_forced: offer.is_some_and(|offer| offer.is_forced),
+        };
+        let PendingChange { wanted, is_forced, .. } = change;
         if self.attempts.follow(cx, now, wanted) {
             return Obstacle::Changing;
         }
-        // Gather the facts, and choose a step. The features of a newcomer are known only from the offer.
-        let has = |member, feature| {
-            let mut newcomers = offer.iter().flat_map(|offer| &offer.newcomers);
-            let stated = newcomers.find(|(id, _)| *id == member).map(|(_, features)| features & feature != 0);
-            peers.has_feature(member, feature).filter(|_| lists.present.contains(member)).or(stated)
-        };
-        let echo = |member| notes.of(now, member, lists.number)?.echo.as_ref();
-        let follows = |member| {
-            let lately = |(id, vote): &(MemberId, PeerVote)| {
-                *id == member && now.since(vote.at) < cx.absences.lately()
-            };
-            (member == own || status.votes.iter().any(lately))
-                && echo(member).is_none_or(|echo| echo.has_state)
-        };
-        let is_forced = offer.is_some_and(|offer| offer.is_forced);
-        let lacks_non_voting = |member| has(member, Announcement::OPERATIONS) == Some(false);
-        let early_voter = match self.unrecorded_voter {
-            // While a member's release lacks non-voting members, no voter can be made non-voting again.
-            _ if lists.present.nodes.iter().any(|node| lacks_non_voting(node.id)) => None,
-            Some((number, member)) if number == lists.number && votes(&lists.present, member) => Some(member),
-            _ => lists.early_voter(),
-        };
+
+        let early_voter = self.early_voter(&change);
         let facts = Facts {
             primary: own,
             has_checkpoint: cx.files.current_checkpoint().is_some(),
@@ -160,103 +167,201 @@ impl Leading {
             early_voter,
             is_forced,
             is_list: offer.is_some_and(|offer| offer.is_patient) && !is_forced,
-            follows: &|member| follows(member) || (is_forced && votes(&lists.present, member)),
+            follows: &|member| change.follows(cx, member),
             is_ready: &|member| poll.is_ready(member),
-            lacks_non_voting: &lacks_non_voting,
-            takes_wishes: &|member| has(member, Announcement::WISHES) == Some(true),
+            lacks_non_voting: &|member| change.lacks_non_voting(member),
+            takes_wishes: &|member| change.has_feature(member, Announcement::WISHES) == Some(true),
         };
         let step = next_step(lists, wanted, &facts);
-        if let Step::Change(nodes) = &step
-            && !is_forced
-            && !cx.core.is_pipelining()
-            && needs_known_releases(lists, nodes, wanted, peers.identity.is_provisional())
-        {
-            let is_unheard = |member: &MemberId| has(*member, Announcement::OPERATIONS).is_none();
-            let unheard: Vec<MemberId> = nodes.iter().map(|node| node.id).filter(is_unheard).collect();
-            if !unheard.is_empty() {
-                return Obstacle::UnknownRelease(unheard);
+        if let Step::Change(nodes) = &step {
+            let unknown = change.awaited_releases(cx, nodes);
+            if !unknown.is_empty() {
+                return Obstacle::UnknownRelease(unknown);
             }
         }
+
         // The step must still be right if only the members with a fresh acknowledgement count (see
         // `due_since`).
-        let since = due_since.unwrap_or(status.accepted.decree);
-        let has_written = |member| {
-            member == own || status.votes.iter().any(|(id, vote)| *id == member && vote.decree > since)
+        let due_since = due_since.unwrap_or(status.accepted.decree);
+        let has_fresh_ack = |member| {
+            member == own || status.votes.iter().any(|(id, vote)| *id == member && vote.decree > due_since)
         };
-        let lives = |member| (facts.follows)(member) && (is_forced || has_written(member));
-        if !matches!(step, Step::Wait(_))
-            && next_step(lists, wanted, &Facts { follows: &lives, ..facts }) != step
-        {
+        let is_alive = |member| (facts.follows)(member) && (is_forced || has_fresh_ack(member));
+        let is_action = !matches!(step, Step::Wait(_));
+        if is_action && next_step(lists, wanted, &Facts { follows: &is_alive, ..facts }) != step {
             // An idle set writes no entry by itself.
-            if status.accepted.decree == since {
+            if status.accepted.decree == due_since {
                 cx.events.push(Event::NeedsVote);
                 cx.wants_links = true;
             }
-            self.due_since = Some(since);
+            self.due_since = Some(due_since);
             return Obstacle::Changing;
         }
-        // The target member list is stored in the configuration cookie only if every member's release
-        // supports that. An earlier release would pass the list to the application as part of the cookie.
-        let knows_wishes = |node: &Node| {
-            let was_asked =
-                lists.has_wish && (lists.present.contains(node.id) || lists.wanted.contains(node.id));
-            has(node.id, Announcement::WISHES).unwrap_or(was_asked)
-        };
-        let votes_alone = |nodes: &[Node]| nodes.iter().all(|node| node.is_voting() == (node.id == own));
+
         let (nodes, obstacle) = match step {
-            // This step would make this member the only voter, and no other member could then contradict its
-            // digest. So this member's state must be checked first [V7-65].
-            Step::Change(nodes)
-                if !is_forced && votes_alone(&nodes) && !cx.state.service.may_give_state() =>
-            {
-                return Obstacle::CatchUp(vec![own]);
+            Step::Change(nodes) => {
+                // Nobody can contradict the digest of a sole voter, so its state is checked first [V7-65].
+                let becomes_sole_voter = nodes.iter().all(|node| node.is_voting() == (node.id == own));
+                if !is_forced && becomes_sole_voter && !cx.state.service.may_give_state() {
+                    return Obstacle::CatchUp(vec![own]);
+                }
+                (nodes, Obstacle::Changing)
             }
-            Step::Change(nodes) => (nodes, Obstacle::Changing),
             Step::HandOver(successor) => {
                 self.attempts.order(cx, now, successor);
                 return Obstacle::Changing;
             }
-            // The step is blocked. Commit the target member list anyway, in a configuration change that keeps
-            // the current members. Do not commit it if the request is about to be refused because of the
-            // obstacle.
-            Step::Wait(obstacle) => match (&obstacle, offer) {
-                (Obstacle::Checkpoint | Obstacle::CatchUp(_) | Obstacle::NoSuccessor(_), Some(_)) => {
-                    (lists.present.nodes.clone(), obstacle)
-                }
-                (Obstacle::NoMajority(_), Some(offer)) if offer.is_patient => {
-                    (lists.present.nodes.clone(), obstacle)
-                }
-                _ => return obstacle,
-            },
+            // Commit the target list anyway, in a configuration change that keeps the current members.
+            Step::Wait(obstacle) if change.offer_outlasts(&obstacle) => {
+                (lists.present.nodes.clone(), obstacle)
+            }
+            Step::Wait(obstacle) => return obstacle,
         };
-        // Propose the next configuration. Unless this is the last step, it records the target list if it can,
-        // so that another primary can continue.
         let next = MemberSet { nodes, cookie: wanted.cookie.clone() };
-        let records = !is_same(&next, wanted) && next.nodes.iter().chain(&wanted.nodes).all(knows_wishes);
-        let with_wish = records
-            .then(|| next.with_wish_from(lists.number.saturating_add(1), &wanted.nodes, &lists.before))
-            .flatten();
-        if with_wish.is_some() || obstacle == Obstacle::Changing || lists.has_wish {
-            RareBranch::ChangedForWish.reached();
-            self.unrecorded_voter = None;
-            if with_wish.is_none() && !is_same(&next, wanted) {
-                let is_promoted =
-                    |node: &&Node| lists.present.get(node.id).is_some_and(|old| !old.is_voting());
-                let voter = next.voters().find(is_promoted).map(|node| node.id).or(early_voter);
-                self.unrecorded_voter = voter.map(|member| (lists.number.saturating_add(1), member));
-            }
-            // The change fails if the replica has just lost leadership. The next primary then continues.
-            if cx
-                .state
-                .request_queue
-                .change(Arc::new(with_wish.unwrap_or(next)), status.version, Cookie::OPERATOR)
-                .is_ok()
-            {
-                // Record the proposal now, so that the next poll does not submit it again while it is still
-                // queued. A duplicate would erase the target member list in the next configuration.
-                self.proposed = Some((term, true));
-            }
-        }
+        self.propose(cx, &change, next, early_voter, &obstacle);
         obstacle
+    }
+
+    /// The successor that was promoted ahead of the last step, if its vote can still be taken back.
+    fn early_voter(&self, change: &PendingChange<'_>) -> Option<MemberId> {
+        let lists = change.poll.lists;
+        // While a member's release lacks non-voting members, no voter can be made non-voting again.
+        if lists.present.nodes.iter().any(|node| change.lacks_non_voting(node.id)) {
+            return None;
+        }
+        match self.unrecorded_voter {
+            Some((number, member)) if number == lists.number && votes(&lists.present, member) => Some(member),
+            _ => lists.early_voter(),
+        }
+    }
+
+    /// Proposes `next` as the members of the next configuration. Unless this is the last step, that
+    /// configuration records the target list if it can, so that another primary can continue.
+    fn propose(
+        &mut self,
+        cx: &Context,
+        change: &PendingChange<'_>,
+        next: MemberSet,
+        early_voter: Option<MemberId>,
+        obstacle: &Obstacle,
+    ) {
+        let Poll { status, lists, .. } = *change.poll;
+        let wanted = change.wanted;
+        let next_number = lists.number.saturating_add(1);
+        let is_last_step = is_same(&next, wanted);
+        let with_target = if !is_last_step && change.can_be_recorded_in(&next) {
+            next.with_wish_from(next_number, &wanted.nodes, &lists.before)
+        } else {
+            None
+        };
+        // A blocked step keeps the members, so it is proposed only if it changes the recorded target list.
+        let is_blocked = *obstacle != Obstacle::Changing;
+        let changes_record = with_target.is_some() || lists.has_wish;
+        if is_blocked && !changes_record {
+            return;
+        }
+
+        RareBranch::ChangedForWish.reached();
+        self.unrecorded_voter = None;
+        if with_target.is_none() && !is_last_step {
+            let is_promoted = |node: &&Node| lists.present.get(node.id).is_some_and(|old| !old.is_voting());
+            let voter = next.voters().find(is_promoted).map(|node| node.id).or(early_voter);
+            self.unrecorded_voter = voter.map(|member| (next_number, member));
+        }
+
+        // The change fails if the replica has just lost leadership. The next primary then continues.
+        let members = Arc::new(with_target.unwrap_or(next));
+        if cx.state.request_queue.change(members, status.version, Cookie::OPERATOR).is_ok() {
+            // Record the proposal now, so that the next poll does not submit it again while it is still
+            // queued. A duplicate would erase the target member list in the next configuration.
+            self.last_proposal = Some(Proposal { term: Term::of(status), is_from_operator: true });
+        }
+    }
+}
+
+/// The first valid list that a member offers for the current configuration, and that member.
+fn first_valid_offer<'a>(poll: &Poll<'a>) -> Option<(MemberId, &'a WishOffer)> {
+    for (member, note) in poll.notes.fresh(poll.now) {
+        if note.configuration == poll.lists.number
+            && let Some(offer) = &note.offer
+            && offer.members.verify(poll.status.version).is_ok()
+        {
+            return Some((member, offer));
+        }
+    }
+    None
+}
+
+/// The membership change on which the primary works in one poll.
+#[derive(Clone, Copy)]
+struct PendingChange<'a> {
+    poll: &'a Poll<'a>,
+    /// `None` if the primary continues a change that is committed already.
+    offer: Option<&'a WishOffer>,
+    wanted: &'a MemberSet,
+    is_forced: bool,
+}
+
+impl PendingChange<'_> {
+    /// Whether a member has this feature, if that is known. Only the offer has the features of a newcomer.
+    fn has_feature(&self, member: MemberId, feature: u64) -> Option<bool> {
+        let Poll { lists, peers, .. } = *self.poll;
+        if lists.present.contains(member)
+            && let Some(has_it) = peers.has_feature(member, feature)
+        {
+            return Some(has_it);
+        }
+        let (_, features) = self.offer?.newcomers.iter().find(|(id, _)| *id == member)?;
+        Some(features & feature != 0)
+    }
+
+    fn lacks_non_voting(&self, member: MemberId) -> bool {
+        self.has_feature(member, Announcement::OPERATIONS) == Some(false)
+    }
+
+    /// See [`Facts::follows`]. A forced change assumes that all present voters follow.
+    fn follows(&self, cx: &Context, member: MemberId) -> bool {
+        let Poll { now, own, status, lists, notes, .. } = *self.poll;
+        if self.is_forced && votes(&lists.present, member) {
+            return true;
+        }
+        let timeout = cx.absences.ack_timeout();
+        let has_recent_ack =
+            status.votes.iter().any(|(id, vote)| *id == member && now.since(vote.at) < timeout);
+        let echo = notes.of(now, member, lists.number).and_then(|note| note.echo.as_ref());
+        let has_state = echo.is_none_or(|echo| echo.has_state);
+        has_state && (member == own || has_recent_ack)
+    }
+
+    /// The members whose release must be known before the step to `next`, and is not.
+    fn awaited_releases(&self, cx: &Context, next: &[Node]) -> Vec<MemberId> {
+        let Poll { lists, peers, .. } = *self.poll;
+        let is_exempt = self.is_forced || cx.core.is_pipelining();
+        if is_exempt || !needs_known_releases(lists, next, self.wanted, peers.identity.is_provisional()) {
+            return Vec::new();
+        }
+        let is_unknown = |member: &MemberId| self.has_feature(*member, Announcement::OPERATIONS).is_none();
+        next.iter().map(|node| node.id).filter(is_unknown).collect()
+    }
+
+    /// Whether there is an offer whose caller waits for this obstacle to pass, instead of being refused.
+    fn offer_outlasts(&self, obstacle: &Obstacle) -> bool {
+        let Some(offer) = self.offer else { return false };
+        match obstacle {
+            Obstacle::Checkpoint | Obstacle::CatchUp(_) | Obstacle::NoSuccessor(_) => true,
+            Obstacle::NoMajority(_) => offer.is_patient,
+            _ => false,
+        }
+    }
+
+    /// Whether the target list may be stored in the configuration cookie of `next`. Every member's release
+    /// must support that, because an earlier one would pass the list to the application.
+    fn can_be_recorded_in(&self, next: &MemberSet) -> bool {
+        let lists = self.poll.lists;
+        next.nodes.iter().chain(&self.wanted.nodes).all(|node| {
+            let is_listed = lists.present.contains(node.id) || lists.wanted.contains(node.id);
+            let was_checked_before = lists.has_wish && is_listed;
+            self.has_feature(node.id, Announcement::WISHES).unwrap_or(was_checked_before)
+        })
     }
 }

@@ -41,7 +41,7 @@ pub use self::judge::{check_list, edited, is_met, is_settled, named_by};
 use self::leading::{Leading, PrimaryReport};
 use self::notes::Notes;
 pub use self::wish::{CookieMaker, Wish, WishState};
-use self::wish::{Open, View};
+use self::wish::{OpenWish, View};
 use super::Action;
 use super::context::Context;
 use super::peers::Peers;
@@ -57,24 +57,38 @@ const CHECKPOINT_RETRY: Duration = Duration::from_millis(250);
 /// The primary raises an alert when a step of a membership change has waited this long.
 const ALERT_DELAY: Duration = Duration::from_secs(600);
 
+/// The number of a configuration, and the ballot of a primary in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Term {
+    configuration: u32,
+    ballot: Ballot,
+}
+
+impl Term {
+    const fn of(status: &Status) -> Term {
+        Term { configuration: status.configuration, ballot: status.promised }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Wishes {
     /// The member lists of the engine's current configuration. The executed configuration may lag far behind
     /// while a checkpoint is being saved.
     lists: Lists,
     /// The wishes whose callers wait at this member, oldest first.
-    open: Vec<Open>,
+    open: Vec<OpenWish>,
     notes: Notes,
     leading: Leading,
     poll_at: Option<Instant>,
     /// The members that have reported having no configuration yet. They need a checkpoint in order to join.
-    blank: BTreeSet<MemberId>,
-    /// The primary wants the secondaries to save a first checkpoint, and repeats its request at `copies_at`.
+    unconfigured: BTreeSet<MemberId>,
+    /// The primary wants the secondaries to save a first checkpoint, and repeats its request at
+    /// `checkpoint_retry_at`.
     needs_checkpoint: bool,
-    copies_at: Instant,
+    checkpoint_retry_at: Instant,
     /// The decree at which the member list became readable by the legacy library again: no pending change,
     /// and no non-voting member. Cleared when a checkpoint is requested.
-    plain_from: Option<Decree>,
+    legacy_readable_from: Option<Decree>,
 }
 
 /// The values that stay fixed during one poll of a membership change.
@@ -117,9 +131,20 @@ impl Poll<'_> {
         }
     }
 
+    /// Sends `note` to the other members whose release supports it.
+    fn send_note(&self, cx: &Context, note: &MemberNote, actions: &mut Vec<Action>) {
+        let header = self.peers.identity.header(&cx.core);
+        for peer in self.lists.present.nodes.iter().map(|node| node.id) {
+            if peer != self.own && self.peers.has_feature(peer, Announcement::WISHES) == Some(true) {
+                let message = Named::MemberNote(header, note.clone());
+                actions.push(Action::Send(Destination::Peer(peer), message.into()));
+            }
+        }
+    }
+
     /// Reports the progress of each requested change to its caller. Returns the proposal to send to the
     /// primary, for the oldest request that is not committed yet.
-    fn follow(&self, all: &mut Vec<Open>, takes_part: bool) -> Option<WishOffer> {
+    fn update_wishes(&self, wishes: &mut Vec<OpenWish>, participates: bool) -> Option<WishOffer> {
         let Poll { now, own, status, lists, notes, .. } = *self;
         let view = View {
             now,
@@ -130,17 +155,22 @@ impl Poll<'_> {
             asker: self.primary_note().and_then(|note| note.obstacle_of),
             is_confirmed: &|round, since| notes.confirm(status.current_primary, lists.number, round, since),
             is_ready: &|member| self.is_ready(member),
-            takes_part,
+            participates,
         };
         let mut offer = None;
-        all.retain_mut(|open| {
+        wishes.retain_mut(|open| {
             let had_offer = offer.is_some();
             let state = open.follow(&view, &mut offer);
-            let stays =
-                (open.wish.watch)(&state) && matches!(state, WishState::Offered(_) | WishState::Recorded(_));
+            let caller_waits = (open.wish.watch)(&state);
+            let is_unfinished = matches!(state, WishState::Offered(_) | WishState::Recorded(_));
+            if caller_waits && is_unfinished {
+                return true;
+            }
             // A wish that ends withdraws the offer that it has just made.
-            offer.take_if(|_| !stays && !had_offer);
-            stays
+            if !had_offer {
+                offer = None;
+            }
+            false
         });
         offer
     }
@@ -169,35 +199,41 @@ impl Wishes {
             notes: Notes::new(own, configuration.number, random, now),
             leading: Leading::default(),
             poll_at: None,
-            blank: BTreeSet::new(),
+            unconfigured: BTreeSet::new(),
             needs_checkpoint: false,
-            copies_at: now,
-            plain_from: None,
+            checkpoint_retry_at: now,
+            legacy_readable_from: None,
         }
     }
 
     pub(super) fn take_note(&mut self, now: Instant, member: MemberId, note: MemberNote) {
-        self.poll_at = self.poll_at.or(note.is_asking.then_some(now));
+        if note.is_asking {
+            self.poll_at.get_or_insert(now);
+        }
         self.notes.take(now, member, note);
     }
 
     pub(super) fn note_answer(&mut self, member: MemberId, configuration: u32) {
         if configuration == 0 {
-            self.blank.insert(member)
+            self.unconfigured.insert(member);
         } else {
-            self.blank.remove(&member)
-        };
+            self.unconfigured.remove(&member);
+        }
     }
 
     pub(super) fn enter(&mut self, now: Instant, configuration: &Configuration) {
-        let is_plain = |lists: &Lists| !lists.has_wish && lists.present.nodes.iter().all(Node::is_voting);
+        let is_legacy_readable =
+            |lists: &Lists| !lists.has_wish && lists.present.nodes.iter().all(Node::is_voting);
         let lists = Lists::of(configuration);
-        let ends_ours = (!is_plain(&self.lists)).then(|| configuration.initial_decree.previous());
-        self.plain_from = if is_plain(&lists) { ends_ours.or(self.plain_from) } else { None };
+        if !is_legacy_readable(&lists) {
+            self.legacy_readable_from = None;
+        } else if !is_legacy_readable(&self.lists) {
+            self.legacy_readable_from = Some(configuration.initial_decree.previous());
+        }
         self.lists = lists;
         self.poll_at = Some(now);
         self.notes.enter(now, configuration);
-        self.blank.retain(|member| configuration.members.contains(*member));
+        self.unconfigured.retain(|member| configuration.members.contains(*member));
     }
 
     /// When the next poll is due.
@@ -212,7 +248,7 @@ impl Wishes {
 
     /// Accepts an operator's request to change the members.
     pub(crate) fn add(&mut self, now: Instant, wish: Wish) {
-        self.open.push(Open::new(wish, self.notes.round + 1, now));
+        self.open.push(OpenWish::new(wish, self.notes.round + 1, now));
         self.poll_at = Some(now);
     }
 
@@ -245,9 +281,48 @@ impl Wishes {
         is_ready: bool,
         actions: &mut Vec<Action>,
     ) {
+        let status = &cx.core.status();
+        let mut note = self.update_own_note(cx, peers, now, status, is_ready);
+        note.is_asking |= self.leading.is_asking();
+
+        // Send the note and keep polling while a change is under way, or some member asks for notes.
+        let Wishes { lists, notes, .. } = &*self;
+        let is_asked = notes.fresh(now).any(|(_, note)| note.is_asking);
+        let is_changing = lists.has_wish || status.state_configuration < lists.number;
+        let is_involved = status.role != Role::Inactive && (is_asked || is_changing);
+        let mut next_poll = None;
+        if note.is_asking || is_involved {
+            let own = cx.settings.engine.member;
+            let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
+            // Without a majority or a primary, a membership change can be stuck for days. So poll it
+            // frequently only while a caller is waiting.
+            let is_stuck = matches!(poll.obstacle(), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
+            if is_asked || !is_stuck {
+                next_poll = Some(now + POLL_INTERVAL);
+            }
+            poll.send_note(cx, &note, actions);
+        }
+
+        let is_overdue = lists.has_wish && now.since(notes.entered_at) >= ALERT_DELAY;
+        if is_overdue && let Some(obstacle) = &note.obstacle {
+            cx.reports.tell_unfinished_change(now, obstacle);
+        }
+        self.poll_at = next_poll;
+        self.request_first_checkpoint(cx, now, status, note.obstacle.as_ref());
+        self.request_rollback_checkpoint(cx, status);
+    }
+
+    /// Advances the local wishes and the primary's work, and returns this member's new `MemberNote`.
+    fn update_own_note(
+        &mut self,
+        cx: &mut Context,
+        peers: Peers<'_>,
+        now: Instant,
+        status: &Status,
+        is_ready: bool,
+    ) -> MemberNote {
         let Wishes { lists, notes, open, leading, .. } = self;
         let own = cx.settings.engine.member;
-        let status = &cx.core.status();
         // Start from this member's previous `MemberNote`. If this member is the primary, that message holds
         // the progress report that local callers read.
         let mut note = notes.of(now, own, lists.number).cloned().unwrap_or_default();
@@ -261,86 +336,63 @@ impl Wishes {
         note.is_ready = status.state_configuration == lists.number && is_ready;
         note.echo = Some(echo.clone());
         notes.take(now, own, note.clone());
+
         let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
         // Add the offer of a local caller, and then the primary's report. The note is stored after each step,
         // because the next step reads it like any other member's.
-        note.offer = poll.follow(open, cx.core.unready(now).is_none());
+        note.offer = poll.update_wishes(open, cx.core.unready(now).is_none());
         note.is_asking = !open.is_empty();
         notes.take(now, own, note.clone());
+
         let poll = Poll { now, own, status, lists, notes, peers, has_caller: note.is_asking };
         let PrimaryReport { obstacle, asker, confirmed } = leading.lead(cx, &poll);
         note.obstacle = obstacle;
         note.obstacle_of = asker;
         note.echo = Some(Echo { confirmed, ..echo });
         notes.take(now, own, note.clone());
-
-        // Send the note and keep polling while a change is under way, or some member asks for notes.
-        let is_asked = notes.fresh(now).any(|(_, note)| note.is_asking);
-        let is_behind = status.state_configuration < lists.number;
-        note.is_asking |= leading.is_asking();
-        self.poll_at = None;
-        if note.is_asking || (status.role != Role::Inactive && (is_asked || is_behind || lists.has_wish)) {
-            // Without a majority or a primary, a membership change can be stuck for days. So poll it
-            // frequently only while a caller is waiting.
-            let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
-            let is_quick =
-                is_asked || !matches!(poll.obstacle(), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
-            self.poll_at = is_quick.then(|| now + POLL_INTERVAL);
-            let header = peers.identity.header(&cx.core);
-            let members = lists.present.nodes.iter().map(|node| node.id);
-            for peer in members
-                .filter(|peer| *peer != own && peers.has_feature(*peer, Announcement::WISHES) == Some(true))
-            {
-                actions.push(Action::Send(
-                    Destination::Peer(peer),
-                    Named::MemberNote(header, note.clone()).into(),
-                ));
-            }
-        }
-        if let Some(obstacle) = note.obstacle.as_ref()
-            && lists.has_wish
-            && now.since(notes.entered_at) >= ALERT_DELAY
-        {
-            cx.reports.tell_unfinished_change(now, obstacle);
-        }
-        self.get_checkpoint(cx, now, status, note.obstacle == Some(Obstacle::Checkpoint));
-        self.open_way_back(cx, status);
+        note
     }
 
     /// Requests a checkpoint once the member list is readable by the legacy library again. After a rollback,
     /// that library starts from this checkpoint, and so never replays a member list that it cannot read.
-    fn open_way_back(&mut self, cx: &mut Context, status: &Status) {
+    fn request_rollback_checkpoint(&mut self, cx: &mut Context, status: &Status) {
         let role = status.role;
         // Delay the checkpoint until the new configuration has its first log entry, because a member starts
         // no election while it is saving.
         let has_begun = status.accepted.ballot != Ballot::EMPTY;
-        let decree =
-            self.plain_from.take_if(|_| has_begun && matches!(role, Role::Primary | Role::Secondary));
-        if let Some(decree) = decree
-            && !cx.core.is_pipelining()
-            && !cx.state.stored.is_on()
-        {
-            cx.events.push(if role == Role::Primary {
-                Event::CopyCheckpoint(decree)
-            } else {
-                Event::SaveCheckpoint(decree)
-            });
-            cx.wants_links = true;
+        if !has_begun || !matches!(role, Role::Primary | Role::Secondary) {
+            return;
         }
+        let Some(decree) = self.legacy_readable_from.take() else { return };
+        let excludes_legacy = cx.core.is_pipelining() || cx.state.stored.is_on();
+        if excludes_legacy {
+            return;
+        }
+        cx.events.push(if role == Role::Primary {
+            Event::CopyCheckpoint(decree)
+        } else {
+            Event::SaveCheckpoint(decree)
+        });
+        cx.wants_links = true;
     }
 
     /// Obtains a checkpoint if this member has none and a new member needs one. A secondary saves its own
     /// state. A primary copies another member's checkpoint instead, because the primary's state may hold
     /// changes that are not replicated yet.
-    fn get_checkpoint(&mut self, cx: &mut Context, now: Instant, status: &Status, is_awaited: bool) {
-        let is_needed = (is_awaited || !self.blank.is_empty())
-            && cx.files.current_checkpoint().is_none()
-            && status.passed > Decree::ZERO;
-        let copies = is_needed && (status.role == Role::Primary || status.is_primary);
-        self.needs_checkpoint = copies;
-        if is_needed && now >= self.copies_at && !status.saving {
-            self.copies_at = now + CHECKPOINT_RETRY;
-            cx.events.push(if copies {
+    fn request_first_checkpoint(
+        &mut self,
+        cx: &mut Context,
+        now: Instant,
+        status: &Status,
+        obstacle: Option<&Obstacle>,
+    ) {
+        let is_awaited = obstacle == Some(&Obstacle::Checkpoint) || !self.unconfigured.is_empty();
+        let is_needed = is_awaited && cx.files.current_checkpoint().is_none() && status.passed > Decree::ZERO;
+        let needs_copy = is_needed && (status.role == Role::Primary || status.is_primary);
+        self.needs_checkpoint = needs_copy;
+        if is_needed && now >= self.checkpoint_retry_at && !status.saving {
+            self.checkpoint_retry_at = now + CHECKPOINT_RETRY;
+            cx.events.push(if needs_copy {
                 Event::CopyCheckpoint(Decree(1))
             } else {
                 Event::SaveCheckpoint(Decree(1))

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::engine::Status;
 use crate::types::{Configuration, Decree, Instant, MemberId};
-use crate::wire::{Echo, MemberNote};
+use crate::wire::MemberNote;
 
 /// How long a received `MemberNote` stays valid.
 const NOTE_LIFETIME: Duration = Duration::from_millis(1500);
@@ -24,13 +24,25 @@ pub(super) struct Moment {
 }
 
 #[derive(Debug)]
+struct Received {
+    at: Instant,
+    note: MemberNote,
+}
+
+impl Received {
+    fn is_fresh(&self, now: Instant) -> bool {
+        now.since(self.at) < NOTE_LIFETIME
+    }
+}
+
+#[derive(Debug)]
 pub(super) struct Notes {
     own: MemberId,
     /// The sequence number of this member's last `MemberNote`. It starts at a random value, so that replies
     /// to messages from before a restart are ignored.
     pub(super) round: u64,
-    /// The last `MemberNote` of each member, including this member, and when it arrived.
-    last: BTreeMap<MemberId, (Instant, MemberNote)>,
+    /// The last `MemberNote` of each member, including this member.
+    last: BTreeMap<MemberId, Received>,
     /// The number of the engine's current configuration.
     configuration: u32,
     /// The time at which the engine entered its current configuration.
@@ -43,7 +55,7 @@ impl Notes {
     }
 
     pub(super) fn take(&mut self, now: Instant, member: MemberId, note: MemberNote) {
-        self.last.insert(member, (now, note));
+        self.last.insert(member, Received { at: now, note });
     }
 
     pub(super) fn enter(&mut self, now: Instant, configuration: &Configuration) {
@@ -53,14 +65,14 @@ impl Notes {
     }
 
     pub(super) fn fresh(&self, now: Instant) -> impl Iterator<Item = (MemberId, &MemberNote)> {
-        let fresh = self.last.iter().filter(move |(_, (at, _))| now.since(*at) < NOTE_LIFETIME);
-        fresh.map(|(member, (_, note))| (*member, note))
+        let fresh = self.last.iter().filter(move |(_, received)| received.is_fresh(now));
+        fresh.map(|(member, received)| (*member, &received.note))
     }
 
     /// The last `MemberNote` from `member`, if it has not expired and belongs to configuration `number`.
     pub(super) fn of(&self, now: Instant, member: MemberId, number: u32) -> Option<&MemberNote> {
-        let (at, note) = self.last.get(&member)?;
-        (now.since(*at) < NOTE_LIFETIME && note.configuration == number).then_some(note)
+        let received = self.last.get(&member)?;
+        (received.is_fresh(now) && received.note.configuration == number).then_some(&received.note)
     }
 
     /// The sequence number of each member's last `MemberNote`, unless that message has expired. The number is
@@ -72,7 +84,7 @@ impl Notes {
     pub(super) fn heard(&self, now: Instant) -> Vec<(MemberId, u64)> {
         self.last
             .iter()
-            .filter(|(_, (at, _))| *at > self.entered_at)
+            .filter(|(_, received)| received.at > self.entered_at)
             .filter_map(|(member, _)| Some((*member, self.of(now, *member, self.configuration)?)))
             .map(|(member, note)| (member, note.echo.as_ref().map_or(0, |echo| echo.round)))
             .collect()
@@ -80,7 +92,7 @@ impl Notes {
 
     /// Returns whether the sequence numbers in `rounds` show that this member's `MemberNote` number `round`,
     /// or a later one, was received.
-    fn repeats(&self, rounds: &[(MemberId, u64)], round: u64) -> bool {
+    fn echoes_own_round(&self, rounds: &[(MemberId, u64)], round: u64) -> bool {
         rounds.iter().any(|(member, heard)| *member == self.own && (round..=self.round).contains(heard))
     }
 
@@ -89,12 +101,14 @@ impl Notes {
     /// primary with release 1.1.0 sends no confirmations, so any of its `MemberNote` messages counts if it
     /// arrived after `since`.
     pub(super) fn confirm(&self, primary: Option<MemberId>, number: u32, round: u64, since: Instant) -> bool {
-        self.last.iter().any(|(member, (at, note))| {
-            note.configuration <= number
-                && match &note.echo {
-                    Some(echo) => self.repeats(&echo.confirmed, round),
-                    None => Some(*member) == primary && *at > since,
-                }
+        self.last.iter().any(|(member, Received { at, note })| {
+            if note.configuration > number {
+                return false;
+            }
+            match &note.echo {
+                Some(echo) => self.echoes_own_round(&echo.confirmed, round),
+                None => Some(*member) == primary && *at > since,
+            }
         })
     }
 
@@ -104,19 +118,21 @@ impl Notes {
 
     /// Whether `member` has acknowledged this replica as its primary after the moment `since`.
     pub(super) fn has_followed(&self, status: &Status, member: MemberId, since: Moment) -> bool {
-        let vote = status.votes.iter().find(|(id, _)| *id == member).map(|(_, vote)| vote);
-        let echoes = |echo: &Echo| echo.promised == self.own && self.repeats(&echo.heard, since.round);
-        member == self.own
-            || match self.last.get(&member) {
-                Some((_, MemberNote { echo: Some(echo), configuration, .. })) => {
-                    (*configuration == status.configuration && echoes(echo))
-                        || vote.is_some_and(|vote| vote.decree > since.accepted)
-                }
-                // Without an echo, as from an earlier release, only the times of arrival can be compared.
-                earlier => {
-                    earlier.is_some_and(|(at, _)| *at > since.at)
-                        || vote.is_some_and(|vote| vote.at > since.at)
-                }
-            }
+        if member == self.own {
+            return true;
+        }
+        let last_vote = status.votes.iter().find(|(id, _)| *id == member).map(|(_, vote)| vote);
+        let received = self.last.get(&member);
+        if let Some(Received { note, .. }) = received
+            && let Some(echo) = &note.echo
+        {
+            let names_this_primary = note.configuration == status.configuration && echo.promised == self.own;
+            let has_later_note = names_this_primary && self.echoes_own_round(&echo.heard, since.round);
+            let has_later_vote = last_vote.is_some_and(|vote| vote.decree > since.accepted);
+            return has_later_note || has_later_vote;
+        }
+        // Without an echo, as from an earlier release, only the times of arrival can be compared.
+        received.is_some_and(|received| received.at > since.at)
+            || last_vote.is_some_and(|vote| vote.at > since.at)
     }
 }

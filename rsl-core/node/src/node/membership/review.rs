@@ -11,15 +11,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::Term;
 use super::addresses::{HostNames, is_move, is_same_place, stays_reachable};
+use super::judge::votes;
 use crate::engine::{Absence, Probe, Status};
 use crate::node::releases::{Obstacle, Usage};
 use crate::shared::{Cookie, NodeState, Refused};
-use crate::types::{Ballot, MemberId, MemberSet, MemberSetError, Node};
+use crate::types::{MemberId, MemberSet, MemberSetError, Node};
 use crate::wire::VotingStatus;
-
-/// The number of a configuration, and the ballot of a primary in it.
-type Term = (u32, Ballot);
 
 /// The configuration number and ballot under which the last change that involves non-voting members was
 /// submitted.
@@ -209,26 +208,25 @@ impl Change {
     /// # Errors
     /// When a member runs at both its old and its new address.
     pub fn review_moves(&self, probes: &[Probe], at_old: &[Probe]) -> Result<(), ChangeRefused> {
-        // Compare the identities of the answering processes, because one process may answer at both the old
-        // and the new address, as when a host name replaces an IP address. A legacy replica reports no such
-        // identity, so it may answer at its old address only if that stays in its entry.
-        let process = |probes: &[Probe], member| {
-            let (status, word) = probes.iter().find(|(id, _)| *id == member)?.1?;
-            (status.header.member == member).then_some(word.map(|word| word.incarnation))
-        };
-        let runs_twice = |member: &MemberId| {
-            let entries = self.present.get(*member).zip(self.members.get(*member));
-            let stays = entries.is_some_and(|(old, new)| stays_reachable(old, new));
-            process(probes, *member)
-                .zip(process(at_old, *member))
-                .is_some_and(|(new, old)| new != old || (new.is_none() && !stays))
-        };
-        let twice: Vec<_> = at_old
-            .iter()
-            .map(|(member, _)| *member)
-            .filter(runs_twice)
-            .map(|member| (member, Absence::Twice))
-            .collect();
+        let mut twice = Vec::new();
+        for &(member, _) in at_old {
+            let (Some(new), Some(old)) = (responder(probes, member), responder(at_old, member)) else {
+                continue;
+            };
+            // One process may answer at both addresses, as when a host name replaces an IP address.
+            let runs_twice = match (new, old) {
+                // Legacy processes cannot be told apart, so the old address may answer only if it stays in
+                // the member's entry.
+                (Responder::Legacy, Responder::Legacy) => {
+                    let entries = self.present.get(member).zip(self.members.get(member));
+                    !entries.is_some_and(|(old, new)| stays_reachable(old, new))
+                }
+                _ => new != old,
+            };
+            if runs_twice {
+                twice.push((member, Absence::Twice));
+            }
+        }
         if twice.is_empty() { Ok(()) } else { Err(ChangeRefused::Newcomers(twice)) }
     }
 
@@ -272,26 +270,33 @@ impl Change {
         }
         self.check_releases(state, &announced)?;
         self.check_families()?;
+
         let has_state = |id| present.contains(id) && absent.iter().all(|(member, _)| *member != id);
-        let is_kept = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
-        judge(present, members, absent, *check)?;
-        if state.stored.is_on() && !is_kept {
+        let has_voter_with_state = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
+        check_absences(present, members, absent, *check)?;
+        if state.stored.is_on() && !has_voter_with_state {
             // At least one voter of the new configuration must already have the application's state on disk.
             // Checkpoints do not contain that state, and the removed members may be stopped at once.
             let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
             return Err(ChangeRefused::Edit(why.to_owned()));
         }
-        // Check that the members that did not answer support non-voting members, using the features that they
-        // last announced. Skip the existing members if the set already has non-voting members, because an
-        // earlier change has checked them.
-        let is_asked = |member: &MemberId| has_non_voting(present) && present.contains(*member);
-        for member in silent
-            .into_iter()
-            .filter(|member| *check > Check::Nothing && has_non_voting(members) && !is_asked(member))
-        {
+        if *check > Check::Nothing && has_non_voting(members) {
+            self.check_silent_members(state, silent)?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the members that did not answer support non-voting members, using the features that they
+    /// last announced.
+    fn check_silent_members(&self, state: &NodeState, silent: Vec<MemberId>) -> Result<(), ChangeRefused> {
+        for member in silent {
+            let was_checked_before = has_non_voting(&self.present) && self.present.contains(member);
+            if was_checked_before {
+                continue;
+            }
             match state.features.lock().get(&member) {
                 None => return Err(ChangeRefused::UnknownRelease(member)),
-                Some(features) if Obstacle::NonVotingMembers.hinders(*features) => {
+                Some(features) if Obstacle::NonVotingMembers.is_missing_from(*features) => {
                     return Err(ChangeRefused::EarlierRelease(member, Obstacle::NonVotingMembers.name()));
                 }
                 Some(_) => {}
@@ -337,8 +342,11 @@ impl Change {
             let voting_status = answer.and_then(|(_, announcement)| announcement?.voting_status);
             voting_status == Some(VotingStatus::InDoubt) && !told.contains(member)
         };
-        let counted = probes.iter().map(|probe| if is_untold(probe) { (probe.0, None) } else { *probe });
-        (self.check > Check::Nothing && probes.iter().any(is_untold)).then(|| counted.collect())
+        if self.check == Check::Nothing || !probes.iter().any(is_untold) {
+            return None;
+        }
+        let counted = |probe @ (member, _): &Probe| if is_untold(probe) { (*member, None) } else { *probe };
+        Some(probes.iter().map(counted).collect())
     }
 
     fn check_families(&self) -> Result<(), ChangeRefused> {
@@ -380,23 +388,26 @@ impl Change {
                 Obstacle::NonVotingMembers if self.wanted().contains(member) => answer(member),
                 _ => known(member),
             };
-            features.is_some_and(|features| obstacle.hinders(features))
+            features.is_some_and(|features| obstacle.is_missing_from(features))
         };
-        let mut meanwhile = self.wanted().clone();
+        let mut during_change = self.wanted().clone();
         if let Some(goal) = &self.goal {
             // A wish removes members only in its last step.
-            meanwhile.nodes.extend(self.present.nodes.iter().filter(|node| !goal.contains(node.id)).cloned());
+            during_change
+                .nodes
+                .extend(self.present.nodes.iter().filter(|node| !goal.contains(node.id)).cloned());
         }
-        if let Some(conflict) = usage.refusal([&self.present, &meanwhile, self.wanted()], lacks) {
+        if let Some(conflict) = usage.refusal([&self.present, &during_change, self.wanted()], lacks) {
             return Err(ChangeRefused::EarlierRelease(conflict.member, conflict.obstacle.name()));
         }
+
         // A member that has never answered may run the legacy library, which lacks IPv6. That matters only if
         // the set has not excluded that library already.
         let is_unheard = |node: &&Node| self.present.contains(node.id) && known(node.id).is_none();
+        let begins_to_exclude_legacy = || self.adds_ipv6() && usage.obstacles(&self.present).is_empty();
         if self.check > Check::Nothing
-            && self.adds_ipv6()
-            && usage.obstacles(&self.present).is_empty()
-            && let Some(node) = meanwhile.nodes.iter().find(is_unheard)
+            && begins_to_exclude_legacy()
+            && let Some(node) = during_change.nodes.iter().find(is_unheard)
         {
             return Err(ChangeRefused::UnknownRelease(node.id));
         }
@@ -419,31 +430,56 @@ impl Change {
         cookie: Cookie,
         status: impl FnOnce() -> Option<Status>,
     ) -> Result<(), Refused> {
-        let is_guarded = has_non_voting(&self.present) || has_non_voting(&self.members);
-        let follows_one = |last: Option<Term>| last.is_some_and(|(earlier, _)| earlier >= self.number);
-        let is_watched = is_guarded || follows_one(*last.lock());
+        let involves_non_voting = has_non_voting(&self.present) || has_non_voting(&self.members);
+        let may_be_pending = |last: Option<Term>| last.is_some_and(|last| last.configuration >= self.number);
+        let needs_term = involves_non_voting || may_be_pending(*last.lock());
         // Do not hold the lock while calling `status`. That call waits for the event loop, where a diagnostic
         // log handler may also be calling `submit`.
-        let term = is_watched.then(status).flatten().map(|now| (now.configuration, now.promised));
+        let term = if needs_term { status().as_ref().map(Term::of) } else { None };
+
+        // Allow one membership change per term. An uncommitted change is dropped when its term ends, so it
+        // does not block later terms.
         let mut last = last.lock();
-        // Allow one membership change per `Term` (configuration number and ballot). An uncommitted change is
-        // dropped when its term ends, so it does not block later terms.
-        let is_next = term.is_some_and(|term| term.0 == self.number && *last < Some(term));
-        if (is_guarded || follows_one(*last)) && !is_next {
+        let is_restricted = involves_non_voting || may_be_pending(*last);
+        let is_first_of_term =
+            term.is_some_and(|term| term.configuration == self.number && *last < Some(term));
+        if is_restricted && !is_first_of_term {
             return Err(Refused::NotPrimary);
         }
         state.request_queue.change(Arc::new(self.members), state.progress.version(), cookie)?;
-        if is_guarded {
+        if involves_non_voting {
             *last = term;
         }
         Ok(())
     }
 }
 
+/// The process that has answered a status query.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Responder {
+    Legacy,
+    Incarnation(u64),
+}
+
+/// The process that has answered as `member`, if any.
+fn responder(probes: &[Probe], member: MemberId) -> Option<Responder> {
+    let (_, answer) = probes.iter().find(|(id, _)| *id == member)?;
+    let (status, announcement) = (*answer)?;
+    if status.header.member != member {
+        return None;
+    }
+    Some(announcement.map_or(Responder::Legacy, |announced| Responder::Incarnation(announced.incarnation)))
+}
+
 /// The features of the members that have answered. A legacy member has none.
 fn announced(probes: &[Probe]) -> Vec<(MemberId, u64)> {
-    let features = |(member, probe): &Probe| Some((*member, (*probe)?.1.map_or(0, |word| word.features)));
-    probes.iter().filter_map(features).collect()
+    let mut features = Vec::new();
+    for (member, answer) in probes {
+        if let Some((_, announcement)) = answer {
+            features.push((*member, announcement.map_or(0, |announced| announced.features)));
+        }
+    }
+    features
 }
 
 fn has_non_voting(members: &MemberSet) -> bool {
@@ -452,7 +488,7 @@ fn has_non_voting(members: &MemberSet) -> bool {
 
 /// Decides whether the change may proceed although the `absent` members would not participate. `check` sets
 /// how strict the decision is.
-fn judge(
+fn check_absences(
     present: &MemberSet,
     members: &MemberSet,
     mut absent: Vec<(MemberId, Absence)>,
@@ -467,16 +503,17 @@ fn judge(
             "the set stops after this change until a majority of the new members runs; the setting check_changes refuses such changes"
         );
     }
-    let votes = |set: &MemberSet, member| set.get(member).map(Node::is_voting);
-    let stays =
-        |member| present.get(member).zip(members.get(member)).is_some_and(|(old, new)| !is_move(old, new));
-    // Keep only the members that are added, promoted or moved. `votes` orders them: absent from the list,
-    // non-voting, voting.
+
+    // Keep only the members that are added, promoted or moved.
     absent.retain(|(member, why)| {
-        let has_moved = check == Check::Moved && !stays(*member);
+        let is_added = members.contains(*member) && !present.contains(*member);
+        let is_promoted = votes(members, *member) && !votes(present, *member);
+        let entries = present.get(*member).zip(members.get(*member));
+        let stays_in_place = entries.is_some_and(|(old, new)| !is_move(old, new));
+        let is_moved = check == Check::Moved && !stays_in_place;
         // Ignore `NotFollowing` for a member whose address changes. Acknowledgements from its new address
         // count only after the change, so it cannot be seen to follow the primary yet.
-        votes(members, *member) > votes(present, *member) || has_moved && *why != Absence::NotFollowing
+        is_added || is_promoted || (is_moved && *why != Absence::NotFollowing)
     });
     if check >= Check::Newcomers && !absent.is_empty() {
         Err(ChangeRefused::Newcomers(absent))

@@ -44,26 +44,27 @@ pub(super) enum Step {
     Change(Vec<Node>),
 }
 
-fn ids(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId> {
+fn ids_where(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId> {
     members.nodes.iter().filter(|node| holds(node)).map(|node| node.id).collect()
 }
 
 /// Whether `member` counts for a majority of `next`. One that moves does not, because the others may not
 /// reach its new address. A sole voter needs no others.
-fn works(present: &MemberSet, next: &MemberSet, member: MemberId, facts: &Facts<'_>) -> bool {
+fn counts_for_majority(present: &MemberSet, next: &MemberSet, member: MemberId, facts: &Facts<'_>) -> bool {
     let stays = present.get(member).zip(next.get(member)).is_some_and(|(old, new)| stays_reachable(old, new));
     (facts.follows)(member) && (stays || present.voters().all(|node| node.id == member))
 }
 
 /// The step to the members `next`, if a majority of their voters follows this primary.
 fn change(present: &MemberSet, next: MemberSet, facts: &Facts<'_>) -> Step {
-    let works = |member| works(present, &next, member, facts);
+    let counts = |member| counts_for_majority(present, &next, member, facts);
     let stays =
         |new: &Node| present.get(new.id).is_some_and(|old| old.is_voting() && stays_reachable(old, new));
     // If the voters stay the same, committing the change already requires a majority of them.
     let keeps_voters = next.voters().all(stays) && next.voters().count() == present.voters().count();
-    if !keeps_voters && !next.has_majority(works) {
-        return Step::Wait(Obstacle::NoMajority(ids(&next, |node| node.is_voting() && !works(node.id))));
+    if !keeps_voters && !next.has_majority(counts) {
+        let missing = ids_where(&next, |node| node.is_voting() && !counts(node.id));
+        return Step::Wait(Obstacle::NoMajority(missing));
     }
     // Protocol version 3 stores a port of the application for each member, which the wanted list lacks.
     let with_app_port = |node: Node| {
@@ -102,66 +103,93 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
 /// Address changes come first. Then new members join as non-voting members, and a leaving primary hands over.
 /// Finally, one step makes all promotions, demotions and removals.
 fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
-    let Lists { present, before, .. } = lists;
-    let works = |next: &MemberSet, member| works(present, next, member, facts);
-    let change = |next| change(present, next, facts);
-    let moved =
-        |old: &Node| Some(wanted.get(old.id).filter(|new| !is_same_entry(old, new))?.voting(old.is_voting()));
-    let moving = ids(present, |old| moved(old).is_some());
-    let move_of = |movers: &[MemberId]| {
-        let entry =
-            |old: &Node| moved(old).filter(|_| movers.contains(&old.id)).unwrap_or_else(|| old.clone());
-        change(MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() })
-    };
-    if !moving.is_empty() {
-        // Try to move all members at once, because two of them may have traded addresses. If the members that
-        // stay in place are no majority, move one at a time.
-        let mut steps = std::iter::once(&moving[..]).chain(moving.chunks(1)).map(move_of);
-        return steps.find(|step| matches!(step, Step::Change(_))).unwrap_or_else(|| move_of(&moving));
+    let present = &lists.present;
+    if let Some(step) = move_step(present, wanted, facts) {
+        return step;
     }
-    let mut next = present.clone();
-    let joiners: Vec<&Node> = wanted.nodes.iter().filter(|node| !present.contains(node.id)).collect();
-    if joiners.is_empty() {
-        next = wanted.clone();
-    } else {
-        // All members from before the change stay until its last step, so that they are still there if the
-        // change is cancelled.
-        next.nodes.retain(|node| node.is_voting() || before.contains(node.id) || wanted.contains(node.id));
-        next.nodes.extend(joiners.iter().map(|node| node.voting(false)));
-    }
-    let earlier = ids(&next, |node| (facts.lacks_non_voting)(node.id));
-    if !earlier.is_empty() {
+
+    let has_joiners = wanted.nodes.iter().any(|node| !present.contains(node.id));
+    let mut next = if has_joiners { with_joiners(lists, wanted) } else { wanted.clone() };
+    let of_earlier_release = ids_where(&next, |node| (facts.lacks_non_voting)(node.id));
+    if !of_earlier_release.is_empty() {
         // Some member's release does not support non-voting members, so new members vote at once. That is
         // harmless if the existing members form a majority without the new ones.
         for node in next.nodes.iter_mut().filter(|node| !present.contains(node.id)) {
             *node = node.voting(votes(wanted, node.id));
         }
-        let needs_joiners = !joiners.is_empty() && !next.has_majority(|member| works(&next, member));
+        let counts = |member| counts_for_majority(present, &next, member, facts);
+        let needs_joiners = has_joiners && !next.has_majority(counts);
         let lacks = |member, obstacle| {
             obstacle == releases::Obstacle::NonVotingMembers && (facts.lacks_non_voting)(member)
         };
         if needs_joiners || releases::Usage::default().refusal([present, &next, wanted], lacks).is_some() {
-            return Step::Wait(Obstacle::EarlierRelease(earlier));
+            return Step::Wait(Obstacle::EarlierRelease(of_earlier_release));
         }
     }
-    if !joiners.is_empty() {
-        return if facts.has_checkpoint { change(next) } else { Step::Wait(Obstacle::Checkpoint) };
+    if has_joiners {
+        return if facts.has_checkpoint {
+            change(present, next, facts)
+        } else {
+            Step::Wait(Obstacle::Checkpoint)
+        };
     }
-    // If some member's release does not support non-voting members, new members vote at once and cannot be
-    // told apart from existing voters. A request that replaces the whole member list then waits for all
-    // voters to catch up.
-    let may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.lacks_non_voting)(node.id));
-    let is_new = |node: &Node| node.is_voting() && (may_be_new || !votes(present, node.id));
-    let behind = ids(wanted, |node| is_new(node) && !(works(wanted, node.id) && (facts.is_ready)(node.id)));
+
+    let behind = lagging_new_voters(present, wanted, facts);
     if !behind.is_empty() {
         return Step::Wait(Obstacle::CatchUp(behind));
     }
-    match change(next) {
-        last @ Step::Change(_) if must_hand_over(wanted, facts) => {
-            step_to_successor(present, wanted, facts).unwrap_or(last)
-        }
-        step => step,
+    let last_step = change(present, next, facts);
+    if matches!(last_step, Step::Change(_)) && must_hand_over(wanted, facts) {
+        return step_to_successor(present, wanted, facts).unwrap_or(last_step);
     }
+    last_step
+}
+
+/// The step that gives members their wanted addresses, or `None` if all have them.
+fn move_step(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Option<Step> {
+    let moving = ids_where(present, |old| wanted.get(old.id).is_some_and(|new| !is_same_entry(old, new)));
+    if moving.is_empty() {
+        return None;
+    }
+    let step_that_moves = |movers: &[MemberId]| {
+        let entry = |old: &Node| match wanted.get(old.id) {
+            Some(new) if movers.contains(&old.id) => new.voting(old.is_voting()),
+            _ => old.clone(),
+        };
+        let next = MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() };
+        change(present, next, facts)
+    };
+    // Try to move all members at once, because two of them may have traded addresses. If the members that
+    // stay in place are no majority, move one at a time.
+    let move_all = step_that_moves(&moving);
+    if matches!(move_all, Step::Change(_)) {
+        return Some(move_all);
+    }
+    let mut single_moves = moving.iter().map(|member| step_that_moves(&[*member]));
+    Some(single_moves.find(|step| matches!(step, Step::Change(_))).unwrap_or(move_all))
+}
+
+/// The present members, and the new ones as non-voting members.
+fn with_joiners(Lists { present, before, .. }: &Lists, wanted: &MemberSet) -> MemberSet {
+    let mut next = present.clone();
+    // All members from before the change stay until its last step, so that they are still there if the
+    // change is cancelled.
+    next.nodes.retain(|node| node.is_voting() || before.contains(node.id) || wanted.contains(node.id));
+    let joiners = wanted.nodes.iter().filter(|node| !present.contains(node.id));
+    next.nodes.extend(joiners.map(|node| node.voting(false)));
+    next
+}
+
+/// The members that have to catch up before the last step makes them voters.
+fn lagging_new_voters(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Vec<MemberId> {
+    // If some member's release does not support non-voting members, new members vote at once and cannot be
+    // told apart from existing voters. A request that replaces the whole member list then waits for all
+    // voters to catch up.
+    let any_may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.lacks_non_voting)(node.id));
+    let is_new_voter = |node: &Node| node.is_voting() && (any_may_be_new || !votes(present, node.id));
+    let has_caught_up =
+        |member| counts_for_majority(present, wanted, member, facts) && (facts.is_ready)(member);
+    ids_where(wanted, |node| is_new_voter(node) && !has_caught_up(node.id))
 }
 
 /// The next step of a primary that must hand over. It tries the wanted voters in turn. Returns `None` if the
@@ -176,7 +204,7 @@ fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>)
         let keeps_vote = votes(present, *member) && votes(wanted, *member);
         (last_failure, !(facts.takes_wishes)(*member), !keeps_vote, !(facts.is_ready)(*member))
     };
-    let others = ids(voters, |node| node.is_voting() && node.id != facts.primary);
+    let others = ids_where(voters, |node| node.is_voting() && node.id != facts.primary);
     let successor = others.iter().copied().filter(|member| (facts.follows)(*member)).min_by_key(order);
     match successor {
         None => Some(Step::Wait(Obstacle::NoMajority(others))),
@@ -203,5 +231,8 @@ pub(super) fn needs_known_releases(
     let allowed = usize::from(!has_had_legacy && non_voting(&wanted.nodes) == 0);
     // A target member list is committed only if every member's release is known. So if there is such a list,
     // no wait is needed.
-    !lists.has_wish && non_voting(next) > allowed && non_voting(&lists.present.nodes) == 0
+    if lists.has_wish {
+        return false;
+    }
+    non_voting(&lists.present.nodes) == 0 && non_voting(next) > allowed
 }

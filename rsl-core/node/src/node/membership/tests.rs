@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Wishes;
-use super::judge::{Lists, Misfit, edited, is_met, is_settled};
+use super::judge::{EditError, Lists, edited, is_met, is_settled};
 use super::step::{Facts, Step, needs_known_releases, next_step};
-use super::wish::{Open, View, Wish, WishState};
+use super::wish::{OpenWish, View, Wish, WishState};
 use crate::engine::{Role, Status};
 use crate::node::queries::questions_for;
 use crate::types::{
@@ -290,7 +290,7 @@ fn a_member_judges_a_change_only_after_the_primary_has_confirmed_its_view() {
         newcomers: Vec::new(),
         watch: Box::new(|_| true),
     };
-    let mut open = Open::new(wish, 1, Instant(0));
+    let mut open = OpenWish::new(wish, 1, Instant(0));
     let mut follow = |present, is_confirmed| {
         let lists = lists(present);
         let view = View {
@@ -302,7 +302,7 @@ fn a_member_judges_a_change_only_after_the_primary_has_confirmed_its_view() {
             asker: None,
             is_confirmed: &|_, _| is_confirmed,
             is_ready: &|_| true,
-            takes_part: true,
+            participates: true,
         };
         let mut offer = None;
         let state = open.follow(&view, &mut offer);
@@ -341,11 +341,11 @@ fn an_existing_member_is_not_added() {
     let judge = |edit| lists("1 2").judge(&edit).unwrap_err();
     assert!(matches!(
         [judge(Edit::Add(node("2"))), judge(Edit::Remove(node("3").id))],
-        [Misfit::Already(_), Misfit::Already(_)]
+        [EditError::AlreadyDone(_), EditError::AlreadyDone(_)]
     ));
     assert!(matches!(
         [judge(Edit::Add(node("2n"))), judge(Edit::Add(node("2m")))],
-        [Misfit::Wrong(_), Misfit::Wrong(_)]
+        [EditError::Invalid(_), EditError::Invalid(_)]
     ));
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::judge::{Lists, Misfit, is_met, is_same, is_settled, named_by};
+use super::judge::{EditError, Lists, is_met, is_same, is_settled, named_by};
 use crate::engine::{Role, Status};
 use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::admin::Edit;
@@ -75,12 +75,12 @@ pub(super) struct View<'a> {
     pub(super) is_confirmed: &'a dyn Fn(u64, Instant) -> bool,
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
     /// This replica is the primary or follows one.
-    pub(super) takes_part: bool,
+    pub(super) participates: bool,
 }
 
 /// A requested membership change for which the caller is still waiting.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenWish {
     pub(super) wish: Wish,
     /// The sequence number of the first `MemberNote` that this member sends after the change was requested,
     /// and the time of that request. `None` once the primary has confirmed that this member knows the newest
@@ -95,9 +95,22 @@ pub(super) struct Open {
     blocked_since: Option<Instant>,
 }
 
-impl Open {
-    pub(super) const fn new(wish: Wish, round: u64, now: Instant) -> Open {
-        Open { wish, unconfirmed: Some((round, now)), goal: None, is_recorded: false, blocked_since: None }
+/// Whether the primary works on a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Current,
+    Queued,
+}
+
+impl OpenWish {
+    pub(super) const fn new(wish: Wish, round: u64, now: Instant) -> OpenWish {
+        OpenWish {
+            wish,
+            unconfirmed: Some((round, now)),
+            goal: None,
+            is_recorded: false,
+            blocked_since: None,
+        }
     }
 
     /// Advances this membership change request and returns its state. If the member list must change and
@@ -108,34 +121,45 @@ impl Open {
         if let Some(goal) = self.goal.as_ref().filter(|goal| is_met(&lists.wanted, goal)) {
             self.is_recorded = true;
             return progress(view, goal);
-        } else if self.is_recorded {
-            return WishState::Refused(Obstacle::Replaced);
-        } else if !status.version.has_configuration() {
-            return WishState::Invalid("protocol versions 1 and 2 cannot change members".to_owned());
-        } else if status.role == Role::Inactive {
-            return WishState::Invalid(format!("replica {} is not a member", view.own));
-        } else if self.unconfirmed.is_some() || offer.is_some() {
-            return self.wait(view, false);
         }
-        // The configuration is confirmed, and no older request has made an offer. Apply the edit.
+        if self.is_recorded {
+            return WishState::Refused(Obstacle::Replaced);
+        }
+        if !status.version.has_configuration() {
+            return WishState::Invalid("protocol versions 1 and 2 cannot change members".to_owned());
+        }
+        if status.role == Role::Inactive {
+            return WishState::Invalid(format!("replica {} is not a member", view.own));
+        }
+        if self.unconfirmed.is_some() || offer.is_some() {
+            return self.wait(view, Place::Queued);
+        }
+        self.apply_edit(view, offer)
+    }
+
+    /// Applies the edit to the confirmed configuration, and stores the resulting list in `offer`.
+    fn apply_edit(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
+        let View { status, lists, .. } = *view;
+        let has_other_asker = view.asker.is_some_and(|asker| asker != view.own);
         let mut members = match lists.judge(&self.wish.edit) {
             Ok(members) => members,
-            Err(Misfit::Already(_)) if self.wish.is_repeated => lists.wanted.clone(),
+            Err(EditError::AlreadyDone(_)) if self.wish.is_repeated => lists.wanted.clone(),
             // Wait instead of refusing: another member has requested a change that may not show in the
             // configuration yet.
-            Err(_) if view.asker.is_some_and(|asker| asker != view.own) => return self.wait(view, false),
-            Err(misfit) => return WishState::Invalid(misfit.into()),
+            Err(_) if has_other_asker => return self.wait(view, Place::Queued),
+            Err(error) => return WishState::Invalid(error.into()),
         };
-        let is_whole = matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel);
-        let goal = if is_whole { Edit::Set(members.nodes.clone()) } else { self.wish.edit.clone() };
+        let is_whole_list = matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel);
+        let goal = if is_whole_list { Edit::Set(members.nodes.clone()) } else { self.wish.edit.clone() };
         // The edit changes nothing, so there is nothing to offer.
         if is_same(&members, &lists.wanted) {
-            if view.asker.is_some_and(|asker| asker != view.own) {
-                return self.wait(view, false);
+            if has_other_asker {
+                return self.wait(view, Place::Queued);
             }
             self.is_recorded = true;
             return progress(view, self.goal.insert(goal));
         }
+
         let is_reviewed =
             |id| self.wish.is_forced || self.wish.newcomers.iter().any(|(member, _)| *member == id);
         if members.nodes.iter().any(|node| !lists.knows(node) && !is_reviewed(node.id)) {
@@ -149,24 +173,26 @@ impl Open {
         if let Err(why) = members.verify(status.version) {
             return WishState::Invalid(why.to_string());
         }
+
         let is_forced = self.wish.is_forced;
         let newcomers = self.wish.newcomers.clone();
-        let state = self.wait(view, view.asker == Some(view.own));
+        let place = if view.asker == Some(view.own) { Place::Current } else { Place::Queued };
+        let state = self.wait(view, place);
         if let WishState::Offered(_) = state {
             self.goal = Some(goal);
-            *offer = Some(WishOffer { members, is_patient: is_whole, is_forced, newcomers });
+            *offer = Some(WishOffer { members, is_patient: is_whole_list, is_forced, newcomers });
         }
         state
     }
 
     /// Keeps the request pending, or refuses it once an obstacle has blocked it for `OBSTACLE_TIMEOUT`.
-    /// `is_considered` is true if the primary is working on this request.
-    fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, is_considered: bool) -> WishState {
+    fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, place: Place) -> WishState {
+        let is_current = place == Place::Current;
         let is_blocked = match obstacle {
             Obstacle::EarlierPrimary(_) => true,
-            Obstacle::EarlierRelease(_) | Obstacle::UnknownRelease(_) => is_considered,
+            Obstacle::EarlierRelease(_) | Obstacle::UnknownRelease(_) => is_current,
             Obstacle::NoMajority(_) | Obstacle::Apart(_) => {
-                is_considered && !matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel)
+                is_current && !matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel)
             }
             _ => false,
         };
@@ -201,7 +227,7 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
         if has_begun { WishState::Done } else { WishState::Recorded(Obstacle::NoPrimary) }
     } else if !behind.is_empty() {
         WishState::Recorded(Obstacle::CatchUp(behind))
-    } else if view.takes_part {
+    } else if view.participates {
         WishState::Done
     } else {
         WishState::Recorded(Obstacle::NoPrimary)

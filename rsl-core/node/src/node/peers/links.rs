@@ -17,7 +17,7 @@ use crate::wire::{Announcement, Header, Kind, Message, Named};
 
 /// The minimum time that a connection must be silent before it is replaced. It is long enough to tolerate one
 /// or two lost packets.
-const SHORTEST_SILENCE: Duration = Duration::from_secs(2);
+const MIN_SILENCE: Duration = Duration::from_secs(2);
 /// The pause before the second resend to a peer that answers nothing. Each further pause is twice as long.
 const FIRST_RESEND_PAUSE: Duration = Duration::from_millis(20);
 /// The interval between `Receipt` messages, which tell a peer that its large message is still arriving.
@@ -36,7 +36,7 @@ pub(crate) enum Remedy {
 
 /// Tracks how long one connection has been waiting for a reply.
 #[derive(Clone, Copy, Debug)]
-struct Silence {
+struct ReplyWait {
     until: Instant,
     is_probed: bool,
 }
@@ -50,11 +50,11 @@ struct Link {
     /// When the last answer arrived on the current connection. `None` until the peer has answered the
     /// greeting.
     answered_at: Option<Instant>,
-    silence: Option<Silence>,
+    reply_wait: Option<ReplyWait>,
     /// When to tell the engine that the connection has ended, and the backoff delay for the next such event.
     reset_at: Option<Instant>,
-    pause: Duration,
-    receipt_at: Instant,
+    resend_pause: Duration,
+    next_receipt_at: Instant,
 }
 
 impl Link {
@@ -63,7 +63,7 @@ impl Link {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        self.silence.map(|silence| silence.until).into_iter().chain(self.reset_at).min()
+        earlier_of(self.reply_wait.map(|wait| wait.until), self.reset_at)
     }
 }
 
@@ -72,20 +72,20 @@ pub(crate) struct Links {
     links: MemberMap<Link>,
     /// How long the replica waits for an answer before it sends a probe, and then for the answer to the
     /// probe.
-    patience: Duration,
+    reply_timeout: Duration,
     /// No link has a deadline before this time.
     due_at: Option<Instant>,
     /// The peers with which part of a large message was exchanged since the last iteration of the event loop.
-    moving: Vec<MemberId>,
+    transferring: Vec<MemberId>,
 }
 
 impl Links {
     pub(crate) fn new(election_delay: Duration) -> Links {
         Links {
             links: MemberMap::default(),
-            patience: election_delay.max(SHORTEST_SILENCE) / 2,
+            reply_timeout: election_delay.max(MIN_SILENCE) / 2,
             due_at: None,
-            moving: Vec::new(),
+            transferring: Vec::new(),
         }
     }
 
@@ -103,18 +103,18 @@ impl Links {
     /// Sends the `Receipt` messages and liveness probes that are due, and replaces unresponsive connections.
     pub(crate) fn watch(&mut self, cx: &mut Context, turn: Turn<'_>, actions: &mut Vec<Action>) {
         let Turn { now, environment, .. } = turn;
-        if self.moving.is_empty() && self.deadline().is_none_or(|at| now < at) {
+        if self.transferring.is_empty() && self.deadline().is_none_or(|at| now < at) {
             return;
         }
         let peers = environment.links();
         let version = cx.core.version();
         for peer in &peers {
-            if self.moving.contains(&peer.member) && self.takes_receipt(now, peer) {
+            if self.transferring.contains(&peer.member) && self.claim_receipt(now, peer) {
                 let header = Header::new(version, cx.settings.engine.member, Decree::ZERO, 0, Ballot::EMPTY);
                 actions.push(Action::Send(Destination::Peer(peer.member), Named::Receipt(header, ()).into()));
             }
         }
-        self.moving.clear();
+        self.transferring.clear();
         for (member, remedy) in self.take_due(now, &peers) {
             match remedy {
                 Remedy::Probe => actions.push(probe(&cx.core, member)),
@@ -140,11 +140,11 @@ impl Links {
         }
     }
 
-    /// Like [`moved`](Self::moved), but also schedules a receipt, which tells the member that its long
-    /// message is arriving.
+    /// Like [`extend_timeout`](Self::extend_timeout), but also schedules a receipt, which tells the member
+    /// that its long message is arriving.
     pub(crate) fn note_traffic(&mut self, now: Instant, member: MemberId) {
-        self.moved(now, member);
-        self.moving.push(member);
+        self.extend_timeout(now, member);
+        self.transferring.push(member);
     }
 
     /// Returns the maximum size of a log entry that each peer accepts, for the peers that have announced a
@@ -161,50 +161,57 @@ impl Links {
         if matches!(to, Destination::Connection(_)) || !is_question(message.kind()) {
             return;
         }
-        let until = now + self.patience;
-        let expect = |link: &mut Link| {
+        let until = now + self.reply_timeout;
+        let start_wait = |link: &mut Link| {
             let has_receipts = link.has_receipts();
-            let silence = link.silence.get_or_insert(Silence { until, is_probed: false });
-            if !has_receipts && !silence.is_probed {
-                let takes = Duration::from_micros(message.encoded_len() * MAX_MICROS_PER_BYTE);
-                silence.until = silence.until.max(now + takes);
+            let reply_wait = link.reply_wait.get_or_insert(ReplyWait { until, is_probed: false });
+            if !has_receipts && !reply_wait.is_probed {
+                let transfer_time = Duration::from_micros(message.encoded_len() * MAX_MICROS_PER_BYTE);
+                reply_wait.until = reply_wait.until.max(now + transfer_time);
             }
         };
         if let Destination::Peer(member) = to {
             if let Some(link) = self.links.get_mut(&member) {
-                expect(link);
+                start_wait(link);
             }
         } else {
             for (_, link) in self.links.iter_mut() {
-                expect(link);
+                start_wait(link);
             }
         }
-        self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
+        self.due_at = earlier_of(self.due_at, Some(until));
     }
 
     /// Starts the wait for the answer to a probe of this member.
     pub(crate) fn expect_answer(&mut self, now: Instant, member: MemberId) {
-        let until = now + self.patience;
+        let until = now + self.reply_timeout;
         // Start no timeout if the peer has never replied on this connection. Its messages may be refused or
         // undecodable, and reconnecting would not help.
         if let Some(link) = self.links.get_mut(&member).filter(|link| link.answered_at.is_some()) {
-            link.silence.get_or_insert(Silence { until, is_probed: false });
-            self.due_at = Some(self.due_at.map_or(until, |at| at.min(until)));
+            link.reply_wait.get_or_insert(ReplyWait { until, is_probed: false });
+            self.due_at = earlier_of(self.due_at, Some(until));
         }
     }
 
     /// Records a reply on the connection to a member. Returns whether the reply announces a new maximum size
     /// for log entries.
-    pub(crate) fn answered(&mut self, now: Instant, message: &Message, word: Option<&Announcement>) -> bool {
+    pub(crate) fn answered(
+        &mut self,
+        now: Instant,
+        message: &Message,
+        announcement: Option<&Announcement>,
+    ) -> bool {
         let Some(link) = self.links.get_mut(&message.header().member) else { return false };
-        link.silence = None;
-        link.pause = Duration::ZERO;
+        link.reply_wait = None;
+        link.resend_pause = Duration::ZERO;
         let limit = |link: &Link| link.announcement.and_then(|peer| peer.max_vote_len);
         let before = limit(link);
+        if link.answered_at.is_some() {
+            link.answered_at = Some(now);
+        }
         // Only a message that can carry an announcement counts as the first answer on a connection.
-        link.answered_at = link.answered_at.and(Some(now));
         if Announcement::fits(message) {
-            link.announcement = word.copied();
+            link.announcement = announcement.copied();
             link.has_other_process = false;
             link.answered_at = Some(now);
         }
@@ -250,19 +257,20 @@ impl Links {
 
     /// Extends the reply timeout for `member`, because the reply may be queued behind a large message that is
     /// still being sent or received.
-    pub(crate) fn moved(&mut self, now: Instant, member: MemberId) {
-        if let Some(silence) = self.links.get_mut(&member).and_then(|link| link.silence.as_mut()) {
-            *silence = Silence { until: silence.until.max(now + self.patience), is_probed: false };
+    pub(crate) fn extend_timeout(&mut self, now: Instant, member: MemberId) {
+        if let Some(reply_wait) = self.links.get_mut(&member).and_then(|link| link.reply_wait.as_mut()) {
+            *reply_wait =
+                ReplyWait { until: reply_wait.until.max(now + self.reply_timeout), is_probed: false };
         }
     }
 
     /// Whether to tell the peer now that its long message is arriving. No such receipt is sent while packets
     /// are queued, because it would arrive too late.
-    pub(crate) fn takes_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
+    pub(crate) fn claim_receipt(&mut self, now: Instant, peer: &PeerLink) -> bool {
         let Some(link) = self.links.get_mut(&peer.member) else { return false };
-        let is_due = link.has_receipts() && link.receipt_at <= now && peer.unsent == 0;
+        let is_due = link.has_receipts() && link.next_receipt_at <= now && peer.unsent == 0;
         if is_due {
-            link.receipt_at = now + RECEIPT_INTERVAL;
+            link.next_receipt_at = now + RECEIPT_INTERVAL;
         }
         is_due
     }
@@ -271,42 +279,44 @@ impl Links {
     /// over and over to a peer that closes every connection.
     pub(crate) fn ended(&mut self, now: Instant, member: MemberId) {
         let Some(link) = self.links.get_mut(&member) else { return };
-        link.silence = None;
+        link.reply_wait = None;
         link.answered_at = None;
         if link.reset_at.is_none() {
-            link.reset_at = Some(now + link.pause);
-            link.pause = (link.pause * 2).clamp(FIRST_RESEND_PAUSE, self.patience);
+            link.reset_at = Some(now + link.resend_pause);
+            link.resend_pause = (link.resend_pause * 2).clamp(FIRST_RESEND_PAUSE, self.reply_timeout);
         }
-        self.due_at = self.due_at.into_iter().chain(link.reset_at).min();
+        self.due_at = earlier_of(self.due_at, link.reset_at);
     }
 
     /// Returns the actions that are due for silent connections. Skips connections that are closed or have
     /// unsent packets, because a probe would only wait in the queue. The send timeout handles those
     /// connections.
     pub(crate) fn take_due(&mut self, now: Instant, peers: &[PeerLink]) -> Vec<(MemberId, Remedy)> {
-        let mut due = Vec::new();
+        let mut remedies = Vec::new();
         for (member, link) in self.links.iter_mut() {
             if link.reset_at.take_if(|at| *at <= now).is_some() {
-                due.push((*member, Remedy::SendAgain));
+                remedies.push((*member, Remedy::SendAgain));
             }
-            let silence = link.silence.take_if(|silence| silence.until <= now);
+            let Some(expired) = link.reply_wait.take_if(|wait| wait.until <= now) else { continue };
             let has_sent_all = |peer: &PeerLink| peer.member == *member && peer.connected && peer.unsent == 0;
-            match silence {
-                None => {}
-                Some(_) if !peers.iter().any(has_sent_all) => {}
-                Some(Silence { is_probed: false, .. }) => {
-                    link.silence = Some(Silence { until: now + self.patience, is_probed: true });
-                    due.push((*member, Remedy::Probe));
-                }
-                Some(Silence { is_probed: true, .. }) => {
-                    RareBranch::Redialed.reached();
-                    due.push((*member, Remedy::Redial));
-                }
+            if !peers.iter().any(has_sent_all) {
+                continue;
+            }
+            if expired.is_probed {
+                RareBranch::Redialed.reached();
+                remedies.push((*member, Remedy::Redial));
+            } else {
+                link.reply_wait = Some(ReplyWait { until: now + self.reply_timeout, is_probed: true });
+                remedies.push((*member, Remedy::Probe));
             }
         }
         self.due_at = self.links.values().filter_map(Link::deadline).min();
-        due
+        remedies
     }
+}
+
+fn earlier_of(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+    [one, other].into_iter().flatten().min()
 }
 
 /// Sends a status query, which every member answers at once, to test the connection.

@@ -52,19 +52,20 @@ impl PipeliningSwitch {
         // Each configuration begins without pipelining, so a set that was founded with pipelining has to turn
         // it on again.
         self.is_wanted |= identity.resumes_pipelining() && self.is_wanted_by_founders;
-        if core.is_pipelining() || !(self.is_wanted || self.is_wanted_by_founders) {
+        let is_enabled = self.is_wanted || self.is_wanted_by_founders;
+        if core.is_pipelining() || !is_enabled {
             return None;
         }
-        let is_new = self.is_wanted_by_founders && core.passed() == Decree::ZERO;
-        if is_new && core.role() == Role::Primary {
+        let is_founding = self.is_wanted_by_founders && core.passed() == Decree::ZERO;
+        if is_founding && core.role() == Role::Primary {
             self.founds_until = now + FOUNDING_PERIOD;
+        }
+        if is_founding && !environment.has_legacy_peers() {
+            return Some(true);
         }
         // After the founding period, pipelining starts only if the `pipelining` setting is on. Starting it
         // automatically would keep the operator from moving a founder back to the legacy library.
         let is_wanted = self.is_wanted || now < self.founds_until;
-        Some(
-            (is_new && !environment.has_legacy_peers())
-                || (is_wanted && identity.machine.may_pipeline(&environment.links())),
-        )
+        Some(is_wanted && identity.machine.may_pipeline(&environment.links()))
     }
 }

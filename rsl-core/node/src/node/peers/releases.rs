@@ -39,7 +39,7 @@ impl Obstacle {
     }
 
     /// Whether a member that announces `features` is unable to follow a set that uses this feature.
-    pub(crate) const fn hinders(self, features: u64) -> bool {
+    pub(crate) const fn is_missing_from(self, features: u64) -> bool {
         match self {
             Obstacle::Pipelining => features & Announcement::LINKS == 0,
             Obstacle::NonVotingMembers => features & Announcement::OPERATIONS == 0,
@@ -110,10 +110,10 @@ impl Usage<'_> {
     }
 
     /// The conflict for which a change from `present` to `wanted` is refused. On the way the set has the
-    /// members `meanwhile`. `lacks` tells whether a member is known to lack a feature [V7-56].
+    /// members `during_change`. `lacks` tells whether a member is known to lack a feature [V7-56].
     pub(crate) fn refusal(
         self,
-        [present, meanwhile, wanted]: [&MemberSet; 3],
+        [present, during_change, wanted]: [&MemberSet; 3],
         lacks: impl Fn(MemberId, Obstacle) -> bool,
     ) -> Option<Conflict> {
         let conflicts = |members: &MemberSet| {
@@ -128,18 +128,19 @@ impl Usage<'_> {
         };
         let before = conflicts(present);
         let after = conflicts(wanted);
-        let is_remedy = before.iter().any(|conflict| !after.contains(conflict));
-        conflicts(meanwhile).into_iter().find(|conflict| {
+        let resolves_conflict = before.iter().any(|conflict| !after.contains(conflict));
+        conflicts(during_change).into_iter().find(|conflict| {
             let is_new = !before.contains(conflict);
             match conflict.obstacle {
                 // A member that counts non-voting members as voters could form a second majority. So even an
                 // existing conflict is tolerated only in a change that resolves a conflict.
-                Obstacle::NonVotingMembers => is_new || !is_remedy,
+                Obstacle::NonVotingMembers => is_new || !resolves_conflict,
                 // These conflicts only keep one member from working. A new one is tolerated if it is
                 // temporary, and the change removes its cause or resolves another conflict.
                 Obstacle::Pipelining | Obstacle::Ipv6 | Obstacle::StateOnDisk => {
                     let is_removed = conflict.cause.is_some_and(|cause| !wanted.contains(cause));
-                    is_new && (after.contains(conflict) || !(is_remedy || is_removed))
+                    let is_tolerated = !after.contains(conflict) && (resolves_conflict || is_removed);
+                    is_new && !is_tolerated
                 }
             }
         })
@@ -173,8 +174,8 @@ impl Founding {
             Founding::Until(_) if cx.core.passed() > Decree::ZERO => {
                 let unheard = identity.machine.features().filter(|(_, features)| features.is_none());
                 let members: Vec<String> = unheard.map(|(member, _)| member.to_string()).collect();
-                if let Some(obstacles) =
-                    (!members.is_empty()).then(|| Founding::obstacles_for(cx, 0)).flatten()
+                if !members.is_empty()
+                    && let Some(obstacles) = Founding::obstacles_for(cx, 0)
                 {
                     tracing::warn!(
                         members = members.join(", "),
@@ -189,11 +190,12 @@ impl Founding {
 
     /// Reports each member whose own messages show that its library lacks a feature that the set uses.
     pub(crate) fn report_stranded(cx: &mut Context, identity: &IdentityState, now: Instant) {
-        let hindered = |(member, features): (MemberId, Option<u64>)| {
-            Some((member, Founding::obstacles_for(cx, features?)?))
-        };
-        for (member, obstacles) in identity.machine.features().filter_map(hindered).collect::<Vec<_>>() {
-            cx.reports.tell_stranded(now, member, &obstacles);
+        for (member, features) in identity.machine.features() {
+            if let Some(features) = features
+                && let Some(obstacles) = Founding::obstacles_for(cx, features)
+            {
+                cx.reports.tell_stranded(now, member, &obstacles);
+            }
         }
     }
 
@@ -207,7 +209,7 @@ impl Founding {
             ipv6_names: &[],
         };
         let hindering =
-            usage.obstacles(&members).into_iter().filter(|(obstacle, _)| obstacle.hinders(features));
+            usage.obstacles(&members).into_iter().filter(|(obstacle, _)| obstacle.is_missing_from(features));
         let mut texts: Vec<String> = hindering.map(|(obstacle, _)| obstacle.to_string()).collect();
         texts.dedup();
         (!texts.is_empty()).then(|| texts.join("; it "))
@@ -245,7 +247,8 @@ mod tests {
     #[test]
     fn an_obstacle_hinders_only_who_lacks_it() {
         let all = Usage { is_pipelining: true, stores_state: true, ipv6_names: &[] }.obstacles(&set("a6 b-"));
-        let hindering = |features| all.iter().filter(|(obstacle, _)| obstacle.hinders(features)).count();
+        let hindering =
+            |features| all.iter().filter(|(obstacle, _)| obstacle.is_missing_from(features)).count();
         assert_eq!(
             [0, Announcement::LINKS, Announcement::LINKS | Announcement::OPERATIONS].map(hindering),
             [4, 1, 0]

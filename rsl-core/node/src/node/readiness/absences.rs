@@ -23,7 +23,7 @@ struct Absence {
 
 /// The last reply that a peer has sent instead of an acknowledgement.
 #[derive(Clone, Copy, Debug)]
-struct Excuse {
+struct NonAck {
     at: Instant,
     promised: Ballot,
     /// The peer is a secondary, or has answered `NotAccepted`.
@@ -32,37 +32,37 @@ struct Excuse {
 
 /// A diagnostic message for the operator about an absent member.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum News {
-    Out { member: MemberId, seconds: u64, why: String },
-    Back(MemberId),
+pub(crate) enum AbsenceReport {
+    Absent { member: MemberId, seconds: u64, why: String },
+    Returned(MemberId),
 }
 
 #[derive(Debug)]
 pub(crate) struct Absences {
     own: MemberId,
     /// How long an absence lasts before the first warning.
-    patience: Duration,
+    warning_delay: Duration,
     /// A member counts as absent once its last acknowledgement is this old.
-    lately: Duration,
+    ack_timeout: Duration,
     check_at: Instant,
     absent: BTreeMap<MemberId, Absence>,
-    excuses: BTreeMap<MemberId, Excuse>,
+    last_non_acks: BTreeMap<MemberId, NonAck>,
 }
 
 impl Absences {
     pub(crate) fn new(settings: &Parameters) -> Absences {
         Absences {
             own: settings.member,
-            patience: settings.election_delay.max(CHECK_INTERVAL) * DELAYS_BEFORE_WARNING,
-            lately: settings.election_delay.max(2 * settings.heartbeat_interval),
+            warning_delay: settings.election_delay.max(CHECK_INTERVAL) * DELAYS_BEFORE_WARNING,
+            ack_timeout: settings.election_delay.max(2 * settings.heartbeat_interval),
             check_at: Instant(0),
             absent: BTreeMap::new(),
-            excuses: BTreeMap::new(),
+            last_non_acks: BTreeMap::new(),
         }
     }
 
-    pub(crate) const fn lately(&self) -> Duration {
-        self.lately
+    pub(crate) const fn ack_timeout(&self) -> Duration {
+        self.ack_timeout
     }
 
     pub(crate) const fn check_at(&self) -> Instant {
@@ -78,40 +78,48 @@ impl Absences {
             _ => return,
         };
         if self.absent.contains_key(&message.header().member) {
-            self.excuses.insert(message.header().member, Excuse { at: now, promised, follows });
+            self.last_non_acks.insert(message.header().member, NonAck { at: now, promised, follows });
         }
     }
 
     /// Checks this replica and, at the primary, the other members. `unready` is the reason why this replica
     /// is not ready, if any.
-    pub(crate) fn check(&mut self, now: Instant, unready: Option<String>, status: &Status) -> Vec<News> {
+    pub(crate) fn check(
+        &mut self,
+        now: Instant,
+        unready: Option<String>,
+        status: &Status,
+    ) -> Vec<AbsenceReport> {
         self.check_at = now + CHECK_INTERVAL;
         let mut causes: BTreeMap<MemberId, Option<String>> = [(self.own, unready)].into();
         let peers =
             status.state_members.nodes.iter().map(|node| node.id).filter(|member| *member != self.own);
         if status.role == Role::Primary {
             for member in peers {
-                let counts = status
+                let has_recent_ack = status
                     .votes
                     .iter()
-                    .any(|(voter, vote)| *voter == member && now.since(vote.at) < self.lately);
-                causes.insert(member, (!counts).then(|| self.cause(now, member, status.promised).to_owned()));
+                    .any(|(voter, vote)| *voter == member && now.since(vote.at) < self.ack_timeout);
+                causes.insert(
+                    member,
+                    (!has_recent_ack).then(|| self.cause(now, member, status.promised).to_owned()),
+                );
             }
         }
         self.absent.retain(|member, _| causes.contains_key(member));
-        self.excuses.retain(|member, _| self.absent.contains_key(member));
+        self.last_non_acks.retain(|member, _| self.absent.contains_key(member));
         causes.into_iter().filter_map(|(member, why)| self.note(now, member, why)).collect()
     }
 
     fn cause(&self, now: Instant, member: MemberId, ballot: Ballot) -> &'static str {
-        match self.excuses.get(&member).filter(|excuse| now.since(excuse.at) < self.patience) {
+        match self.last_non_acks.get(&member).filter(|reply| now.since(reply.at) < self.warning_delay) {
             None => {
                 "it does not answer: it is down, is frozen, or cannot be reached (see docs/RECOVERY.md#a-member-is-down)"
             }
-            Some(excuse) if excuse.promised > ballot => {
+            Some(reply) if reply.promised > ballot => {
                 "it has promised a higher ballot to another candidate (see docs/RECOVERY.md#a-member-is-not-ready)"
             }
-            Some(Excuse { follows: false, .. }) => {
+            Some(NonAck { follows: false, .. }) => {
                 "it catches up, or waits for the right to vote; its own messages say which (see docs/RECOVERY.md#a-member-is-not-ready)"
             }
             Some(_) => {
@@ -123,16 +131,17 @@ impl Absences {
 
     /// Records why a member is absent, or with `None` that it is not. Returns the message that is due, if
     /// any.
-    fn note(&mut self, now: Instant, member: MemberId, why: Option<String>) -> Option<News> {
+    fn note(&mut self, now: Instant, member: MemberId, why: Option<String>) -> Option<AbsenceReport> {
         let Some(why) = why else {
-            return self.absent.remove(&member)?.warned_at.map(|_| News::Back(member));
+            return self.absent.remove(&member)?.warned_at.map(|_| AbsenceReport::Returned(member));
         };
         let absence = self.absent.entry(member).or_insert(Absence { since: now, warned_at: None });
-        let due = absence.warned_at.map_or(absence.since + self.patience, |at| at + REPEAT_INTERVAL);
-        (now >= due).then(|| {
-            absence.warned_at = Some(now);
-            News::Out { member, seconds: now.since(absence.since).as_secs(), why }
-        })
+        let warn_at = absence.warned_at.map_or(absence.since + self.warning_delay, |at| at + REPEAT_INTERVAL);
+        if now < warn_at {
+            return None;
+        }
+        absence.warned_at = Some(now);
+        Some(AbsenceReport::Absent { member, seconds: now.since(absence.since).as_secs(), why })
     }
 }
 

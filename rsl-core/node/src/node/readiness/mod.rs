@@ -5,7 +5,7 @@ mod lag;
 
 use std::sync::atomic::Ordering;
 
-pub(super) use self::absences::{Absences, News};
+pub(super) use self::absences::{AbsenceReport, Absences};
 pub(super) use self::lag::Lag;
 use super::context::Context;
 use super::reports::Reports;
@@ -42,7 +42,7 @@ pub(super) fn unready(cx: &Context, trouble: Trouble, now: Instant) -> Option<St
 
 /// Returns a message for the operator if execution lags so far behind the log that the replica is not ready.
 pub(super) fn lagging(lag: &Lag, absences: &Absences, progress: &Progress, now: Instant) -> Option<String> {
-    lag.exceeds(absences.lately(), now, progress.finished()).then(|| {
+    lag.exceeds(absences.ack_timeout(), now, progress.finished()).then(|| {
         format!(
             "its execution lags: {} committed log entries wait for the application \
              (see docs/RECOVERY.md#the-application-is-slow-or-hangs)",
@@ -66,10 +66,10 @@ fn refusal(cx: &Context, why: &Unready, now: Instant) -> Option<String> {
 pub(super) fn check(cx: &mut Context, trouble: Trouble, now: Instant) {
     // No warning is needed for a replica that is not a member, or that has already logged why it waits for an
     // operator.
-    let is_told = cx.core.role() == Role::Inactive
+    let needs_no_warning = cx.core.role() == Role::Inactive
         || trouble.reported.is_some()
         || cx.core.waits_for().is_some_and(|wait| !wait.ends_by_itself());
-    let unready = if is_told { None } else { unready(cx, trouble, now) };
+    let unready = if needs_no_warning { None } else { unready(cx, trouble, now) };
     report(&mut cx.absences, &cx.state, cx.settings.engine.member, &cx.core.status(), unready, now);
 }
 
@@ -84,7 +84,7 @@ pub(super) fn report(
 ) {
     let serves_set = status.role == Role::Primary && unready.is_none();
     state.stored.serves_set.store(serves_set, Ordering::Relaxed);
-    for news in absences.check(now, unready, status) {
-        Reports::tell_absence(own, &news);
+    for report in absences.check(now, unready, status) {
+        Reports::tell_absence(own, &report);
     }
 }

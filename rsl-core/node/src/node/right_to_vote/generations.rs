@@ -28,12 +28,12 @@ pub(crate) struct Held {
 
 /// The minimum generation and log position that a member's directory must have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Demand {
+struct Minimum {
     generation: u64,
     held: Held,
 }
 
-impl Demand {
+impl Minimum {
     fn is_met_by(self, generation: u64, reach: Reach) -> bool {
         generation > self.generation
             || (generation == self.generation && reach.holds(self.held.decree, self.held.ballot))
@@ -42,8 +42,8 @@ impl Demand {
 
 /// The generation and log position that a peer last reported, and the process that sent the report.
 #[derive(Clone, Copy, Debug)]
-struct Known {
-    demand: Demand,
+struct LastReport {
+    minimum: Minimum,
     incarnation: u64,
 }
 
@@ -55,7 +55,7 @@ pub(crate) struct Generations {
     remembered: Option<u64>,
     /// The highest generation and log position that a peer expected of this directory, and that the directory
     /// did not have.
-    unmet: Option<Demand>,
+    highest_unmet: Option<Minimum>,
     /// The log position at startup. It is set to `Reach::ALL` when the member loses or regains the right to
     /// vote.
     began_with: Reach,
@@ -64,7 +64,7 @@ pub(crate) struct Generations {
     /// The other members of the configuration.
     peers: BTreeSet<MemberId>,
     /// What each of them has last reported.
-    members: MemberMap<Known>,
+    members: MemberMap<LastReport>,
     /// For each peer, the id of the directory that its remembered generation belongs to. Covers only the
     /// reports received since this replica started.
     directories: MemberMap<DirectoryId>,
@@ -76,10 +76,11 @@ pub(crate) struct Generations {
 
 impl Generations {
     pub(crate) fn new(record: &DirectoryRecord, core: &Engine) -> Generations {
-        let known = |stored: &MemberRecord| {
+        let last = |stored: &MemberRecord| {
             let ballot = record.ballots.get(&stored.member).map_or(0, |number| u64::from(*number) << 32);
-            let demand = Demand { generation: stored.generation, held: Held { decree: stored.held, ballot } };
-            (stored.member, Known { demand, incarnation: stored.incarnation })
+            let minimum =
+                Minimum { generation: stored.generation, held: Held { decree: stored.held, ballot } };
+            (stored.member, LastReport { minimum, incarnation: stored.incarnation })
         };
         // Count the entries that this member already knows it has lost as part of its log. Otherwise that
         // known loss would make its directory look outdated.
@@ -88,7 +89,7 @@ impl Generations {
         Generations {
             own: record.generation,
             remembered: None,
-            unmet: None,
+            highest_unmet: None,
             began_with: Reach {
                 committed: reach.committed.max(missing),
                 newest: reach.newest.max(missing),
@@ -96,7 +97,7 @@ impl Generations {
             },
             is_in_doubt: core.must_relearn(),
             peers: BTreeSet::new(),
-            members: record.members.iter().map(known).collect(),
+            members: record.members.iter().map(last).collect(),
             directories: MemberMap::default(),
             has_new_generation: false,
             has_progress: false,
@@ -132,9 +133,10 @@ impl Generations {
         // Also make the new generation higher than the newest decree. The generation then exceeds all earlier
         // generations of this member, even those that no peer has reported. A founder has no earlier
         // generation, so it skips this step.
-        if !self.is_in_doubt && (core.accepted() > Decree::ZERO || self.remembered.is_some()) {
-            self.own =
-                self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0)).min(MAX_GENERATION) + 1;
+        let is_founder = core.accepted() == Decree::ZERO && self.remembered.is_none();
+        if !self.is_in_doubt && !is_founder {
+            let highest = self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0));
+            self.own = highest.min(MAX_GENERATION) + 1;
         }
         true
     }
@@ -149,13 +151,13 @@ impl Generations {
             None => (reminder.held, self.began_with),
         };
         let held = Held { decree, ballot: reminder.ballot.unwrap_or(0) };
-        let demand = Demand { generation: reminder.generation, held };
-        self.remembered = self.remembered.max(Some(demand.generation));
-        let is_news = !demand.is_met_by(self.own, reach) && self.unmet < Some(demand);
-        if is_news {
-            self.unmet = Some(demand);
+        let minimum = Minimum { generation: reminder.generation, held };
+        self.remembered = self.remembered.max(Some(minimum.generation));
+        let is_new_loss = !minimum.is_met_by(self.own, reach) && self.highest_unmet < Some(minimum);
+        if is_new_loss {
+            self.highest_unmet = Some(minimum);
         }
-        is_news
+        is_new_loss
     }
 
     pub(crate) fn enter(&mut self, peers: BTreeSet<MemberId>) {
@@ -168,15 +170,17 @@ impl Generations {
     /// the peer now uses a different directory, its generation must be higher than the remembered one.
     /// Generation 0 is exempt, because it belongs to a founder, which may have lost nothing but its identity
     /// file.
-    fn demand(&self, caller: &Caller) -> Option<Demand> {
-        let Demand { generation, held } = self.members.get(&caller.member)?.demand;
-        let is_second = self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
-        Some(Demand { generation: generation + u64::from(is_second && generation > 0), held })
+    fn minimum(&self, caller: &Caller) -> Option<Minimum> {
+        let Minimum { generation, held } = self.members.get(&caller.member)?.minimum;
+        let has_other_directory =
+            self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
+        let must_rise = has_other_directory && generation > 0;
+        Some(Minimum { generation: if must_rise { generation + 1 } else { generation }, held })
     }
 
     /// Whether the last stored report for this member came from the same process as `caller`.
     fn has_reported(&self, caller: &Caller) -> bool {
-        self.members.get(&caller.member).is_some_and(|known| known.incarnation == caller.incarnation)
+        self.members.get(&caller.member).is_some_and(|last| last.incarnation == caller.incarnation)
     }
 
     /// Whether the peer `caller` started with a lower directory generation or a shorter log than this replica
@@ -186,8 +190,11 @@ impl Generations {
         // For a member of an earlier release, only the length of its log is known.
         let by_length = Reach { committed: began_with, newest: began_with, ballot: 0 };
         let reach = caller.supplement.map_or(by_length, |supplement| supplement.began_with);
-        !self.has_reported(caller)
-            && self.demand(caller).is_some_and(|demand| !demand.is_met_by(generation, reach))
+        // The start of a process says nothing against a report that the same process has sent later.
+        if self.has_reported(caller) {
+            return false;
+        }
+        self.minimum(caller).is_some_and(|minimum| !minimum.is_met_by(generation, reach))
     }
 
     /// Whether this message implies a shorter log than the same process has reported before. Such a message
@@ -211,14 +218,14 @@ impl Generations {
         let reach = Reach { committed: Decree::ZERO, newest: decree, ballot };
         // Compare only the log position. The sender's generation may be stale, because announcements can
         // arrive late.
-        let is_less = |demand: Demand| !demand.is_met_by(generation.max(demand.generation), reach);
-        self.has_reported(caller) && self.demand(caller).is_some_and(is_less)
+        let is_less = |minimum: Minimum| !minimum.is_met_by(generation.max(minimum.generation), reach);
+        self.has_reported(caller) && self.minimum(caller).is_some_and(is_less)
     }
 
     /// Adds to `reminder` the generation and log position that this replica remembers for the peer `caller`.
     /// Returns false if it remembers nothing.
     pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
-        let Some(Demand { generation, held }) = self.demand(caller) else { return false };
+        let Some(Minimum { generation, held }) = self.minimum(caller) else { return false };
         reminder.generation = generation;
         reminder.ballot = Some(held.ballot);
         if self.has_reported(caller) && caller.voting_status != Some(VotingStatus::InDoubt) {
@@ -235,16 +242,16 @@ impl Generations {
     pub(crate) fn remember(&mut self, caller: &Caller, held: Held) {
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return };
         let Caller { member, incarnation, .. } = *caller;
-        let demand = Demand { generation, held };
-        let known = self.members.get(&member).map(|known| known.demand);
+        let minimum = Minimum { generation, held };
+        let last = self.members.get(&member).map(|last| last.minimum);
         if !self.peers.contains(&member) || generation > MAX_GENERATION {
             return;
         }
         self.directories.insert(member, caller.directory);
-        if known < Some(demand) {
-            self.has_new_generation |= generation > known.map_or(0, |known| known.generation);
+        if last < Some(minimum) {
+            self.has_new_generation |= generation > last.map_or(0, |last| last.generation);
             self.has_progress |= held.decree > Decree::ZERO;
-            self.members.insert(member, Known { demand, incarnation });
+            self.members.insert(member, LastReport { minimum, incarnation });
         }
     }
 
@@ -254,10 +261,14 @@ impl Generations {
         self.has_new_generation |= self.members.remove(&member).is_some();
     }
 
-    /// Whether the identity file needs a write to store a new generation. With `counts_progress`, a peer's
-    /// new log position also counts.
-    pub(crate) const fn is_unwritten(&self, counts_progress: bool) -> bool {
-        self.has_new_generation || (self.has_progress && counts_progress)
+    /// Whether the identity file needs a write for more than the peers' log positions.
+    pub(crate) const fn is_unwritten(&self) -> bool {
+        self.has_new_generation
+    }
+
+    /// Whether the identity file lacks a peer's new log position.
+    pub(crate) const fn has_unwritten_progress(&self) -> bool {
+        self.has_progress
     }
 
     pub(crate) const fn note_unwritten(&mut self) {
@@ -266,9 +277,12 @@ impl Generations {
 
     pub(crate) fn write_into(&mut self, record: &mut DirectoryRecord) {
         record.generation = self.own;
-        (record.members, record.ballots) = Default::default();
-        for (&member, &Known { demand: Demand { generation, held }, incarnation }) in self.members.iter() {
-            if (generation, held.decree) > (0, Decree::ZERO) {
+        record.members.clear();
+        record.ballots = Default::default();
+        for (&member, &LastReport { minimum: Minimum { generation, held }, incarnation }) in
+            self.members.iter()
+        {
+            if generation > 0 || held.decree > Decree::ZERO {
                 record.members.push(MemberRecord { member, generation, held: held.decree, incarnation });
                 record.ballots.insert(member, u32::try_from(held.ballot >> 32).unwrap_or(0));
             }
@@ -304,7 +318,7 @@ mod tests {
         Generations {
             own: 5,
             remembered: None,
-            unmet: None,
+            highest_unmet: None,
             began_with: reach(10, 100, 3),
             is_in_doubt,
             peers: [member()].into(),

@@ -1,6 +1,8 @@
 //! Maintains the identity file of a running replica. Also builds the `Statement`, which tells other members
 //! this replica's configuration and history [V7-25].
 
+mod updates;
+
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +28,7 @@ const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// For this many election delays after startup, a replica without a set identity accepts invitations only
 /// from the members in its own list, unless all of them have already replied.
-const LIST_DELAYS: u32 = 5;
+const ELECTION_DELAYS_FOR_LIST: u32 = 5;
 
 /// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +36,13 @@ struct Write {
     /// The `SetClaim` that is being written, which holds this member's state in the agreement on the set's
     /// identity. The agreement continues once the write is durable.
     claim: Option<SetClaim>,
+}
+
+/// The facts whose change makes the replica announce itself again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Announced {
+    is_primary: bool,
+    checkpoint: Option<Decree>,
 }
 
 /// The identity of a running replica.
@@ -48,14 +57,12 @@ pub(crate) struct IdentityState {
     history: Arc<Mutex<History>>,
     /// The configuration in which the engine works.
     configuration: Configuration,
-    /// Whether this replica was primary, and which checkpoint was current, when it last announced itself to
-    /// its peers.
-    announced: (bool, Option<Decree>),
+    announced: Announced,
     /// The decree of the last checkpoint that the engine asked to save.
     saving: Option<Decree>,
     /// The checkpoint that last triggered a write of the identity file. Used only while the set's identity is
     /// provisional, which means that the set may still return to the legacy library [V7-48].
-    bound_to: Option<Decree>,
+    provisional_checkpoint: Option<Decree>,
     /// The history hashes for the checkpoint that is being copied, as a peer has reported them.
     pub(crate) copying: Vec<(Decree, u64)>,
     writing: Option<Write>,
@@ -67,7 +74,7 @@ pub(crate) struct IdentityState {
     /// Until this time, the replica waits for the listed members to report the identity of their set.
     pub(crate) asks_list_until: Instant,
     /// The earliest time at which the peers' log positions are persisted again.
-    progress_at: Instant,
+    next_progress_write_at: Instant,
     /// The earliest time at which a failed write is retried.
     retry_at: Instant,
 }
@@ -76,17 +83,25 @@ pub(crate) fn view(core: &Engine) -> View {
     View { role: core.role(), promised: core.promised() }
 }
 
+/// Whether the log has no entry that any primary has proposed.
+fn has_no_ballot(core: &Engine) -> bool {
+    let (newest, _) = core.reached();
+    newest.ballot == Ballot::EMPTY
+}
+
 impl IdentityState {
     pub(crate) fn new<J>(
         mut record: DirectoryRecord,
-        (core, state): (&Engine, &NodeState),
+        core: &Engine,
+        state: &NodeState,
         Started { files, recovered, .. }: &Started<J>,
         settings: &NodeSettings,
         random: &mut dyn FnMut() -> u64,
         now: Instant,
     ) -> IdentityState {
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
-        let is_prepared = record.note_prepared(core.reached().0, &recovered.voting_configuration, checkpoint);
+        let (newest, _) = core.reached();
+        let is_prepared = record.note_prepared(newest, &recovered.voting_configuration, checkpoint);
         let file = record.identity;
         let mut generations = Generations::new(&record, core);
         if is_prepared {
@@ -111,15 +126,15 @@ impl IdentityState {
             files: Arc::clone(files),
             history: Arc::clone(&state.history),
             configuration: recovered.voting_configuration.clone(),
-            announced: (false, None),
+            announced: Announced::default(),
             saving: None,
-            bound_to: None,
+            provisional_checkpoint: None,
             copying: Vec::new(),
             writing: None,
             is_urgent: false,
             founds_with_pipelining: settings.found_with_pipelining,
-            asks_list_until: now + LIST_DELAYS * settings.engine.election_delay,
-            progress_at: now + WRITE_INTERVAL,
+            asks_list_until: now + ELECTION_DELAYS_FOR_LIST * settings.engine.election_delay,
+            next_progress_write_at: now + WRITE_INTERVAL,
             retry_at: now,
         }
     }
@@ -130,13 +145,15 @@ impl IdentityState {
     }
 
     /// Whether the directory belongs to no set yet: it is empty, or has lost its identity [V7-45].
-    pub(crate) fn is_adrift(&self, core: &Engine) -> bool {
-        let is_empty = || core.reached().0.ballot == Ballot::EMPTY && core.accepted() == Decree::ZERO;
+    pub(crate) fn belongs_to_no_set(&self, core: &Engine) -> bool {
+        if self.machine.settled().is_some() {
+            return false;
+        }
+        let is_empty = || has_no_ballot(core) && core.accepted() == Decree::ZERO;
         // A member that has never voted counts as new even if its log has entries. It received those entries
         // from a replica that had no set identity.
         let is_new = || self.record.past.voted_in == 0 || is_empty();
-        self.machine.settled().is_none()
-            && (self.record.past.has_lost_identity || core.must_relearn() && is_new())
+        self.record.past.has_lost_identity || (core.must_relearn() && is_new())
     }
 
     /// Returns true if the member list given at startup differs from the list recorded for `configuration`.
@@ -149,7 +166,8 @@ impl IdentityState {
     /// Explains to the operator why the replica waits: its list of members is not the recorded list [V7-54],
     /// or it has not yet adopted the set identity that another member has reported [V7-45].
     pub(crate) fn awaited(&self, core: &Engine) -> Option<String> {
-        if self.has_other_list_for(core.reached().1) {
+        let (_, configuration) = core.reached();
+        if self.has_other_list_for(configuration) {
             return Some(
                 "this directory has voted with members that the given list lacks, or has with another right to vote. It waits for a \
                  member that knows of a change of the members; if there was none, start it with its earlier list \
@@ -158,16 +176,13 @@ impl IdentityState {
             );
         }
         let (member, _) = self.machine.doubts()?;
-        if core.role() == Role::Inactive {
+        if core.role() == Role::Inactive || core.waits_for() == Some(Wait::OtherMembers) {
             return None;
         }
-        let has_other_list = core.waits_for() == Some(Wait::OtherMembers);
-        (!has_other_list).then(|| {
-            format!(
-                "its directory has no identity, and takes that of member {member} only when more than half of the other members have it \
-                 (see docs/RECOVERY.md#a-replica-waits-for-its-identity; as a last resort, `rsl vouch DIR` lets it take that identity)"
-            )
-        })
+        Some(format!(
+            "its directory has no identity, and takes that of member {member} only when more than half of the other members have it \
+             (see docs/RECOVERY.md#a-replica-waits-for-its-identity; as a last resort, `rsl vouch DIR` lets it take that identity)"
+        ))
     }
 
     /// Adopts the set identity that another member has reported, without waiting for a majority, because an
@@ -184,7 +199,7 @@ impl IdentityState {
         self.machine.adopt(now, set);
         self.record.identity.claim = self.machine.announcement().claim;
         tracing::info!(%set, "this directory joins the replica set");
-        self.write_first();
+        self.write_urgently();
         actions.push(self.announce(core));
     }
 
@@ -210,13 +225,14 @@ impl IdentityState {
             let history = self.history.lock();
             history.last() >= committed && history.is_confirmed_by(&stated.history)
         };
-        self.record.is_provisional
-            && self.writing.is_none()
-            && self.differs().is_none()
-            && reminder.incarnation == self.machine.announcement().incarnation
-            && reminder.continues_history == Some(true)
-            && reminder.statement.is_some_and(agrees)
-            && self.machine.is_outvoted_by(set)
+        let may_switch = self.record.is_provisional && self.writing.is_none() && self.differs().is_none();
+        let is_for_this_process = reminder.incarnation == self.machine.announcement().incarnation;
+        if !may_switch || !is_for_this_process {
+            return false;
+        }
+        let has_same_history =
+            reminder.continues_history == Some(true) && reminder.statement.is_some_and(agrees);
+        has_same_history && self.machine.is_outvoted_by(set)
     }
 
     /// Makes this member leave its former set and join `set`.
@@ -271,7 +287,8 @@ impl IdentityState {
         } else {
             (0, 0)
         };
-        if std::mem::replace(&mut self.record.met, met) != met {
+        if self.record.met != met {
+            self.record.met = met;
             self.generations.note_unwritten();
             actions.push(self.announce(core));
         }
@@ -289,27 +306,27 @@ impl IdentityState {
     /// report [V7-54].
     pub(crate) fn founding(&mut self, core: &Engine, actions: &mut Vec<Action>) -> Founding {
         let stated = self.machine.founding();
-        if !self.record.past.has_met_history
-            && (stated == Founding::ListsDiffer || self.machine.has_met_history())
-        {
+        let meets_history = stated == Founding::ListsDiffer || self.machine.has_met_history();
+        if meets_history && !self.record.past.has_met_history {
             self.record.past.has_met_history = true;
             self.generations.note_unwritten();
             actions.push(self.announce(core));
         }
+
         let past = &self.record.past;
+        if stated == Founding::ListsDiffer || self.has_other_list_for(self.configuration.number) {
+            return Founding::ListsDiffer;
+        }
+        if past.voted_in >= self.configuration.number.max(1) {
+            return Founding::Over;
+        }
+        // Founding needs replies from all members if the set may have a history that another founder has not
+        // seen. If the local log has entries, all replies are required anyway.
         let (heard, _) = self.machine.founders_met();
         let misses_founder = self.founders_met() & !heard != 0;
+        let may_have_history = past.has_met_history || misses_founder;
         match stated {
-            Founding::ListsDiffer => stated,
-            _ if self.has_other_list_for(self.configuration.number) => Founding::ListsDiffer,
-            _ if past.voted_in >= self.configuration.number.max(1) => Founding::Over,
-            // Founding needs replies from all members here, because the set may have a history that another
-            // founder has not seen. If the local log has entries, all replies are required anyway.
-            Founding::Open | Founding::From(_)
-                if (past.has_met_history || misses_founder) && core.reached().0.ballot == Ballot::EMPTY =>
-            {
-                Founding::ByAll
-            }
+            Founding::Open | Founding::From(_) if may_have_history && has_no_ballot(core) => Founding::ByAll,
             _ => stated,
         }
     }
@@ -322,7 +339,8 @@ impl IdentityState {
         statement.configuration = self.configuration.number;
         statement.has_majority = core.is_primary() || core.role() == Role::Secondary;
         statement.voted_in = past.voted_in;
-        statement.is_founder = past.is_founder(core.reached().0);
+        let (newest, _) = core.reached();
+        statement.is_founder = past.is_founder(newest);
         statement.has_met_history = past.has_met_history;
         if core.version().has_configuration() {
             statement.list = ListHash::of(&self.configuration.members);
@@ -339,7 +357,7 @@ impl IdentityState {
     }
 
     /// Has the identity file written before the next message or log record.
-    fn write_first(&mut self) {
+    fn write_urgently(&mut self) {
         self.publish();
         self.is_urgent = true;
     }
@@ -356,89 +374,12 @@ impl IdentityState {
     /// Adds the hash of the history up to this decree to the identity file, which is written before the
     /// checkpoint is published.
     pub(crate) fn prepare_save(&mut self, decree: Decree) {
-        let is_unwritten = self.generations.is_unwritten(false);
+        let is_unwritten = self.generations.is_unwritten();
         self.saving = Some(decree);
         self.publish();
         if is_unwritten {
             self.generations.note_unwritten();
         }
-    }
-
-    /// Updates the identity record and the announcement after the engine has run. Called before any resulting
-    /// vote is logged or sent. `is_due` adds the periodic work.
-    pub(crate) fn follow(&mut self, core: &Engine, is_due: bool, actions: &mut Vec<Action>) {
-        if is_due {
-            self.remember_releases();
-        }
-        // Record whether this member has just founded a set, or has voted.
-        let (newest, number) = core.reached();
-        let has_other_voting_status = self.generations.follow(core);
-        let has_own_list = !self.has_other_list_for(number);
-        let is_sound = !core.must_relearn();
-        let past = &mut self.record.past;
-        let has_founded = has_other_voting_status && is_sound && core.has_founded();
-        if has_founded {
-            past.found(newest);
-        }
-        if has_founded
-            && newest.decree == Decree::ZERO
-            && let Some(other) = self.files.history_beside.as_ref()
-        {
-            tracing::error!(
-                alert = true,
-                "an empty set begins, although {} has the history of another member id. If this replica's id has changed, as it does \
-                 with the host name of a container, stop it, and start it with its earlier id \
-                 (see docs/RECOVERY.md#an-empty-set-beside-a-history)",
-                other.display()
-            );
-        }
-        // A wrong list of members is never recorded: the other members refuse a replica with such a list, so
-        // it never reaches these roles.
-        let works = has_founded || matches!(core.role(), Role::Preparing | Role::Secondary | Role::Primary);
-        let has_voted = is_sound
-            && has_own_list
-            && number == self.configuration.number
-            && past.note_vote(newest, &self.configuration, works);
-        // Update the rest of `past`. The highest ballot later reveals a run of the legacy library. It is
-        // `None` with pipelining, which excludes that library.
-        let ballot =
-            (!core.is_pipelining()).then(|| core.promised().id.max(past.highest_ballot.unwrap_or(0)));
-        let now = (
-            ballot,
-            past.is_cleaned && !is_sound,
-            self.founds_with_pipelining && (past.resumes_pipelining || ballot.is_none()),
-        );
-        let has_other_past = now != (past.highest_ballot, past.is_cleaned, past.resumes_pipelining);
-        (past.highest_ballot, past.is_cleaned, past.resumes_pipelining) = now;
-        // The set identity is provisional only while a return to the legacy library is possible. Once the set
-        // uses pipelining, no such return is possible.
-        let is_provisional = ballot.is_some() && (self.record.is_provisional || past.has_legacy_member());
-        if std::mem::replace(&mut self.record.is_provisional, is_provisional) != is_provisional {
-            self.generations.note_unwritten();
-        }
-        let has_generation = self.generations.own() != self.record.generation;
-
-        let now = (core.is_primary(), self.files.current_checkpoint());
-        let checkpoint = if now.1 != self.announced.1 || is_due { now.1 } else { None };
-        // A checkpoint beyond the end of the history was copied, so the history continues from a peer's
-        // hashes.
-        let copy = checkpoint.filter(|decree| *decree > self.history.lock().last());
-        if let Some(decree) = copy {
-            *self.history.lock() = History::resume(decree, &self.copying);
-        }
-        let is_stored = |decree| self.record.past.history.iter().any(|(at, _)| *at == decree);
-        let is_unbound = is_provisional && std::mem::replace(&mut self.bound_to, now.1) != now.1;
-        // The changes in the first branch must be durable before the next message. The others are written in
-        // the background.
-        if has_founded || has_other_past || has_generation || copy.is_some() {
-            self.write_first();
-        } else if has_voted || is_unbound || checkpoint.is_some_and(|decree| !is_stored(decree)) {
-            self.generations.note_unwritten();
-        }
-        if is_due || has_other_voting_status || has_voted || now != self.announced {
-            actions.push(self.announce(core));
-        }
-        actions.extend(has_generation.then(|| self.ask(core)));
     }
 
     /// Records that the engine has entered this configuration.
@@ -451,8 +392,9 @@ impl IdentityState {
         // Non-voting members rule out a return to the legacy library. Persist that in the identity file
         // before the configuration's first entry.
         let has_non_voting = nodes.iter().any(|node| !node.is_voting());
-        if std::mem::replace(&mut self.record.has_non_voting, has_non_voting) != has_non_voting {
-            self.write_first();
+        if self.record.has_non_voting != has_non_voting {
+            self.record.has_non_voting = has_non_voting;
+            self.write_urgently();
         }
         self.follow(core, true, actions);
     }
@@ -467,7 +409,7 @@ impl IdentityState {
         let (subject, decrees) = difference.unzip();
         self.record.differs_in = subject.unwrap_or(Subject::Requests);
         self.record.differs = decrees;
-        self.write_first();
+        self.write_urgently();
     }
 
     /// Returns the next action, if any. The action either advances the agreement on the set's identity, or
@@ -481,10 +423,12 @@ impl IdentityState {
         if self.writing.is_some() {
             return None;
         }
+        let is_progress_due = self.generations.has_unwritten_progress() && now >= self.next_progress_write_at;
+        let needs_write = self.generations.is_unwritten() || is_progress_due;
         let claim = match self.machine.step(now, view(core)) {
-            Some(Step::Ask) => return Some(self.ask(core)),
+            Some(Step::Ask) => return Some(self.query_peers(core)),
             Some(Step::Store(claim)) => Some(claim),
-            None if now >= self.retry_at && self.generations.is_unwritten(now >= self.progress_at) => None,
+            None if needs_write && now >= self.retry_at => None,
             None => return None,
         };
         if let Some(claim) = claim {
@@ -492,13 +436,13 @@ impl IdentityState {
             self.record.identity = self.record.identity.claiming(claim, settled_at);
         }
         self.writing = Some(Write { claim });
-        self.progress_at = now + WRITE_INTERVAL;
+        self.next_progress_write_at = now + WRITE_INTERVAL;
         self.publish();
         Some(Action::StoreIdentity)
     }
 
     /// Sends a status query to all peers, because the query and its answers carry the announcements.
-    fn ask(&self, core: &Engine) -> Action {
+    fn query_peers(&self, core: &Engine) -> Action {
         let status = core.status();
         let own = self.record.identity.member;
         let accepted = status.accepted;
@@ -526,10 +470,14 @@ impl IdentityState {
         self.machine.stored(now, claim);
     }
 
+    fn to_announce(&self, core: &Engine) -> Announced {
+        Announced { is_primary: core.is_primary(), checkpoint: self.files.current_checkpoint() }
+    }
+
     /// Returns the action that announces this replica's current identity, configuration and history to its
     /// peers.
     pub(crate) fn announce(&mut self, core: &Engine) -> Action {
-        self.announced = (core.is_primary(), self.files.current_checkpoint());
+        self.announced = self.to_announce(core);
         let statement = self.statement(core, &self.history.lock());
         self.machine.set_voting_status(self.generations.voting_status());
         self.machine.set_statement(statement);

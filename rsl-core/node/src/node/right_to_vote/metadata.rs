@@ -68,7 +68,7 @@ pub(crate) struct DirectoryMetadata {
     /// `MetadataWrite::Relearned` has been scheduled since startup.
     has_relearned: bool,
     /// The writes to include in the next batch.
-    due: Vec<MetadataWrite>,
+    next_batch: Vec<MetadataWrite>,
     /// The number of scheduled writes that are not durable yet.
     unwritten: usize,
     /// The actions that wait for those writes. Beyond a limit, messages and observations are dropped.
@@ -83,12 +83,12 @@ impl DirectoryMetadata {
     }
 
     pub(crate) fn order(&mut self, write: MetadataWrite) {
-        self.due.push(write);
+        self.next_batch.push(write);
         self.unwritten += 1;
     }
 
     pub(crate) const fn is_due(&self) -> bool {
-        !self.due.is_empty()
+        !self.next_batch.is_empty()
     }
 
     pub(crate) const fn is_unwritten(&self) -> bool {
@@ -96,7 +96,7 @@ impl DirectoryMetadata {
     }
 
     pub(crate) fn take_due(&mut self) -> Vec<MetadataWrite> {
-        mem::take(&mut self.due)
+        mem::take(&mut self.next_batch)
     }
 
     pub(crate) const fn written(&mut self, count: usize) {
@@ -110,7 +110,9 @@ impl DirectoryMetadata {
             for action in actions.extract_if(.., |action| action.waits_for_metadata()) {
                 let is_losable = matches!(action, Action::Send(..) | Action::Flush | Action::Observe(_));
                 let is_repeated = matches!((self.held.last(), &action), (Some(Action::Flush), Action::Flush));
-                if !is_repeated && (self.held.len() < self.limits.held_messages || !is_losable) {
+                let is_full = self.held.len() >= self.limits.held_messages;
+                let is_dropped = is_repeated || (is_full && is_losable);
+                if !is_dropped {
                     self.held.push(action);
                 }
             }
@@ -122,8 +124,8 @@ impl DirectoryMetadata {
     /// Schedules the writes that persist whether this member may vote. These writes must finish before the
     /// replica logs a fetched record or votes.
     pub(crate) fn update(&mut self, mark: Option<Position>, must_relearn: bool) {
-        let has_ended = mark.is_none() && self.return_mark.is_some();
-        if has_ended || (self.is_vouched && !must_relearn) {
+        let has_returned = mark.is_none() && self.return_mark.is_some();
+        if has_returned || (self.is_vouched && !must_relearn) {
             self.order(MetadataWrite::ForgetVouch);
             self.is_vouched = false;
             self.has_used_vouch = true;

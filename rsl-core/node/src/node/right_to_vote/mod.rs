@@ -6,7 +6,7 @@
 //! | `given_list.rs` | warns if the given list could found a second set |
 //! | `identity.rs` | keeps the identity file, and the statement that this replica sends |
 //! | `metadata.rs` | makes the small files durable before the records and messages that depend on them |
-//! | `receive.rs` | checks the sender of each message, and answers a refusal |
+//! | `receive.rs` | checks the sender of each message, and refuses it or joins its set |
 //! | `generations.rs` | finds old directories |
 //! | `summaries.rs` | exchanges the hashes of the histories, which `state_check` judges |
 //!

@@ -43,7 +43,7 @@ struct Sent {
 pub(crate) struct Summaries {
     /// Triggers an immediate check for summaries to send. It is set, for example, when a peer replies,
     /// because the peer may have restarted.
-    pub(crate) has_answer: bool,
+    pub(crate) should_send: bool,
     /// The log is committed and durable at least up to this decree.
     pub(crate) held: Decree,
     sent: BTreeMap<MemberId, Sent>,
@@ -59,8 +59,10 @@ pub(crate) struct Summaries {
 }
 
 impl Summaries {
-    pub(crate) fn note_sign_of(&mut self, now: Instant, member: MemberId) {
-        self.sent.entry(member).and_modify(|sent| sent.silent_since = now);
+    pub(crate) fn note_summary_from(&mut self, now: Instant, member: MemberId) {
+        if let Some(sent) = self.sent.get_mut(&member) {
+            sent.silent_since = now;
+        }
     }
 
     pub(crate) fn enter(&mut self, members: &MemberSet) {
@@ -86,14 +88,17 @@ impl Summaries {
         let mut addresses = cx.state.client_addresses.lock();
         addresses.retain(|known, _| *known != member && (*known == own || cx.members.contains(*known)));
         // The address is copied, because a slice would keep the whole receive buffer alive.
-        let address = summary.client_address.filter(|address| address.len() <= MAX_CLIENT_ADDRESS);
-        addresses.extend(address.map(|address| (member, address.to_vec().into())));
+        if let Some(address) = summary.client_address
+            && address.len() <= MAX_CLIENT_ADDRESS
+        {
+            addresses.insert(member, address.to_vec().into());
+        }
         drop(addresses);
         if summary.held > Decree::ZERO {
-            self.sound.insert(member)
+            self.sound.insert(member);
         } else {
-            self.sound.remove(&member)
-        };
+            self.sound.remove(&member);
+        }
         if summary.wants_checkpoint > Decree::ZERO && cx.core.role() == Role::Secondary {
             cx.events.push(Event::SaveCheckpoint(summary.wants_checkpoint));
         }
@@ -117,7 +122,8 @@ impl Summaries {
     pub(crate) fn send(
         &mut self,
         cx: &mut Context,
-        (identity, links): (&IdentityState, &mut Links),
+        identity: &IdentityState,
+        links: &mut Links,
         turn: Turn<'_>,
         wants_checkpoint: Option<Decree>,
         actions: &mut Vec<Action>,
@@ -138,16 +144,20 @@ impl Summaries {
             }
             let last = self.sent.get(&link.member).filter(|sent| sent.incarnation == incarnation);
             let silent_since = last.map_or(now, |sent| sent.silent_since);
-            let is_urgent = wants_checkpoint.is_some() || self.differences.of(link.member).is_some();
-            let has_news =
-                |sent: &Sent| is_urgent || sent.decrees != decrees || now.since(sent.at) >= REPEAT_INTERVAL;
-            // A process that has had a summary gets news only in a periodic turn, unless a checkpoint is
-            // wanted.
-            if last.is_some_and(|sent| !((is_periodic || wants_checkpoint.is_some()) && has_news(sent))) {
-                continue;
-            } else if now.since(silent_since) > 3 * REPEAT_INTERVAL {
+            if let Some(last) = last
+                && wants_checkpoint.is_none()
+            {
+                let is_outdated = last.decrees != decrees || now.since(last.at) >= REPEAT_INTERVAL;
+                let has_other_history = self.differences.of(link.member).is_some();
+                let resends = is_periodic && (is_outdated || has_other_history);
+                if !resends {
+                    continue;
+                }
+            }
+            if now.since(silent_since) > 3 * REPEAT_INTERVAL {
                 cx.reports.tell_no_summaries(now, link.member);
             }
+
             let mut summary = Summary::default();
             summary.incarnation = identity.machine.announcement().incarnation;
             summary.generation = identity.generations.own();
@@ -181,7 +191,9 @@ impl Summaries {
         differences.compare(now, |decree| cx.state.history.lock().after(decree));
         let judged = || differences.judge(now, cx.settings.engine.member, members);
         let of_requests = refuted.map(Difference::Own).or_else(judged);
-        findings.extend(of_requests.map(|difference| Finding::of(Subject::Requests, difference)));
+        if let Some(difference) = of_requests {
+            findings.push(Finding::of(Subject::Requests, difference));
+        }
         if let Some(cause) = cause_to_stop(&mut findings, identity.differs()) {
             RareBranch::StoppedForDifference.reached();
             identity.note_difference(Some(cause));

@@ -11,7 +11,7 @@ use crate::node::context::Context;
 use crate::node::peers::Peers;
 use crate::service_data::{Kind, Time};
 use crate::shared::{Cookie, Grouping};
-use crate::state_check::{AWAITED_PAUSE, MIN_DIGEST_PAUSE, ROUTINE_PAUSE};
+use crate::state_check::{AWAITED_PAUSE, Applied, MIN_DIGEST_PAUSE, ROUTINE_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
 use crate::wire::{Announcement, Checked, ServiceReport};
 
@@ -26,24 +26,25 @@ pub(super) struct Leading {
     /// The version of the service that all members support, if that is higher than the set's current version.
     higher_version: Option<u32>,
     /// The earliest time for the next request to raise the version.
-    version_at: Instant,
+    next_version_at: Instant,
     /// The decree of the agreed digest that all members must match before the set's version is raised.
     to_reproduce: Option<Decree>,
     /// The next `Digest` or `Readable` record to submit to the log.
     unrecorded: Option<Kind>,
-    /// The library's own request that was last submitted to the log, and the earliest time at which it may be
-    /// resubmitted.
-    submitted: (Option<Kind>, Instant),
+    /// The record that was last submitted to the log.
+    last_record: Option<Kind>,
+    /// The earliest time at which the same record may be submitted again.
+    repeat_record_at: Instant,
     /// The members need another digest, and enough time has passed since the last digest.
     is_check_due: bool,
     /// `Some` while a digest request is pending. Holds the decree of the previous request. No periodic digest
     /// is scheduled meanwhile, because the interval between digests depends on how long the pending one
     /// takes.
-    checks_after: Option<Decree>,
+    pending_after: Option<Decree>,
     /// Some member has restarted and loaded its state since the members last took a digest.
     has_new_process: bool,
     /// The earliest time for the next routine request for a digest (a *check*).
-    check_at: Instant,
+    next_check_at: Instant,
     /// Some member needs a digest to be taken after this decree.
     awaited_after: Option<Decree>,
     /// The primary has already requested a digest for the members that need one after this decree. This is
@@ -104,84 +105,109 @@ impl Service {
             others(cx).all(|member| version_of(member).is_some()) && !cx.members.nodes.is_empty();
         // Submit the library's own requests only if no connected member runs one of the oldest releases. Such
         // a member would stop, because these requests contain no application command.
-        let are_all_able = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
+        let may_submit = !self.connected.iter().any(|member| peers.links.is_earlier_release(*member));
         let applied = shared.applied.lock();
-        let unrecorded = (are_all_able && cx.state.request_queue.is_open())
-            .then(|| self.due_record(cx, &applied))
-            .flatten();
-        let reports = || others(cx).filter_map(|member| self.report_of(member));
-        // The version rises once all members run a newer build, and have matched the newest digest that the
-        // log had at that moment.
-        let to_reproduce = (are_all_known && lowest > applied.rules.version)
-            .then(|| self.leading.to_reproduce.unwrap_or(applied.agreement.newest()));
+        let may_record = may_submit && cx.state.request_queue.is_open();
+        self.leading.unrecorded = if may_record { self.due_record(cx, &applied) } else { None };
+
+        let common_version = are_all_known.then_some(lowest);
+        let upgrade_needs_digest = self.plan_version(cx, &applied, common_version);
+        let can_check = traits.has_digest && may_submit;
+        self.plan_digest(cx, &applied, can_check, upgrade_needs_digest);
+    }
+
+    fn reports_of_others(&self, cx: &Context) -> impl Iterator<Item = &ServiceReport> {
+        others(cx).filter_map(|member| self.report_of(member))
+    }
+
+    /// Decides whether the set's version rises to `common_version`, the lowest version of any member. It does
+    /// once all members have matched the newest digest that the log had when the last of them was upgraded.
+    /// Returns whether that takes another digest.
+    fn plan_version(&mut self, cx: &Context, applied: &Applied, common_version: Option<u32>) -> bool {
+        let reports = || self.reports_of_others(cx);
+        let higher_version = common_version.filter(|version| *version > applied.rules.version);
+        let to_reproduce = if higher_version.is_some() {
+            Some(self.leading.to_reproduce.unwrap_or(applied.agreement.newest()))
+        } else {
+            None
+        };
         let reproduced = reports().filter_map(|report| report.reproduced).chain(applied.reproduced()).min();
         let is_reproduced = reproduced.is_none() || reproduced >= to_reproduce;
-        // Do not request digests for a member whose state has already failed to match the log, because
-        // another digest cannot help it.
         let has_verdict = applied.agreement.verdict().is_some()
             || reports().any(|report| report.reproduced.is_some() && !is_sound(report));
-        let do_all_count =
-            reports().filter_map(|report| report.checked).chain([applied.checked()]).all(Checked::counts);
+        let are_all_checked =
+            applied.checked().counts() && reports().filter_map(|report| report.checked).all(Checked::counts);
+
+        let may_rise = is_reproduced && are_all_checked && !has_verdict;
+        self.leading.to_reproduce = to_reproduce;
+        self.leading.higher_version = if may_rise { higher_version } else { None };
+        // Another digest cannot help a member whose state has already failed to match the log.
+        !is_reproduced && !has_verdict
+    }
+
+    /// Decides whether a member waits for a digest, and whether a routine digest is due.
+    fn plan_digest(&mut self, cx: &Context, applied: &Applied, can_check: bool, upgrade_needs_digest: bool) {
+        let reports = || self.reports_of_others(cx);
         let is_any_unchecked = applied.checked() == Checked::Unchecked || reports().any(awaits_check);
         let has_any_failed =
             applied.failed_digest.is_some() || reports().any(|report| report.failed_digest.is_some());
+        let wanted_after = self.unmet_digest_request(cx, applied);
+        let leading = &mut self.leading;
+        leading.awaited_after = if can_check { wanted_after } else { None };
+        leading.pending_after.take_if(|previous| *previous != applied.ended_check);
+
+        // A routine digest needs a reason, and a pause after the last one. The pause is shorter while a
+        // member waits to become ready.
+        let delays_readiness = leading.has_new_process || is_any_unchecked;
+        let is_requested = upgrade_needs_digest || wanted_after.is_some();
+        let has_reason = delays_readiness || is_requested || applied.has_new_commands || has_any_failed;
+        let pause = if delays_readiness { AWAITED_PAUSE } else { ROUTINE_PAUSE };
+        let is_pause_over = self.schedule.has_lasted(pause) && self.delegation.is_pause_over(applied, pause);
+        let may_begin = can_check && is_pause_over && leading.pending_after.is_none();
+        leading.is_check_due = has_reason && may_begin;
+    }
+
+    /// The highest decree after which a member wants a digest that has not been requested yet.
+    fn unmet_digest_request(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         // A store that has just started does not know how long a digest takes. In a crash loop, it would keep
         // all members busy with digests.
         let defers_starts = cx.state.stored.is_on() && !self.schedule.has_lasted(MIN_DIGEST_PAUSE);
-        // The highest decree after which a member wants a digest that has not been requested yet.
-        let after = reports()
-            .filter(|report| !(defers_starts && awaits_check(report)))
-            .filter_map(|report| report.wants_digest_after)
-            .chain(self.wanted_digest(cx, &applied))
-            .max()
-            .filter(|at| *at >= applied.checked_at.max(Decree(1)));
-        let leading = &mut self.leading;
-        let can_check = traits.has_digest && are_all_able;
-        leading.awaited_after = if can_check { after } else { None };
-        leading.to_reproduce = to_reproduce;
-        leading.unrecorded = unrecorded;
-        leading.higher_version =
-            (to_reproduce.is_some() && is_reproduced && do_all_count && !has_verdict).then_some(lowest);
-        leading.checks_after.take_if(|before| *before != applied.ended_check);
-        // A routine digest needs a reason, and a pause after the last one. The pause is shorter while a
-        // member waits to become ready.
-        let is_awaited = leading.has_new_process || is_any_unchecked;
-        let is_wanted = is_awaited
-            || applied.has_new_commands
-            || has_any_failed
-            || !(is_reproduced || has_verdict)
-            || after.is_some();
-        let pause = if is_awaited { AWAITED_PAUSE } else { ROUTINE_PAUSE };
-        let is_rested = self.schedule.has_lasted(pause) && self.delegation.has_rested(&applied, pause);
-        leading.is_check_due = can_check && is_wanted && is_rested && leading.checks_after.is_none();
+        let mut highest = self.wanted_digest(cx, applied);
+        for report in self.reports_of_others(cx) {
+            let is_deferred = defers_starts && awaits_check(report);
+            if !is_deferred {
+                highest = highest.max(report.wants_digest_after);
+            }
+        }
+        highest.filter(|decree| *decree >= applied.checked_at.max(Decree(1)))
     }
 
     /// Submits the library's own requests that are due. Runs in every iteration of the event loop, so that a
     /// new primary raises the set's version immediately.
     pub(super) fn submit_own_requests(&mut self, cx: &Context, now: Instant) {
         if let Some(version) = self.leading.higher_version
-            && now >= self.leading.version_at
+            && now >= self.leading.next_version_at
             && self.submit_own(cx, Kind::Version(version), None).is_ok()
         {
             self.leading.higher_version = None;
-            self.leading.version_at = now + REPEAT_PAUSE;
+            self.leading.next_version_at = now + REPEAT_PAUSE;
         }
-        let (last, again_at) = self.leading.submitted;
-        if let Some(record) = self.leading.unrecorded.take()
-            && (Some(record) != last || now >= again_at)
-            && self.submit_own(cx, record, None).is_ok()
-        {
-            self.leading.submitted = (Some(record), now + REPEAT_PAUSE);
+        if let Some(record) = self.leading.unrecorded.take() {
+            let may_submit = Some(record) != self.leading.last_record || now >= self.leading.repeat_record_at;
+            if may_submit && self.submit_own(cx, record, None).is_ok() {
+                self.leading.last_record = Some(record);
+                self.leading.repeat_record_at = now + REPEAT_PAUSE;
+            }
         }
         if !cx.state.request_queue.is_open() {
             // Forget the pending digest requests, because they may have been lost when this member stopped
             // leading.
-            self.leading.checks_after = None;
+            self.leading.pending_after = None;
             self.leading.demanded_after = None;
             return;
         }
         let is_demanded = self.leading.awaited_after > self.leading.demanded_after;
-        if is_demanded || (self.leading.is_check_due && now >= self.leading.check_at) {
+        if is_demanded || (self.leading.is_check_due && now >= self.leading.next_check_at) {
             self.submit_check(cx, now, is_demanded);
         }
     }
@@ -192,9 +218,9 @@ impl Service {
             let leading = &mut self.leading;
             leading.is_check_due = false;
             leading.has_new_process = false;
-            leading.checks_after = Some(before);
+            leading.pending_after = Some(before);
             leading.demanded_after = leading.demanded_after.max(leading.awaited_after);
-            leading.check_at = now + CHECK_PAUSE;
+            leading.next_check_at = now + CHECK_PAUSE;
         }
     }
 

@@ -107,21 +107,52 @@ struct Sent {
     /// The process that the report was sent to.
     incarnation: u64,
     at: Instant,
-    /// The last executed decree when the report was sent.
-    decree: Decree,
-    clock: Offset,
-    /// True if this member had received clock readings from a majority when it sent the report.
-    has_majority: bool,
-    has_failed_proof: bool,
-    /// The decree of the newest digest, and the result of `wanted_digest`. If either changes, a new report is
-    /// sent immediately, because a checkpoint may be waiting for that information.
-    digests: (Option<Decree>, Option<Decree>),
-    /// The first value says whether this replica's state was considered correct. The second is set if an
-    /// operator has chosen this state, and holds the last decree at which the state matched a digest. If
-    /// either changes, a new report is sent immediately, because the operator is waiting.
-    verdict: (bool, Option<Decree>),
-    /// The rise of the version waits for this value, so a change is sent immediately too.
+    urgent: UrgentFacts,
+    routine: RoutineFacts,
+}
+
+/// The contents of a report whose change is sent at once, because something waits for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct UrgentFacts {
+    /// A checkpoint may be waiting for these two decrees.
+    newest_digest: Option<Decree>,
+    wanted_digest: Option<Decree>,
+    /// An operator may be waiting for this value and the next.
+    is_sound: bool,
+    /// If an operator has chosen this state, the last decree at which it matched a digest.
+    chosen_reproduced: Option<Decree>,
+    /// The rise of the version waits for this value.
     checked: Checked,
+}
+
+/// The contents of a report whose change is sent in the next periodic turn.
+#[derive(Clone, Copy, Debug)]
+struct RoutineFacts {
+    executed: Decree,
+    clock: Offset,
+    /// This member has received clock readings from a majority.
+    has_majority_clock: bool,
+    has_failed_save: bool,
+}
+
+impl RoutineFacts {
+    fn differ_from(self, other: RoutineFacts) -> bool {
+        self.executed != other.executed
+            || self.clock.distance(other.clock) > MAX_CLOCK_JUMP
+            || self.has_majority_clock != other.has_majority_clock
+            || self.has_failed_save != other.has_failed_save
+    }
+}
+
+/// Whether a report is no larger than any that a member sends.
+fn is_within_limits(report: &ServiceReport) -> bool {
+    let mut reasons = report.failed_proof.iter().chain(&report.failed_digest);
+    report.state.as_ref().is_none_or(|state| state.digests.is_empty())
+        && report.answers.len() <= MAX_CHECKSUMS
+        && report.command_checksums.len() <= SAMPLE_PARTS + 2
+        && report.digests.len() <= MAX_DIGESTS
+        && report.skips.len() <= MAX_SKIPS
+        && reasons.all(|why| why.len() <= 4 * MAX_REASON_CHARS)
 }
 
 #[derive(Debug)]
@@ -135,7 +166,7 @@ pub(super) struct Service {
     connected: BTreeSet<MemberId>,
     /// True if the reports must be evaluated again, for example after a new report, a peer's restart or a
     /// membership change.
-    has_news: bool,
+    needs_evaluation: bool,
     /// The wall clock when the reports were last evaluated.
     clock: Offset,
     comparison: Comparison,
@@ -159,7 +190,7 @@ impl Service {
             askers: Vec::new(),
             present: BTreeSet::new(),
             connected: BTreeSet::new(),
-            has_news: true,
+            needs_evaluation: true,
             clock: Offset::default(),
             comparison: Comparison::default(),
             checking: Checking::default(),
@@ -187,8 +218,8 @@ impl Service {
     }
 
     /// Makes the next iteration of the event loop evaluate the members' reports again.
-    pub(super) const fn note_news(&mut self) {
-        self.has_news = true;
+    pub(super) const fn request_evaluation(&mut self) {
+        self.needs_evaluation = true;
     }
 
     /// Handles a member's `ServiceReport`. If the report does not come from the member's listed address, it
@@ -198,7 +229,9 @@ impl Service {
         &mut self,
         cx: &Context,
         now: Instant,
-        (from, member, is_peer): (Origin, MemberId, bool),
+        from: Origin,
+        member: MemberId,
+        is_at_listed_address: bool,
         report: ServiceReport,
     ) {
         let mut report = report.with_digests_moved();
@@ -214,21 +247,10 @@ impl Service {
         });
         let readable_through = state.readable_through;
         report.digest_took = report.digest_took.map(|took| took.min(MAX_DIGEST_TIME));
-        // Ignore a report that is larger than any that a member sends.
-        let is_bounded = state.digests.is_empty()
-            && report.answers.len() <= MAX_CHECKSUMS
-            && report.command_checksums.len() <= SAMPLE_PARTS + 2
-            && report.digests.len() <= MAX_DIGESTS
-            && report.skips.len() <= MAX_SKIPS
-            && report
-                .failed_proof
-                .iter()
-                .chain(&report.failed_digest)
-                .all(|why| why.len() <= 4 * MAX_REASON_CHARS);
-        if !cx.state.service.is_on() || !cx.members.contains(member) || !is_bounded {
+        if !cx.state.service.is_on() || !cx.members.contains(member) || !is_within_limits(&report) {
             return;
         }
-        self.has_news = true;
+        self.needs_evaluation = true;
         if report.wants_answer && from.direction == Direction::Inbound {
             self.askers.retain(|(asker, _)| *asker != member);
             self.askers.push((member, from.connection));
@@ -238,7 +260,7 @@ impl Service {
             .get(&member)
             .map(|heard| &heard.report)
             .filter(|known| known.incarnation == report.incarnation);
-        if is_peer && known.is_none_or(|known| known.sent_at <= report.sent_at) {
+        if is_at_listed_address && known.is_none_or(|known| known.sent_at <= report.sent_at) {
             if known.is_none() {
                 self.leading.note_new_process();
             }
@@ -265,9 +287,12 @@ impl Service {
         }
         self.checking.note_joining(cx, now);
         let mut restart = None;
-        let shared = &cx.state.service.has_news;
-        self.has_news |= shared.load(Ordering::Relaxed) && shared.swap(false, Ordering::Relaxed);
-        if mem::take(&mut self.has_news) || is_periodic {
+        // The load spares most turns an atomic write.
+        let shared_flag = &cx.state.service.wants_evaluation;
+        if shared_flag.load(Ordering::Relaxed) {
+            self.needs_evaluation |= shared_flag.swap(false, Ordering::Relaxed);
+        }
+        if mem::take(&mut self.needs_evaluation) || is_periodic {
             std::hint::cold_path();
             self.find_present(cx, peers, now, environment);
             self.watch_clocks(cx, peers, now);
@@ -321,18 +346,17 @@ impl Service {
                 Named::ServiceAnswer(header, self.report(cx, peers, now, Some(member)).with_digests_moved());
             actions.push(Action::Send(Destination::Connection(connection), answer.into()));
         }
+
         let applied = cx.state.service.applied.lock();
-        let clock = self.clock;
-        let decree = applied.answers.last();
-        let digests = (applied.digests.back().map(|(at, _)| *at), self.wanted_digest(cx, &applied));
-        let state = self.state_report(cx, &applied);
-        let verdict = (state.is_sound, if state.is_chosen { applied.reproduced() } else { None });
-        let checked = checked(cx, &applied);
+        let executed = applied.answers.last();
+        let urgent = self.urgent_facts(cx, &applied);
         drop(applied);
-        let is_urgent =
+        let is_troubled =
             self.comparison.has_differences() || cx.state.service.repairs.lock().pending.is_some();
-        let has_majority = cx.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
-        let has_failed_proof = cx.state.service.failed_save.lock().is_some();
+        let has_majority_clock = cx.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
+        let has_failed_save = cx.state.service.failed_save.lock().is_some();
+        let routine = RoutineFacts { executed, clock: self.clock, has_majority_clock, has_failed_save };
+
         for member in self.connected.clone() {
             let Some(incarnation) = peers.links.summarized_process(member) else { continue };
             let is_recent = |heard: &Heard| {
@@ -340,40 +364,32 @@ impl Service {
             };
             let wants_answer =
                 !self.heard.get(&member).is_some_and(is_recent) || cx.state.service.clock.lock().is_none();
-            // Whether the last report still suffices. Digests and the results of checks are sent at once, and
-            // other news only in a periodic turn.
-            let has_had_it = |sent: &Sent| {
-                let has_changed = sent.decree != decree
-                    || sent.clock.distance(clock) > MAX_CLOCK_JUMP
-                    || (sent.has_majority, sent.has_failed_proof) != (has_majority, has_failed_proof);
-                let has_news =
-                    is_urgent || wants_answer || has_changed || now.since(sent.at) >= REPEAT_INTERVAL;
-                (sent.incarnation, sent.digests, sent.verdict) == (incarnation, digests, verdict)
-                    && sent.checked == checked
-                    && !(is_periodic && has_news)
+            let needs_report = |last: &Sent| {
+                if last.incarnation != incarnation || last.urgent != urgent {
+                    return true;
+                }
+                let is_outdated = last.routine.differ_from(routine) || now.since(last.at) >= REPEAT_INTERVAL;
+                is_periodic && (is_outdated || is_troubled || wants_answer)
             };
-            if !self.sent.get(&member).is_some_and(has_had_it) {
+            if self.sent.get(&member).is_none_or(needs_report) {
                 let mut report = self.report(cx, peers, now, Some(member)).with_digests_moved();
                 report.wants_answer = wants_answer;
-                self.sent.insert(
-                    member,
-                    Sent {
-                        incarnation,
-                        at: now,
-                        decree,
-                        clock,
-                        has_majority,
-                        has_failed_proof,
-                        digests,
-                        verdict,
-                        checked,
-                    },
-                );
-                actions.push(Action::Send(
-                    Destination::Peer(member),
-                    Named::ServiceReport(header, report).into(),
-                ));
+                self.sent.insert(member, Sent { incarnation, at: now, urgent, routine });
+                let message = Named::ServiceReport(header, report);
+                actions.push(Action::Send(Destination::Peer(member), message.into()));
             }
+        }
+    }
+
+    fn urgent_facts(&self, cx: &Context, applied: &Applied) -> UrgentFacts {
+        let wanted_digest = self.wanted_digest(cx, applied);
+        let state = self.state_report(cx, applied);
+        UrgentFacts {
+            newest_digest: applied.digests.back().map(|(decree, _)| *decree),
+            wanted_digest,
+            is_sound: state.is_sound,
+            chosen_reproduced: if state.is_chosen { applied.reproduced() } else { None },
+            checked: checked(cx, applied),
         }
     }
 
@@ -398,17 +414,21 @@ impl Service {
             .filter(|clock| !clock.is_hearsay)
             .map_or(0, |clock| clock.reached(own, now).0);
         report.waits_to_skip = self.awaited_skip(cx).map(|(position, _)| position);
+
         let applied = shared.applied.lock();
         let stopped_for = peers.identity.differs().map(|(subject, _)| subject);
         let executes = !cx.state.progress.lacks_state() && !cx.state.differs();
         report.reproduced = applied.reproduced().map(|decree| if executes { decree } else { Decree::ZERO });
         report.wants_digest_after = if executes { self.wanted_digest(cx, &applied) } else { None };
         report.digest_took = Some(applied.digest_took);
-        let is_sound = report.state.insert(self.state_report(cx, &applied)).is_sound;
+        let state = self.state_report(cx, &applied);
+        let is_sound = state.is_sound;
+        report.state = Some(state);
         let shortened = |why: &String| why.chars().take(MAX_REASON_CHARS).collect::<String>().into();
         report.failed_proof = shared.failed_save.lock().as_ref().map(shortened);
         report.failed_digest = applied.failed_digest.as_ref().map(shortened);
         report.checked = Some(checked(cx, &applied));
+
         // Without a state, or with another log, there are no answers or digests worth comparing.
         if cx.state.progress.lacks_state() || stopped_for == Some(Subject::Requests) {
             return report;
@@ -461,7 +481,7 @@ impl Service {
             Order::ChooseState => self.choose_state(cx, now),
         }?;
         // Make the event loop run again at once.
-        self.has_news = true;
+        self.needs_evaluation = true;
         cx.wants_links = true;
         Ok(())
     }

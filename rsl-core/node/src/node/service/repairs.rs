@@ -27,9 +27,9 @@ pub(super) struct Repairing {
     /// The decree of the checkpoint from which the replica has started.
     checkpoint: Decree,
     /// True once the engine has been told to vote although the application has no state.
-    counts: bool,
+    votes_without_state: bool,
     /// True while this replica is primary although the application has no state.
-    leads: bool,
+    leads_only_to_skip: bool,
     /// True once this replica has proposed the skip in its present term.
     has_proposed: bool,
     /// True while execution holds back newly fetched entries, because a later entry may order one of their
@@ -37,9 +37,9 @@ pub(super) struct Repairing {
     reads_ahead: bool,
     /// The decree of the last skipped command for which this primary has requested a checkpoint. It requests
     /// one after each skipped command.
-    asked_after: Decree,
+    checkpoint_requested_for: Decree,
     /// True if an operator has ordered or cancelled a repair, so that the replica has to restart.
-    has_order: bool,
+    needs_restart: bool,
 }
 
 impl Repairing {
@@ -47,24 +47,38 @@ impl Repairing {
         Repairing {
             written: started.repairs.clone(),
             checkpoint: started.recovered.checkpoint.map_or(Decree::ZERO, |info| info.decree),
-            counts: false,
-            leads: false,
+            votes_without_state: false,
+            leads_only_to_skip: false,
             has_proposed: false,
             reads_ahead: false,
-            asked_after: Decree::ZERO,
-            has_order: false,
+            checkpoint_requested_for: Decree::ZERO,
+            needs_restart: false,
+        }
+    }
+
+    /// Asks for a checkpoint that covers the last skipped command, so that a member that joins from that
+    /// checkpoint never executes the command.
+    fn request_checkpoint_after_skip(&mut self, cx: &Context, repairs: &Repairs) {
+        let skipped = repairs.skips.last().map_or(Decree::ZERO, |skip| skip.decree);
+        let covered = self.checkpoint_requested_for.max(cx.files.current_checkpoint().unwrap_or_default());
+        let queue = &cx.state.request_queue;
+        if skipped <= covered || !queue.is_open() {
+            return;
+        }
+        if queue.submit(Kind::Checkpoint.bare(None), Cookie::NONE, Grouping::Batched).is_ok() {
+            self.checkpoint_requested_for = skipped;
         }
     }
 }
 
 impl Service {
     /// Whether this replica leads only to propose a skip, which is hidden from the application.
-    pub(crate) const fn leads_untold(&self) -> bool {
-        self.repairing.leads
+    pub(crate) const fn leads_only_to_skip(&self) -> bool {
+        self.repairing.leads_only_to_skip
     }
 
-    pub(crate) const fn counts_without_state(&self) -> bool {
-        self.repairing.counts
+    pub(crate) const fn votes_without_state(&self) -> bool {
+        self.repairing.votes_without_state
     }
 
     /// Forces a rewrite of `repairs.dat`, which stores the repairs that an operator has ordered. The file may
@@ -101,7 +115,7 @@ impl Service {
     pub(super) fn begin_taking_state(&mut self, cx: &Context, source: MemberId) {
         tracing::warn!(%source, "an operator has this replica give up its state, and take that of another member");
         cx.state.service.repairs.lock().pending = Some(Repair::TakeState(source));
-        self.repairing.has_order = true;
+        self.repairing.needs_restart = true;
     }
 
     /// Cancels a pending `TakeState` repair and schedules a restart, because an operator has now chosen this
@@ -109,8 +123,8 @@ impl Service {
     pub(super) fn withdraw_taking_state(&mut self, cx: &Context) -> Result<(), String> {
         let order =
             cx.state.service.repairs.lock().pending.take_if(|repair| matches!(repair, Repair::TakeState(_)));
-        self.repairing.has_order |= order.is_some();
-        if self.repairing.has_order {
+        self.repairing.needs_restart |= order.is_some();
+        if self.repairing.needs_restart {
             Ok(())
         } else {
             Err("it has no state: it waits for that of another member".to_owned())
@@ -120,21 +134,23 @@ impl Service {
     /// If a `Skip` repair is pending, returns the command's position and the members that have not yet agreed
     /// to skip the command.
     pub(super) fn awaited_skip(&self, cx: &Context) -> Option<(CommandPosition, Vec<MemberId>)> {
-        let pending =
-            cx.state.service.repairs.lock().pending.clone().filter(|_| cx.state.progress.lacks_state());
+        let pending = cx.state.service.repairs.lock().pending.clone();
+        if !cx.state.progress.lacks_state() {
+            return None;
+        }
         let Some(Repair::Skip { position, without }) = pending else { return None };
         let own = cx.settings.engine.member;
-        let waits =
+        let waits_to_skip =
             |member| self.report_of(member).is_some_and(|report| report.waits_to_skip == Some(position));
         // The operator has listed in `without` the members that need not agree. Ignore them only if a
         // majority is waiting to skip the command, because otherwise a majority may already have applied it.
-        let is_majority = cx.members.has_majority(|member| member == own || waits(member));
-        let is_gone = |member| is_majority && without.contains(&member) && !self.connected.contains(&member);
-        let members = cx.members.nodes.iter().map(|node| node.id);
-        Some((
-            position,
-            members.filter(|member| *member != own && !waits(*member) && !is_gone(*member)).collect(),
-        ))
+        let is_majority = cx.members.has_majority(|member| member == own || waits_to_skip(member));
+        let is_excused =
+            |member| is_majority && without.contains(&member) && !self.connected.contains(&member);
+        let is_missing =
+            |member: &MemberId| *member != own && !waits_to_skip(*member) && !is_excused(*member);
+        let missing = cx.members.nodes.iter().map(|node| node.id).filter(is_missing).collect();
+        Some((position, missing))
     }
 
     /// If the application has no state, returns a message that tells the operator what the ordered repair is
@@ -185,7 +201,7 @@ impl Service {
             // Write the skipped command's position to `repairs.dat` before the log on disk shows the `Skip`
             // request as committed. Otherwise a replay could execute that command.
             self.store_repairs(cx);
-            self.has_news = true;
+            self.needs_evaluation = true;
             cx.wants_links = true;
         }
     }
@@ -194,7 +210,8 @@ impl Service {
     /// fetched commands to be skipped.
     pub(crate) fn hold_execution(&mut self, cx: &Context, actions: &mut Vec<Action>) {
         let is_fetching = cx.state.service.is_on() && cx.core.is_fetching();
-        if mem::replace(&mut self.repairing.reads_ahead, is_fetching) != is_fetching {
+        if self.repairing.reads_ahead != is_fetching {
+            self.repairing.reads_ahead = is_fetching;
             cx.state.order.lock().set_reading_ahead(is_fetching);
             actions.push(Action::Apply(Vec::new()));
         }
@@ -202,26 +219,26 @@ impl Service {
 
     /// A replica without a state can become primary solely to propose skipping a command. During that time,
     /// this function filters the work for the application. Returns whether `apply` must be dropped.
-    pub(crate) fn leads_without_state(&mut self, cx: &mut Context, apply: &mut Apply) -> bool {
+    pub(crate) fn hides_from_application(&mut self, cx: &mut Context, apply: &mut Apply) -> bool {
         match apply {
             Apply::Status { is_primary: true }
-                if self.repairing.counts && cx.state.progress.lacks_state() =>
+                if self.repairing.votes_without_state && cx.state.progress.lacks_state() =>
             {
-                self.repairing.leads = true;
+                self.repairing.leads_only_to_skip = true;
                 self.repairing.has_proposed = false;
-                self.has_news = true;
+                self.needs_evaluation = true;
                 cx.wants_links = true;
                 // The application is not told that this replica has become primary. Replace the notification
                 // with an order to resume execution.
                 *apply = Apply::Hold(false);
                 false
             }
-            Apply::Status { is_primary: false } => mem::take(&mut self.repairing.leads),
-            Apply::PrimaryRecovered => self.repairing.leads,
+            Apply::Status { is_primary: false } => mem::take(&mut self.repairing.leads_only_to_skip),
+            Apply::PrimaryRecovered => self.repairing.leads_only_to_skip,
             // Drop the tokens. The `Skip` request bypassed the request queue, so executing it must not free
             // space in that queue.
             Apply::Execute { vote, tokens, .. }
-                if self.repairing.leads
+                if self.repairing.leads_only_to_skip
                     && vote.request_slices().any(|request| Kind::skip_in(request).is_some()) =>
             {
                 tokens.clear();
@@ -259,6 +276,19 @@ impl Service {
         }
     }
 
+    /// Proposes the skip once in this term, if all members wait for it and this replica leads for that.
+    fn propose_agreed_skip(&mut self, cx: &mut Context) {
+        let Some(position) = self.agreed_skip(cx) else { return };
+        if !self.repairing.leads_only_to_skip || self.repairing.has_proposed {
+            return;
+        }
+        self.repairing.has_proposed = true;
+        let payload = Kind::Skip(position).bare(None);
+        let token = RequestToken(Cookie::NONE.0);
+        let request = Request { payload, token, exclusive: true, last_decree: false };
+        cx.events.push(Event::Command(Command::Replicate(vec![request])));
+    }
+
     /// Advances the repair that an operator has ordered: copying another member's state, or skipping a
     /// command. Returns the reason if the replica has to restart.
     pub(super) fn watch_repairs(
@@ -267,43 +297,28 @@ impl Service {
         now: Instant,
         is_periodic: bool,
     ) -> Option<StopReason> {
-        if let Some(position) = self.agreed_skip(cx)
-            && self.repairing.leads
-            && !mem::replace(&mut self.repairing.has_proposed, true)
-        {
-            let payload = Kind::Skip(position).bare(None);
-            let token = RequestToken(Cookie::NONE.0);
-            let request = Request { payload, token, exclusive: true, last_decree: false };
-            cx.events.push(Event::Command(Command::Replicate(vec![request])));
-        }
-        let mut restarts = mem::take(&mut self.repairing.has_order);
+        self.propose_agreed_skip(cx);
+        let mut restarts = mem::take(&mut self.repairing.needs_restart);
         self.follow_choice(cx);
+
         let state = &cx.state;
         let repairing = &mut self.repairing;
         let lacks_state = state.progress.lacks_state();
         // Keep voting during a repair, even without a state. The set may need this member to commit a `Skip`
         // request. The member whose state is being copied may also need this member to find out which entries
         // are committed.
-        let waits = lacks_state && state.service.repairs.lock().pending.is_some();
-        if waits && !mem::replace(&mut repairing.counts, true) {
+        let awaits_repair = lacks_state && state.service.repairs.lock().pending.is_some();
+        if awaits_repair && !repairing.votes_without_state {
+            repairing.votes_without_state = true;
             cx.events.insert(0, Event::CountsWithoutState);
         }
         // Restart if this replica became primary without a state and has since received a state. The
         // application was never told that the replica is primary.
-        restarts |= repairing.leads && !lacks_state;
+        restarts |= repairing.leads_only_to_skip && !lacks_state;
+
         let mut repairs = state.service.repairs.lock();
-        // Ask for a checkpoint that covers the last skipped command, so that a member that joins from that
-        // checkpoint never executes the command.
-        let skipped = repairs.skips.last().map_or(Decree::ZERO, |skip| skip.decree);
-        if skipped > repairing.asked_after.max(cx.files.current_checkpoint().unwrap_or_default())
-            && state.request_queue.is_open()
-            && state
-                .request_queue
-                .submit(Kind::Checkpoint.bare(None), Cookie::NONE, Grouping::Batched)
-                .is_ok()
-        {
-            repairing.asked_after = skipped;
-        }
+        repairing.request_checkpoint_after_skip(cx, &repairs);
+
         // A repair ends when the skip is committed, or when a state has arrived.
         match repairs.pending {
             Some(Repair::Skip { position, .. }) if lacks_state && repairs.skips.contains(&position) => {
@@ -329,6 +344,7 @@ impl Service {
         }
         drop(repairs);
         self.store_repairs(cx);
+
         if let Some(waits_for) = self.awaited_repair(cx)
             && is_periodic
             && !restarts

@@ -5,7 +5,6 @@
 //! build. An old build cannot load what a new one saves. So an upgraded member offers its last old checkpoint
 //! instead of its newest, and a primary without a suitable source saves its own checkpoints.
 
-use std::mem;
 use std::sync::atomic::Ordering;
 
 use super::Service;
@@ -31,7 +30,8 @@ impl Service {
         let Some(own) = cx.state.service.traits.get().map(|traits| traits.version) else { return };
         cx.files.keep_way_back(cx.state.service.way_back());
         let offered = cx.files.offered();
-        if mem::replace(&mut self.rollout.offered, offered) != offered {
+        if self.rollout.offered != offered {
+            self.rollout.offered = offered;
             cx.events.insert(0, Event::Offers(offered));
         }
         // The primary saves checkpoints itself if no peer offers any, or if a peer runs a newer build. A
@@ -41,7 +41,8 @@ impl Service {
             self.connected.is_empty() || reports().any(|report| report.is_none_or(offers_checkpoints));
         let saves_itself = !has_source || reports().flatten().any(|report| report.version > own);
         cx.state.service.saves_itself.store(saves_itself, Ordering::Relaxed);
-        if mem::replace(&mut self.rollout.saves_itself, saves_itself) != saves_itself {
+        if self.rollout.saves_itself != saves_itself {
+            self.rollout.saves_itself = saves_itself;
             cx.events.insert(0, Event::SavesItself(saves_itself));
         }
     }

@@ -32,7 +32,7 @@ pub(super) struct Skew {
 
 /// Returns whether a condition has held at every check for at least `SKEW_ALERT_DELAY`. `holds` is the result
 /// of the current check.
-fn lasts(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
+fn has_persisted(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
     *since = holds.then(|| since.unwrap_or(now));
     since.is_some_and(|since| now.since(since) >= SKEW_ALERT_DELAY)
 }
@@ -44,28 +44,29 @@ impl Service {
         let voters = || cx.members.voters().map(|node| node.id);
         // A member with an earlier release does not report its clock, so assume that its clock equals this
         // replica's.
-        let is_as_own = |member| member == own || peers.links.is_earlier_release(member);
-        let others = voters().filter(|member| !is_as_own(*member)).filter_map(|member| heard.get(&member));
+        let shares_own_clock = |member| member == own || peers.links.is_earlier_release(member);
+        let others =
+            voters().filter(|member| !shares_own_clock(*member)).filter_map(|member| heard.get(&member));
         let others: Vec<_> = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
-        let as_own = voters().filter(|member| is_as_own(*member)).count();
+        let own_clock_count = voters().filter(|member| shares_own_clock(*member)).count();
         let quorum = voters().count() / 2 + 1;
-        let clocks = LatestClock::clocks(&others, (self.clock, as_own), quorum);
+        let clocks = LatestClock::clocks(&others, (self.clock, own_clock_count), quorum);
         let of_set = cx.state.service.applied.lock().time;
         let latest = self.skew.latest.among(clocks, quorum, of_set, now);
-        let found = MajorityClock::among(others, as_own, quorum);
+        let measured = MajorityClock::among(others, own_clock_count, quorum);
         // A secondary may be unable to reach any member but the primary. It then relies on the primary's
         // report of the majority's clock.
-        let told =
+        let newest_report =
             heard.values().filter(|heard| heard.report.majority_clock > 0).max_by_key(|heard| heard.at);
-        let told =
-            told.map(|heard| MajorityClock::told(Offset::of(Time(heard.report.majority_clock), heard.at)));
-        *cx.state.service.clock.lock() = found.or(told).map(|clock| clock.with_latest(latest));
+        let told = newest_report
+            .map(|heard| MajorityClock::told(Offset::of(Time(heard.report.majority_clock), heard.at)));
+        *cx.state.service.clock.lock() = measured.or(told).map(|clock| clock.with_latest(latest));
 
         let (skew, ahead) = self.skew(cx, now).unwrap_or_default();
-        if lasts(&mut self.skew.of_clock, skew.abs() > MAX_SKEW.as_secs_f64(), now) {
+        if has_persisted(&mut self.skew.of_clock, skew.abs() > MAX_SKEW.as_secs_f64(), now) {
             cx.reports.tell_wrong_clock(now, skew);
         }
-        if lasts(&mut self.skew.of_set, ahead > MAX_SKEW, now) {
+        if has_persisted(&mut self.skew.of_set, ahead > MAX_SKEW, now) {
             cx.reports.tell_time_ahead(now, ahead);
         }
     }

@@ -67,9 +67,11 @@ impl<A: Application> Core<A> {
                 (load(&mut state)?, state)
             }
         };
-        (*self.clients.write(), state.run) = (clients, run);
+        *self.clients.write() = clients;
+        state.run = run;
         self.recent.restart(state.decree);
         self.publish(&mut state, &service, None);
+
         let mut applied = service.applied.lock();
         applied.restart(state.decree);
         // The digests of the replaced state say nothing about the loaded state.
@@ -79,15 +81,15 @@ impl<A: Application> Core<A> {
         applied.delegated = None;
         applied.last_delegated = None;
         applied.agreement = Agreement::new(service.digest_kind());
-        let covered = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
+        let digest_to_verify = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
         applied.joined_at = None;
-        applied.to_check = covered.unwrap_or(state.decree);
+        applied.to_check = digest_to_verify.unwrap_or(state.decree);
         drop(applied);
         self.set_alarm(&mut state, host)?;
         drop(state);
         // Verify a state on disk now, before it is served. It is not rebuilt from the log, so no replay will
         // check it [V7-58].
-        if let Some(decree) = covered {
+        if let Some(decree) = digest_to_verify {
             self.take_digest(DueDigest { decree, since: host.now() }, host);
         }
         Ok(())
@@ -99,7 +101,7 @@ impl<A: Application> Core<A> {
         create: &dyn Fn() -> A,
         load: impl FnOnce(&mut State<A>) -> io::Result<Clients>,
     ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
-        self.keep_witness();
+        self.create_canary();
         let mut loaded = State::new(create());
         if let Some(canary) = self.canary.lock().as_mut() {
             canary.see_new(&loaded.application);
@@ -135,7 +137,7 @@ impl<A: Application> Core<A> {
 
     /// Creates the `Canary`, which detects shared data, from the application's first state object. Runs
     /// before any other state object exists.
-    fn keep_witness(&self) {
+    fn create_canary(&self) {
         if self.objects == Objects::OneAtATime {
             return;
         }
@@ -163,7 +165,8 @@ impl<A: Application> Core<A> {
             Sharing::Unseen => {
                 let digest = match state.snapshot_digest.get() {
                     Some(digest) => Ok(Some(*digest)),
-                    None => self.traits.has_digest.then(|| caught(|| state.application.digest())).transpose(),
+                    None if self.traits.has_digest => caught(|| state.application.digest()).map(Some),
+                    None => Ok(None),
                 };
                 Some(proof(create, digest, self.objects))
             }
@@ -207,7 +210,8 @@ impl<A: Application> Core<A> {
     fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
         let mut head = Vec::new();
         state.rules.save_as(self.traits.version, &mut head)?;
-        self.clients.read().save(state.time, &mut head).map(|()| head)
+        self.clients.read().save(state.time, &mut head)?;
+        Ok(head)
     }
 
     /// Writes the whole state. Execution waits meanwhile.

@@ -31,7 +31,9 @@ pub(crate) struct Encoded {
 impl Encoded {
     pub(crate) fn get(&self, index: u32) -> Option<&[u8]> {
         let place = self.ends.binary_search_by_key(&index, |(index, _)| *index).ok()?;
-        Some(&self.bytes[place.checked_sub(1).map_or(0, |before| self.ends[before].1)..self.ends[place].1])
+        let (_, end) = self.ends[place];
+        let start = self.ends[..place].last().map_or(0, |(_, previous_end)| *previous_end);
+        Some(&self.bytes[start..end])
     }
 
     pub(crate) const fn size(&self) -> usize {

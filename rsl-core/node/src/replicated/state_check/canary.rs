@@ -51,7 +51,7 @@ impl Contents {
         Contents { length: into.length, sum: into.sum.value() }
     }
 
-    fn are_those_of(self, application: &impl Application) -> bool {
+    fn matches(self, application: &impl Application) -> bool {
         Contents::of(application, self.length) == self
     }
 }
@@ -87,8 +87,8 @@ impl<A: Application> Canary<A> {
     /// The first object may be dropped later only if both save the same bytes.
     pub(crate) fn see_new(&mut self, new: &A) {
         if let Stage::Live(digest) = &mut self.stage {
-            let may_end = self.empty.length >= MIN_COSTLY_LEN && self.empty.are_those_of(new);
-            *digest = may_end.then(|| caught(|| new.digest()).ok()).flatten();
+            let may_be_dropped = self.empty.length >= MIN_COSTLY_LEN && self.empty.matches(new);
+            *digest = if may_be_dropped { caught(|| new.digest()).ok() } else { None };
         }
     }
 
@@ -103,12 +103,16 @@ impl<A: Application> Canary<A> {
     }
 
     /// Drops the first state object if it is large and has stayed empty while the live state changed, which
-    /// shows that the two share no data. `of_state` is the live state's digest.
-    pub(crate) fn see_digest(&mut self, of_state: u64) {
-        if let Stage::Kept(first, digest) = &mut self.stage
-            && digest.take_if(|empty| *empty != of_state).is_some()
-            && self.empty.are_those_of(first)
-        {
+    /// shows that the two share no data. `live_digest` is the live state's digest.
+    pub(crate) fn see_digest(&mut self, live_digest: u64) {
+        let Stage::Kept(first, empty_digest) = &mut self.stage else { return };
+        let has_live_state_changed = empty_digest.is_some_and(|empty| empty != live_digest);
+        if !has_live_state_changed {
+            return;
+        }
+        // The costly comparison is made only once.
+        *empty_digest = None;
+        if self.empty.matches(first) {
             self.stage = Stage::Ended;
         }
     }
@@ -118,13 +122,13 @@ impl<A: Application> Canary<A> {
     pub(crate) fn sharing(&self, live: &A, create: &dyn Fn() -> A) -> Sharing {
         let is_empty = match &self.stage {
             Stage::Live(_) => true,
-            Stage::Kept(first, _) => self.empty.are_those_of(first),
+            Stage::Kept(first, _) => self.empty.matches(first),
             Stage::Ended => {
                 // A constructor may clear shared data, so that the new object looks empty. To detect that,
                 // compare the live state's digest before and after creating the object.
                 let digest = || caught(|| live.digest()).ok();
                 let before = digest();
-                let is_empty = caught(|| Ok(self.empty.are_those_of(&create()))).unwrap_or(true);
+                let is_empty = caught(|| Ok(self.empty.matches(&create()))).unwrap_or(true);
                 if before.zip(digest()).is_some_and(|(before, after)| before != after) {
                     return Sharing::Cleared;
                 }

@@ -101,5 +101,5 @@ fn every_entry_that_can_be_read_back_is_checked() {
             history.contradicts(&request(decree, "odd")) && !history.contradicts(&request(decree, "usual"))
         );
     }
-    assert!(history.all.len() <= 4001);
+    assert!(history.recent.len() <= 4001);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::types::Instant;
 
 /// The maximum number of log entries that are proposed in the time that one entry takes to commit.
-const MOST_OVERLAPS: u32 = 128;
+const MAX_VOTES_PER_LATENCY: u32 = 128;
 
 /// Several log entries may be in flight at once if committing an entry takes this many times as long as a log
 /// write.
@@ -14,16 +14,16 @@ const NETWORK_BOUND_RATIO: u32 = 3;
 
 /// The minimum interval between log entries, as a multiple of the duration of a log write. Each entry costs
 /// every member a sync, and a disk that is never idle cannot catch up after a stall.
-const WRITES_APART: u32 = 2;
+const MIN_INTERVAL_IN_WRITES: u32 = 2;
 
 /// The primary's measurements of log write times and commit latencies, which determine the interval between
 /// log entries.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
     /// The usual duration of a write to the log.
-    write: Duration,
+    write_time: Duration,
     /// The estimated commit latency of a log entry, without any queueing delay.
-    quick_vote: Duration,
+    unloaded_latency: Duration,
     /// The start times of the log entries in flight, oldest first.
     in_flight: VecDeque<Instant>,
 }
@@ -33,8 +33,11 @@ impl Pace {
     pub(super) fn written(&mut self, took: Duration) {
         // Cap each sample at twice the average. Otherwise a single disk stall would inflate the average so
         // much that log entries would no longer overlap.
-        self.write =
-            if self.write.is_zero() { took } else { (self.write * 7 + took.min(self.write * 2)) / 8 };
+        self.write_time = if self.write_time.is_zero() {
+            took
+        } else {
+            (self.write_time * 7 + took.min(self.write_time * 2)) / 8
+        };
     }
 
     /// Records that a new log entry has been proposed.
@@ -43,12 +46,16 @@ impl Pace {
     }
 
     /// Records that a log entry was committed, which implies that all earlier entries are committed too.
-    /// `vote` is the entry's commit latency.
-    pub(super) fn voted(&mut self, now: Instant, vote: Duration) {
+    /// `latency` is the entry's commit latency.
+    pub(super) fn voted(&mut self, now: Instant, latency: Duration) {
         // Let the latency estimate rise only slowly. Overlapping entries take longer on a busy disk. If that
         // delay were mistaken for a slow network, the entries would keep overlapping.
-        self.quick_vote = if self.quick_vote.is_zero() { vote } else { vote.min(self.quick_vote * 9 / 8) };
-        while self.in_flight.pop_front_if(|began| *began + vote <= now).is_some() {}
+        self.unloaded_latency = if self.unloaded_latency.is_zero() {
+            latency
+        } else {
+            latency.min(self.unloaded_latency * 9 / 8)
+        };
+        while self.in_flight.pop_front_if(|began| *began + latency <= now).is_some() {}
     }
 
     /// Forgets the votes in flight, because the replica is not primary and gets no result for them.
@@ -58,7 +65,7 @@ impl Pace {
 
     /// Whether the commit latency of a log entry is dominated by the network.
     pub(super) fn is_network_bound(&self) -> bool {
-        self.quick_vote > NETWORK_BOUND_RATIO * self.write
+        self.unloaded_latency > NETWORK_BOUND_RATIO * self.write_time
     }
 
     /// Whether a vote is in flight.
@@ -68,7 +75,7 @@ impl Pace {
 
     /// The shortest time between two votes that overlap.
     pub(super) fn interval(&self) -> Duration {
-        (self.quick_vote / MOST_OVERLAPS).max(WRITES_APART * self.write)
+        (self.unloaded_latency / MAX_VOTES_PER_LATENCY).max(MIN_INTERVAL_IN_WRITES * self.write_time)
     }
 
     /// Returns when the next log entry may be proposed. Returns `None` while the oldest entry in flight is
@@ -79,7 +86,7 @@ impl Pace {
         };
         // Allow a margin above the usual commit latency. The margin grows with that latency, because a slow
         // network also has more jitter.
-        let usual = self.quick_vote + self.interval().max(self.quick_vote / 4);
+        let usual = self.unloaded_latency + self.interval().max(self.unloaded_latency / 4);
         (now <= *oldest + usual).then(|| *newest + self.interval())
     }
 }

@@ -129,7 +129,7 @@ fn what_is_not_a_request_is_not_kept_waiting() {
     fixture.submit(8);
     assert_eq!(fixture.take(0), 8);
     fixture.batch_delay.voted(fixture.now, Duration::from_secs(60), &fixture.request_queue);
-    assert_eq!(fixture.batch_delay.deadline(), Some(fixture.now + LONGEST_WAIT));
+    assert_eq!(fixture.batch_delay.deadline(), Some(fixture.now + MAX_CLIENT_WAIT));
 }
 
 /// A single request is sent at once, also after a pause.

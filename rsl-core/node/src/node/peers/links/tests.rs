@@ -88,16 +88,16 @@ fn a_long_message_gets_its_time() {
     ours.sent(at(0), Destination::AllPeers, &vote(1_000_000));
     for now in (500..=5000).step_by(500) {
         assert_eq!(run(&mut ours, now), []);
-        ours.moved(at(now), peer());
+        ours.extend_timeout(at(now), peer());
     }
     assert_eq!(run(&mut ours, 9000), [(6000, Remedy::Probe), (7000, Remedy::Redial)]);
     legacy.sent(at(0), Destination::AllPeers, &vote(1_000_000));
     assert_eq!(run(&mut legacy, 8500), [(8001, Remedy::Probe)]);
 
     let due = [(0, 1), (0, 0), (50, 0), (100, 0)]
-        .map(|(now, unsent)| ours.takes_receipt(at(now), &link(true, unsent)));
+        .map(|(now, unsent)| ours.claim_receipt(at(now), &link(true, unsent)));
     assert_eq!(due, [false, true, false, true]);
-    assert!(!legacy.takes_receipt(at(0), &link(true, 0)));
+    assert!(!legacy.claim_receipt(at(0), &link(true, 0)));
 }
 
 #[test]

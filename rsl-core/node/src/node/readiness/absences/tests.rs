@@ -9,9 +9,16 @@ fn peer() -> MemberId {
 }
 
 fn absences() -> Absences {
-    let (patience, lately) = (Duration::from_secs(3), Duration::from_secs(2));
-    let (absent, excuses) = Default::default();
-    Absences { own: MemberId::from_number(1), patience, lately, check_at: Instant(0), absent, excuses }
+    let (warning_delay, ack_timeout) = (Duration::from_secs(3), Duration::from_secs(2));
+    let (absent, last_non_acks) = Default::default();
+    Absences {
+        own: MemberId::from_number(1),
+        warning_delay,
+        ack_timeout,
+        check_at: Instant(0),
+        absent,
+        last_non_acks,
+    }
 }
 
 fn at(seconds: u64) -> Instant {
@@ -25,7 +32,7 @@ fn a_member_is_missed_after_a_while_and_then_once_a_minute() {
     assert_eq!(absences.note(at(2), peer(), None), None);
     let told = (10..100).filter(|now| absences.note(at(*now), peer(), Some("long".into())).is_some());
     assert_eq!(Vec::from_iter(told), [13, 73]);
-    assert_eq!(absences.note(at(100), peer(), None), Some(News::Back(peer())));
+    assert_eq!(absences.note(at(100), peer(), None), Some(AbsenceReport::Returned(peer())));
 }
 
 #[test]

@@ -36,7 +36,7 @@ impl Checking {
         if !self.has_joined && cx.core.unready(now).is_none() {
             self.has_joined = true;
             cx.state.service.applied.lock().joined_at = Some(cx.core.passed());
-            cx.state.service.has_news.store(true, Ordering::Relaxed);
+            cx.state.service.wants_evaluation.store(true, Ordering::Relaxed);
         }
     }
 }
@@ -64,16 +64,19 @@ impl Service {
     /// unchecked or it has skipped a digest, it asks after the minimum interval between digests.
     pub(in crate::node::service) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         applied.agreement.kind?;
-        let lacks_first = applied.checked() == Checked::Unchecked && applied.checked_at < applied.to_check;
-        let first = if lacks_first { applied.joined_at.map(|at| at.max(applied.to_check)) } else { None };
+        let is_unchecked = applied.checked() == Checked::Unchecked;
+        let lacks_first = is_unchecked && applied.checked_at < applied.to_check;
+        let first =
+            if lacks_first { applied.joined_at.map(|joined| joined.max(applied.to_check)) } else { None };
         // The minimum interval keeps a member in a crash loop from causing constant digests. An unchecked
         // primary does not wait for it, because the whole set may have restarted, and then no member is
         // ready.
-        let is_urgent = applied.checked() == Checked::Unchecked && cx.state.request_queue.is_open();
+        let is_urgent = is_unchecked && cx.state.request_queue.is_open();
         let may_ask = is_urgent || self.schedule.has_lasted(MIN_DIGEST_PAUSE);
         let missing = if may_ask { applied.left_out.max(first) } else { None };
         let saved = if cx.state.stored.is_on() { None } else { cx.files.current_checkpoint() };
-        saved.max(applied.to_cover).max(missing).max(self.judging.wanted_digest()).max(self.delegation.owed())
+        let needs = [saved, applied.to_cover, missing, self.judging.wanted_digest(), self.delegation.owed()];
+        needs.into_iter().flatten().max()
     }
 
     /// Tells the other threads whether the members can agree on a digest that checks this state.
@@ -144,12 +147,21 @@ impl Service {
     /// Checks the members from which the primary could copy a checkpoint. If all of them have failed to save
     /// one, stores the error, so that a caller that waits for a checkpoint can give up.
     pub(in crate::node::service) fn note_failed_saves(&self, cx: &Context) {
-        let reports = self.present.iter().filter_map(|member| Some((member, self.report_of(*member)?)));
-        let reports = reports.filter(|(_, report)| offers_checkpoints(report));
-        let failures: Option<Vec<_>> =
-            reports.map(|(member, report)| Some((member, report.failed_proof.as_ref()?))).collect();
-        let first = failures.and_then(|failures| failures.first().copied());
-        *cx.state.service.failed_save_of_others.lock() =
-            first.map(|(member, why)| format!("at member {member}, {}", String::from_utf8_lossy(why)));
+        *cx.state.service.failed_save_of_others.lock() = self.failure_of_all_sources();
+    }
+
+    /// The error of the first source of checkpoints, provided that every source reports one.
+    fn failure_of_all_sources(&self) -> Option<String> {
+        let mut first_failure = None;
+        for member in &self.present {
+            if let Some(report) = self.report_of(*member)
+                && offers_checkpoints(report)
+            {
+                let why = report.failed_proof.as_ref()?;
+                first_failure.get_or_insert((member, why));
+            }
+        }
+        let (member, why) = first_failure?;
+        Some(format!("at member {member}, {}", String::from_utf8_lossy(why)))
     }
 }

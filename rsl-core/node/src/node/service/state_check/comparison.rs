@@ -32,6 +32,33 @@ fn digest_at(digests: &[(Decree, u64)], decree: Decree) -> Option<u64> {
     digests.iter().find(|(at, _)| *at == decree).map(|(_, digest)| *digest)
 }
 
+/// Two members' different digests at the newest decree for which both have one.
+struct Mismatch {
+    decree: Decree,
+    mine: u64,
+    theirs: u64,
+    /// The range of decrees in which the states have diverged.
+    diverged_in: Decrees,
+}
+
+/// Compares two lists of digests. Returns `None` if the newest common digests are equal, or there are none.
+fn find_mismatch(own: &[(Decree, u64)], other: &[(Decree, u64)]) -> Option<Mismatch> {
+    let mut newest = None;
+    let mut first_unequal = Decree::ZERO;
+    let mut last_equal = Decree::ZERO;
+    for &(decree, mine) in own.iter().rev() {
+        let Some(theirs) = digest_at(other, decree) else { continue };
+        if mine == theirs {
+            last_equal = decree;
+            break;
+        }
+        newest.get_or_insert((decree, mine, theirs));
+        first_unequal = decree;
+    }
+    let (decree, mine, theirs) = newest?;
+    Some(Mismatch { decree, mine, theirs, diverged_in: (last_equal.next(), first_unequal) })
+}
+
 impl Comparison {
     pub(in crate::node::service) fn has_differences(&self) -> bool {
         !self.spans.is_empty() || !self.states.is_empty()
@@ -91,31 +118,23 @@ impl Comparison {
     fn compare_states(
         &mut self,
         now: Instant,
-        (own, digests): (MemberId, &[(Decree, u64)]),
+        own: MemberId,
+        digests: &[(Decree, u64)],
         members: &MemberSet,
         reports: &Reports<'_>,
     ) -> Option<Difference> {
         let mut found = Vec::new();
         let known = std::mem::take(&mut self.states);
         for (&member, report) in reports {
-            // The decrees at which both have a digest, newest first.
-            let common = digests
-                .iter()
-                .rev()
-                .filter_map(|&(at, mine)| Some((at, mine, digest_at(&report.digests, at)?)));
-            let Some((at, mine, theirs)) = common.clone().next().filter(|(_, mine, theirs)| mine != theirs)
+            let Some(Mismatch { decree, mine, theirs, diverged_in }) =
+                find_mismatch(digests, &report.digests)
             else {
                 continue;
             };
-            let last_equal =
-                common.clone().find(|(_, mine, theirs)| mine == theirs).map_or(Decree::ZERO, |(at, ..)| at);
-            let first_other =
-                common.take_while(|(_, mine, theirs)| mine != theirs).last().map_or(at, |(at, ..)| at);
-            let (decrees, since) =
-                known.get(&member).copied().unwrap_or(((last_equal.next(), first_other), now));
+            let (decrees, since) = known.get(&member).copied().unwrap_or((diverged_in, now));
             self.states.insert(member, (decrees, since));
             let digest_of = |member| {
-                if member == own { Some(mine) } else { digest_at(&reports.get(&member)?.digests, at) }
+                if member == own { Some(mine) } else { digest_at(&reports.get(&member)?.digests, decree) }
             };
             if members.has_majority(|member| digest_of(member) == Some(theirs)) {
                 return None;
@@ -145,7 +164,8 @@ impl Service {
         let reports = self.heard.iter().map(|(member, heard)| (*member, &heard.report));
         let mut reports: Reports<'_> =
             reports.filter(|(_, report)| report.version == traits.version).collect();
-        let (skips, verdict) = (shared.repairs.lock().skips.clone(), self.verdict_finding(cx));
+        let skips = shared.repairs.lock().skips.clone();
+        let verdict = self.verdict_finding(cx);
         let comparison = &mut self.comparison;
         let applied = &mut *shared.applied.lock();
 
@@ -155,6 +175,7 @@ impl Service {
             stops: cx.settings.stop_if_answers_differ,
             ..Finding::of(Subject::Answers, difference)
         });
+
         // A member that was offline may have applied a command that an operator later told the other members
         // to skip [V7-52].
         let unskipped =
@@ -165,9 +186,10 @@ impl Service {
             digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
         });
         let of_digests =
-            comparison.compare_states(now, (own, applied.digests.make_contiguous()), members, &reports);
+            comparison.compare_states(now, own, applied.digests.make_contiguous(), members, &reports);
         let of_digests = of_digests.map(|difference| Finding::of(Subject::State, difference));
-        of_answers.into_iter().chain(unskipped.or(verdict).or(of_digests)).collect()
+        let of_state = unskipped.or(verdict).or(of_digests);
+        [of_answers, of_state].into_iter().flatten().collect()
     }
 }
 
@@ -206,8 +228,8 @@ mod tests {
             report
         });
         let (reports, mut comparison) = ([(id(1), &all[1]), (id(2), &all[2])].into(), Comparison::default());
-        comparison.compare_states(Instant(0), (id(0), &all[0].digests), &members, &reports);
-        comparison.compare_states(Instant(0) + waited, (id(0), &all[0].digests), &members, &reports)
+        comparison.compare_states(Instant(0), id(0), &all[0].digests, &members, &reports);
+        comparison.compare_states(Instant(0) + waited, id(0), &all[0].digests, &members, &reports)
     }
 
     /// [V7-49]

@@ -5,7 +5,6 @@
 //! primary delegates only if the other voters alone can form a majority for the digest. If they disagree or
 //! take too long, or if its own state has to be checked, it *owes* a digest and computes the next one itself.
 
-use std::mem;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -19,7 +18,15 @@ use crate::wire::ServiceReport;
 
 /// The time that secondaries get to take a digest and catch up again, as a multiple of their last digest's
 /// duration.
-const CATCH_UP: u32 = 4;
+const CATCH_UP_FACTOR: u32 = 4;
+
+/// The wait for a delegated digest to enter the log.
+#[derive(Clone, Copy, Debug)]
+struct RecordWait {
+    since: Instant,
+    /// The decree of the log's newest digest when the wait began.
+    newest_recorded: Decree,
+}
 
 #[derive(Debug, Default)]
 pub(in crate::node::service) struct Delegation {
@@ -27,9 +34,7 @@ pub(in crate::node::service) struct Delegation {
     schedule: DigestSchedule,
     /// The decree of the last delegated digest, and when the loop noticed it.
     last: Option<(Decree, Instant)>,
-    /// Set while a delegated digest is not in the log yet. Holds the start of the wait, and the decree of the
-    /// log's newest digest at that time.
-    wait: Option<(Instant, Decree)>,
+    wait: Option<RecordWait>,
     /// An operator is waiting for this member to take a digest itself, at some point after this decree.
     ordered_after: Option<Decree>,
     /// Set if this member delegated the digest at this decree, and must now compute a later digest itself.
@@ -45,9 +50,9 @@ impl Delegation {
     }
 
     /// Returns whether the pause after a delegated digest is over. The pause starts when the other voters
-    /// finish, and lasts for the digest's duration multiplied by `times`.
-    pub(in crate::node::service) fn has_rested(&self, applied: &Applied, times: u32) -> bool {
-        applied.delegated.is_none() || (applied.unrecorded().is_none() && self.schedule.has_lasted(times))
+    /// finish, and lasts for the digest's duration multiplied by `factor`.
+    pub(in crate::node::service) fn is_pause_over(&self, applied: &Applied, factor: u32) -> bool {
+        applied.delegated.is_none() || (applied.unrecorded().is_none() && self.schedule.has_lasted(factor))
     }
 
     /// Makes this member take the next digest itself.
@@ -118,7 +123,7 @@ impl Service {
         let delegates = self.delegates(cx);
         let unrecorded = applied.unrecorded();
         let can_agree = largest_agreement(&delegates, unrecorded) > cx.members.voters().count() / 2;
-        let took = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
+        let slowest = delegates.iter().filter_map(|report| report.digest_took).max().unwrap_or_default();
         let newest_of = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
         let newest_reported = delegates.iter().filter_map(|report| newest_of(report)).max();
         // Base the pause between digests on the fastest member. Otherwise one stalled member could suspend
@@ -134,27 +139,33 @@ impl Service {
             delegation.last = applied.delegated.map(|decree| (decree, now));
         }
         // Each new digest in the log restarts the wait.
-        let waiting = delegation.wait.filter(|(_, record)| *record == recorded);
-        delegation.wait = unrecorded.map(|_| waiting.unwrap_or((now, recorded)));
+        if unrecorded.is_none() {
+            delegation.wait = None;
+        } else if delegation.wait.is_none_or(|wait| wait.newest_recorded != recorded) {
+            delegation.wait = Some(RecordWait { since: now, newest_recorded: recorded });
+        }
+
         // The wait for a delegated digest has a timeout, because a secondary may hang. The timeout is shorter
         // if another secondary has finished its digest and is waiting to publish a checkpoint.
-        let waited = delegation.wait.map_or(Duration::ZERO, |(since, _)| now.since(since));
-        let is_late = waited >= took * ROUTINE_PAUSE
-            || (is_awaited
-                && newest_reported >= unrecorded
-                && delegation.schedule.has_lasted(MIN_DIGEST_PAUSE));
+        let waited = delegation.wait.map_or(Duration::ZERO, |wait| now.since(wait.since));
+        let has_finished_waiter = is_awaited && newest_reported >= unrecorded;
+        let is_late = waited >= slowest * ROUTINE_PAUSE
+            || (has_finished_waiter && delegation.schedule.has_lasted(MIN_DIGEST_PAUSE));
         let has_failed = unrecorded.is_some() && (!can_agree || is_late);
         let is_owed = needs_own || has_failed || !cx.state.request_queue.is_open();
-        let owed = if is_owed { applied.delegated } else { None };
-        if mem::replace(&mut delegation.owed, owed).is_none() && has_failed {
+        if has_failed && delegation.owed.is_none() {
             RareBranch::DelegationFailed.reached();
         }
-        let may_delegate = can_agree && took > QUICK_DIGEST && !needs_own && !has_failed;
+        delegation.owed = if is_owed { applied.delegated } else { None };
+        let is_worthwhile = can_agree && slowest > QUICK_DIGEST;
+        let may_delegate = is_worthwhile && !needs_own && !has_failed;
         shared.may_delegate.store(may_delegate, Ordering::Relaxed);
         drop(applied);
 
-        let excuses_lag = delegation.last.is_some_and(|(_, since)| now.since(since) < took * CATCH_UP);
-        if mem::replace(&mut delegation.excuses_lag, excuses_lag) != excuses_lag {
+        let excuses_lag =
+            delegation.last.is_some_and(|(_, since)| now.since(since) < slowest * CATCH_UP_FACTOR);
+        if delegation.excuses_lag != excuses_lag {
+            delegation.excuses_lag = excuses_lag;
             cx.events.insert(0, Event::ExcusesLag(excuses_lag));
         }
     }

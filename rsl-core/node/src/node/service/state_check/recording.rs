@@ -101,10 +101,11 @@ impl Voters<'_> {
             let holders = self.sound.iter().filter(|voter| voter.has(record));
             let oldest = self.oldest_with(record)?;
             let is_older = |voter: &Voter<'_>| voter.build < oldest && voter.kind.is_like(candidate.kind);
-            let waits =
+            let awaits_older_build =
                 self.sound.iter().any(is_older) || self.unknown.is_some_and(|version| version < oldest);
             let since = holders.clone().map(|voter| voter.kind.since).max()?;
-            (holders.count() >= self.majority && !waits).then_some(DigestRecord { since, ..record })
+            (holders.count() >= self.majority && !awaits_older_build)
+                .then_some(DigestRecord { since, ..record })
         })
     }
 
@@ -118,13 +119,38 @@ impl Voters<'_> {
             return None;
         }
         let all = Vec::from_iter(self.sound.iter().zip(records?));
-        let objects = |(older, _): &&(&Voter<'_>, DigestRecord)| {
+        let is_contradicted_by_newer = |(older, _): &&(&Voter<'_>, DigestRecord)| {
             all.iter().any(|(other, theirs)| {
                 other.kind.is_like(older.kind) && self.oldest_with(*theirs) > Some(older.build)
             })
         };
-        all.iter().filter(objects).min_by_key(|(older, _)| older.build).map(|(_, record)| *record)
+        all.iter()
+            .filter(is_contradicted_by_newer)
+            .min_by_key(|(older, _)| older.build)
+            .map(|(_, record)| *record)
     }
+}
+
+/// The decree for the next `Kind::Readable` record of a service without digests, if one is due.
+///
+/// A new build may remove a field that old commands in the log still contain, and must still be able to
+/// replay them. So a command is not checked for unknown fields once a majority has restarted since it was
+/// logged. Until then, an unknown field means that the member's build is outdated.
+fn due_readable<'a>(
+    cx: &Context,
+    applied: &Applied,
+    own_state: &StateReport,
+    reports: impl Iterator<Item = &'a ServiceReport>,
+    majority: usize,
+) -> Option<Decree> {
+    let mut starts: Vec<Decree> =
+        reports.filter_map(|report| report.state.as_ref()).map(|state| state.started_after).collect();
+    starts.push(own_state.started_after);
+    starts.sort_unstable();
+    let through = starts.into_iter().nth_back(majority - 1)?.min(applied.decree);
+    let has_no_versions = cx.state.service.traits.get()?.version == 0;
+    let is_due = has_no_versions && applied.has_sealed_command && through > own_state.readable_through;
+    is_due.then_some(through)
 }
 
 impl Service {
@@ -133,23 +159,13 @@ impl Service {
     pub(in crate::node::service) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
         let own = cx.settings.engine.member;
         let own_state = self.state_report(cx, applied);
-        let ids = || cx.members.voters().map(|node| node.id);
-        let majority = ids().count() / 2 + 1;
-        let reports = || ids().filter_map(|member| self.report_of(member));
+        let voter_ids = || cx.members.voters().map(|node| node.id);
+        let majority = voter_ids().count() / 2 + 1;
+        let reports = || voter_ids().filter_map(|member| self.report_of(member));
         if applied.agreement.kind.is_none() {
-            // A new build may remove a field that old commands in the log still contain, and must still be
-            // able to replay them. So a command is no longer checked for unknown fields once a majority has
-            // restarted since it was logged. Until then, an unknown field means that the member's build is
-            // outdated.
-            let states = reports().filter_map(|report| report.state.as_ref()).chain([&own_state]);
-            let mut starts: Vec<Decree> = states.map(|state| state.started_after).collect();
-            starts.sort_unstable();
-            let through = starts.into_iter().nth_back(majority - 1)?.min(applied.decree);
-            let has_no_versions = cx.state.service.traits.get()?.version == 0;
-            let is_due =
-                has_no_versions && applied.has_sealed_command && through > own_state.readable_through;
-            return is_due.then_some(Kind::Readable(through));
+            return due_readable(cx, applied, &own_state, reports(), majority).map(Kind::Readable);
         }
+
         let own_digests = Vec::from_iter(applied.digests.iter().copied());
         let own_kind = if applied.failed_digest.is_none() { applied.agreement.kind } else { None };
         let others = reports()
@@ -160,7 +176,7 @@ impl Service {
         let voters = Voters {
             sound: others.chain(Voter::new(own_kind, &own_state, &own_digests)).collect(),
             majority,
-            unknown: ids().any(is_unknown).then_some(applied.rules.version),
+            unknown: voter_ids().any(is_unknown).then_some(applied.rules.version),
         };
         voters.newest_record(applied.agreement.newest()).map(Kind::Digest)
     }

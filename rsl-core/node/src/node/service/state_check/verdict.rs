@@ -7,8 +7,6 @@
 //! member's digest enters the log, and each member that differs from it copies that member's state.
 
 use std::sync::atomic::Ordering;
-
-use std::mem;
 use std::time::Duration;
 
 use crate::engine::{Command, Event};
@@ -26,13 +24,19 @@ const CHOICE_LIFETIME: Duration = Duration::from_secs(5);
 /// force.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
+/// An operator's choice of this member's state as the correct one.
+#[derive(Clone, Copy, Debug)]
+struct Choice {
+    expires_at: Instant,
+    /// The choice needs a digest after this decree.
+    digest_after: Decree,
+}
+
 #[derive(Debug, Default)]
 pub(in crate::node::service) struct Judging {
     /// The earliest time at which a renewed choice asks for another digest.
     asks_again_at: Instant,
-    /// `Some` while an operator's choice of this member's state as correct is in force. Holds the time at
-    /// which that choice expires, and the decree after which a digest is needed.
-    choice: Option<(Instant, Decree)>,
+    choice: Option<Choice>,
     /// Whether the state contradicts a digest in the log, as last reported to the engine.
     is_refuted: bool,
     /// Like `is_refuted`, but also true if the state only differs from that of an older build.
@@ -41,7 +45,7 @@ pub(in crate::node::service) struct Judging {
 
 impl Judging {
     pub(in crate::node::service) fn wanted_digest(&self) -> Option<Decree> {
-        self.choice.map(|(_, after)| after)
+        self.choice.map(|choice| choice.digest_after)
     }
 }
 
@@ -82,29 +86,31 @@ impl Service {
         if asks_again || !is_recorded {
             self.judging.asks_again_at = now + REPEAT_PAUSE;
         }
-        self.judging.choice =
-            Some((now + CHOICE_LIFETIME, if asks_again { cx.core.accepted() } else { after }));
+        let digest_after = if asks_again { cx.core.accepted() } else { after };
+        self.judging.choice = Some(Choice { expires_at: now + CHOICE_LIFETIME, digest_after });
         Ok(())
     }
 
     /// Tells the engine and the readers whether the state matches the digests in the log, and carries out an
     /// operator's choice of the correct state.
     pub(in crate::node::service) fn watch_verdict(&mut self, cx: &mut Context, now: Instant) {
-        self.judging.choice.take_if(|(until, _)| now >= *until);
-        let (verdict, to_save) = {
-            let applied = &mut *cx.state.service.applied.lock();
-            let has_state = !cx.state.progress.lacks_state();
-            let withdrawn = if has_state { applied.withdrawn } else { Decree::ZERO };
-            let agreement = &mut applied.agreement;
-            agreement.is_chosen = self.judging.choice.is_some();
-            (if has_state { agreement.verdict() } else { None }, agreement.to_save.max(withdrawn))
-        };
+        self.judging.choice.take_if(|choice| now >= choice.expires_at);
+        let mut applied = cx.state.service.applied.lock();
+        let has_state = !cx.state.progress.lacks_state();
+        applied.agreement.is_chosen = self.judging.choice.is_some();
+        let verdict = if has_state { applied.agreement.verdict() } else { None };
+        let withdrawn = if has_state { applied.withdrawn } else { Decree::ZERO };
+        let to_save = applied.agreement.to_save.max(withdrawn);
+        drop(applied);
+
         let is_refuted = verdict.is_some_and(|verdict| verdict.stops);
         cx.state.progress.set_refuted(is_refuted);
-        if mem::replace(&mut self.judging.is_refuted, is_refuted) != is_refuted {
+        if self.judging.is_refuted != is_refuted {
+            self.judging.is_refuted = is_refuted;
             cx.events.insert(0, Event::Refuted(is_refuted));
         }
-        if mem::replace(&mut self.judging.has_verdict, verdict.is_some()) != verdict.is_some() {
+        if self.judging.has_verdict != verdict.is_some() {
+            self.judging.has_verdict = verdict.is_some();
             match verdict {
                 Some(verdict) if verdict.stops => RareBranch::Refuted.reached(),
                 Some(_) => RareBranch::Disputed.reached(),
@@ -116,10 +122,12 @@ impl Service {
         if self.lacks_checkpoint(cx, to_save) {
             cx.events.push(Event::SaveCheckpoint(to_save));
         }
+
         // If the state contradicts the digest of the chosen member, copy that member's state.
-        let overruled =
-            verdict.map(|verdict| verdict.record).filter(|record| record.basis == Basis::Operator);
-        if let Some(source) = overruled.and_then(|record| self.chosen_source(cx, record.decree)) {
+        if let Some(verdict) = verdict
+            && verdict.record.basis == Basis::Operator
+            && let Some(source) = self.chosen_source(cx, verdict.record.decree)
+        {
             RareBranch::StateChosen.reached();
             self.begin_taking_state(cx, source);
         }
@@ -139,10 +147,9 @@ impl Service {
     /// digest for an unrelated reason.
     fn chosen_source(&self, cx: &Context, decree: Decree) -> Option<MemberId> {
         self.present.iter().copied().find(|member| {
-            self.report_of(*member).is_some_and(|report| {
-                report.state.as_ref().is_some_and(|state| state.is_chosen)
-                    && report.reproduced >= Some(decree)
-            }) && self.can_load_state_of(cx, *member)
+            let Some(report) = self.report_of(*member) else { return false };
+            let is_chosen = report.state.as_ref().is_some_and(|state| state.is_chosen);
+            is_chosen && report.reproduced >= Some(decree) && self.can_load_state_of(cx, *member)
         })
     }
 
