@@ -31,14 +31,14 @@
 //! | PROTO-22 | a VoteAccepted leaves | PROTO-17: no vote below the promised ballot is acknowledged |
 //! | PROTO-24 | a checkpoint appears or is loaded | `Checker::checkpoint`, `Checker::called`: header, next vote, state hash of its decree |
 //! | PROTO-25 | a replica starts | `Start::check` |
-//! | PROTO-99, 168, DEC-12 | a request ends | `World::answered`, `Checker::end`, `Checker::ended`: executed or aborted once, none left, none after the last one |
+//! | PROTO-99, 168, DEC-12 | a request ends | `World::answered`, `Checker::close_request`, `Checker::ended`: executed or aborted once, none left, none after the last one |
 //! | PROTO-141 | a configuration is entered | `Checker::entered` |
 //! | PROTO-180, 183 | a client reads | `Checker::read`: the state of the history, never older than what the client has seen |
 //! | V7-26, V7-27 | an identity is settled, a message arrives | `World::check_identity`, `World::observe`: one identity for all, and no member is taken for a stranger |
 //! | V7-12 | a record is appended | `Checker::appended`: an acknowledged vote is replaced only by a higher ballot |
 //! | V7-18 | a transfer is given up | `World::check_learned`: what an intact log holds can be learned |
-//! | PROTO-19, HARD-395 | a member votes or answers | `Checker::sent_status`, `Checker::speaks_for`: what it calls chosen is chosen; it holds what was chosen with its help |
-//! | HARD-395 | a member votes after a loss | `Checker::check_return`: it has heard from all others |
+//! | PROTO-19, HARD-395 | a member votes or answers | `Checker::sent_status`, `Checker::check_log_end`: what it calls chosen is chosen; it holds what was chosen with its help |
+//! | HARD-395 | a member votes after a loss | `Checker::check_first_vote_after_loss`: it has heard from all others |
 //! | HARD-398 | a replica starts | `Start::check`: a start on a sound directory reports no loss |
 //! | consistent reads | a read gets its decree, or is answered | `World::index_reads`, `World::check_read`: not before any decree that was executed when it began |
 //! | at most once, outcomes | a service executes a decree | `Population::executed`: a numbered request is applied once, a repeat gets the first answer |
@@ -144,18 +144,23 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
 pub fn shrink(seed: u64, profile: Profile, attempts: usize) -> Option<Vec<String>> {
     let mut plan = Plan::new(seed, profile);
     let rule = simulate_plan(&plan, None).violation?.rule;
-    let mut left = attempts;
-    let mut size = plan.faults.len().div_ceil(2);
-    while size > 0 && left > 0 {
-        let mut from = 0;
-        while from < plan.faults.len() && left > 0 {
-            left -= 1;
-            let mut fewer = plan.clone();
-            fewer.faults.drain(from..(from + size).min(fewer.faults.len()));
-            let still = simulate_plan(&fewer, None).violation.is_some_and(|violation| violation.rule == rule);
-            if still { plan = fewer } else { from += size }
+    let mut runs_left = attempts;
+    let mut chunk_len = plan.faults.len().div_ceil(2);
+    while chunk_len > 0 && runs_left > 0 {
+        let mut start = 0;
+        while start < plan.faults.len() && runs_left > 0 {
+            runs_left -= 1;
+            let mut shorter = plan.clone();
+            let end = (start + chunk_len).min(plan.faults.len());
+            shorter.faults.drain(start..end);
+            let violation = simulate_plan(&shorter, None).violation;
+            if violation.is_some_and(|violation| violation.rule == rule) {
+                plan = shorter;
+            } else {
+                start += chunk_len;
+            }
         }
-        size = if size == 1 { 0 } else { size.div_ceil(2) };
+        chunk_len = if chunk_len == 1 { 0 } else { chunk_len.div_ceil(2) };
     }
     Some(plan.faults.iter().map(|(at, fault)| format!("{:.3} {fault:?}", at.as_secs_f64())).collect())
 }

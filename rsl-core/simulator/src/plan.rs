@@ -23,7 +23,7 @@ pub use defaults::Defaults;
 use defaults::is_recommended;
 pub(super) use durations::Durations;
 pub(super) use fault::{Fault, Stop};
-use fault::{errands, faults, harmful, lie};
+use fault::{draw_liar, faults, stops_and_copies, storage_damage};
 use node::NodePlan;
 use rsl_core_protocol::engine::{Settings, Window};
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
@@ -201,36 +201,57 @@ impl Plan {
         } else if profile == Profile::Belonging {
             return Plan::belonging(seed);
         }
-        // The members and their protocol versions.
+        Plan::common(seed, profile, is_recommended)
+    }
+
+    /// Draws the plan of a profile whose faults come from the common kinds.
+    fn common(seed: u64, profile: Profile, is_recommended: bool) -> Plan {
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
-        let initial = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
-        let initial = mixture.map_or(initial, |mixture| mixture.members);
         let damages = profile == Profile::Damage;
-        let initial = if damages { 3 } else { initial };
         let loses_minority = profile == Profile::Minority;
-        let pipelines =
-            profile == Profile::Pipelining || ((damages || loses_minority) && seed.is_multiple_of(2));
+        let has_long_tails = match profile {
+            Profile::Pipelining => true,
+            Profile::Damage | Profile::Minority => seed.is_multiple_of(2),
+            _ => false,
+        };
+
+        // The members. Each draw is made even if the profile overrides it, so that later draws stay the same.
+        let drawn_size = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
+        let initial = match mixture {
+            Some(mixture) => mixture.members,
+            None if damages => 3,
+            None => drawn_size,
+        };
         // New members need string ids, so a mixed cluster must have version 4 or higher.
-        let reconfigures = rng.chance(if pipelines { 600 } else { 300 })
-            && mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
-        let bootstrap = rng.chance(if reconfigures { 500 } else { 50 })
-            && mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
+        let has_string_ids = mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
+        let reconfigures = rng.chance(if has_long_tails { 600 } else { 300 }) && has_string_ids;
+        let bootstrap = rng.chance(if reconfigures { 500 } else { 50 }) && has_string_ids;
         let joiners = if reconfigures { rng.index(4) } else { 0 };
         let members = initial + joiners;
-        let lowest = if reconfigures || bootstrap { ProtocolVersion::V4 } else { ProtocolVersion::V1 };
-        let mut dice_for_window = mixture.is_none().then_some(Rng::new(seed, 8));
-        dice_for_window = dice_for_window
-            .and_then(|mut dice| (pipelines || is_recommended || dice.chance(300)).then_some(dice));
-        // Several votes in flight need version 6.
-        let lowest = if dice_for_window.is_some() { ProtocolVersion::V6 } else { lowest };
-        let lowest = mixture.map_or(lowest, |mixture| mixture.version);
+
+        // The votes in flight, and the protocol versions.
+        let mut window_rng = Rng::new(seed, 8);
+        let has_window = mixture.is_none() && (has_long_tails || is_recommended || window_rng.chance(300));
+        let window = has_window.then(|| Window {
+            votes: window_rng.pick(&[1, 2, 4, 16, 1024]),
+            bytes: window_rng.pick(&[1, 1 << 20]),
+        });
+        // Votes are in flight together only when the requests come faster than the answers.
+        let load_factor = if has_window { window_rng.pick(&[1, 3, 10]) } else { 1 };
+        let lowest = match mixture {
+            Some(mixture) => mixture.version,
+            None if has_window => ProtocolVersion::V6,
+            None if reconfigures || bootstrap => ProtocolVersion::V4,
+            None => ProtocolVersion::V1,
+        };
         let versions = match mixture {
             Some(mixture) if mixture.uniform => vec![mixture.version; members],
             Some(_) => (0..members).map(|_| rng.pick(&at_least(lowest))).collect(),
             None => versions(&mut rng, members, lowest),
         };
-        // The length of the run, the settings, the kind of log, and the faults.
+
+        // The length of the run, the settings, and the faults.
         let safety = if profile == Profile::Nightly {
             rng.millis(60_000, 300_000)
         } else {
@@ -239,42 +260,49 @@ impl Plan {
         let defaults = Defaults::of(seed, is_recommended);
         let settings = settings(defaults, &mut rng);
         let mut faults = faults(&mut rng, members, safety, reconfigures);
-        let frail =
-            (initial >= 3 && mixture.is_none() && (damages || rng.chance(300))).then(|| rng.index(members));
-        if let Some(node) = frail {
-            let harmful =
-                (0..1 + rng.below(if damages { 16 } else { 6 })).map(|_| harmful(&mut rng, node, safety));
-            faults.extend(harmful);
+        let can_spare_a_disk = initial >= 3 && mixture.is_none();
+        let mut frail = None;
+        if can_spare_a_disk && (damages || rng.chance(300)) {
+            let node = rng.index(members);
+            let count = 1 + rng.below(if damages { 16 } else { 6 });
+            for _ in 0..count {
+                faults.push(storage_damage(&mut rng, node, safety));
+            }
+            frail = Some(node);
         }
-        let mut dice_for_logs = Rng::new(seed, 4);
-        let over_zeroes = mixture.is_none() && dice_for_logs.chance(300);
-        let zeroes_ahead = if over_zeroes { dice_for_logs.pick(&[1, 8, 64]) * 4096 } else { 0 };
-        let mut dice_for_journal = Rng::new(seed, 9);
-        let journal = (mixture.is_none() && dice_for_journal.chance(300))
-            .then(|| dice_for_journal.pick(&[8, 64, 1024]) * 1024);
-        let journal_in_memory = dice_for_journal.chance(500);
-        faults.extend(errands(&mut Rng::new(seed, 3), members, safety));
+        faults.extend(stops_and_copies(&mut Rng::new(seed, 3), members, safety));
         let models: Vec<bool> =
             (0..members).map(|node| mixture.is_some_and(|mixture| mixture.is_model(node))).collect();
         // A liar needs a set that can spare a member, which a set before its bootstrap cannot. And no other
         // node may be legacy, not even one that joins later, because legacy replicas believe the liar.
-        let harmless = |liar: usize| (0..members).all(|node| node == liar || !models[node]);
-        let lie = lie(&mut Rng::new(seed, 5), &models[..initial], frail, safety)
-            .filter(|(node, ..)| !bootstrap && !loses_minority && harmless(*node));
-        let liar = lie.as_ref().map(|(node, ..)| *node);
-        faults.extend(lie.map(|(node, at, says)| (at, Fault::Misreport { node, says })));
+        let mut liar = None;
+        if let Some((node, time, says)) = draw_liar(&mut Rng::new(seed, 5), &models[..initial], frail, safety)
+        {
+            let is_other_legacy = (0..members).any(|other| other != node && models[other]);
+            let can_spare_a_member = !bootstrap && !loses_minority;
+            if can_spare_a_member && !is_other_legacy {
+                liar = Some(node);
+                faults.push((time, Fault::Misreport { node, says }));
+            }
+        }
         // Legacy members do not notice that a member has lost data, and a liar would mislead that member
         // during its admission.
-        if liar.is_none() && (mixture.is_none() || !reconfigures) {
+        let reconfigures_with_legacy = mixture.is_some() && reconfigures;
+        if liar.is_none() && !reconfigures_with_legacy {
             faults.extend(losses(&mut Rng::new(seed, 6), members, safety));
         }
         faults.sort_by_key(|(at, _)| *at);
-        let window = dice_for_window
-            .as_mut()
-            .map(|dice| Window { votes: dice.pick(&[1, 2, 4, 16, 1024]), bytes: dice.pick(&[1, 1 << 20]) });
-        // Votes are in flight together only when the requests come faster than the answers.
-        let flurry = dice_for_window.map_or(1, |mut dice| dice.pick(&[1, 3, 10]));
-        let plan = Plan {
+
+        // The kind of log.
+        let mut log_rng = Rng::new(seed, 4);
+        let preallocates = mixture.is_none() && log_rng.chance(300);
+        let zeroes_ahead = if preallocates { log_rng.pick(&[1, 8, 64]) * 4096 } else { 0 };
+        let mut journal_rng = Rng::new(seed, 9);
+        let has_journal = mixture.is_none() && journal_rng.chance(300);
+        let journal = has_journal.then(|| journal_rng.pick(&[8, 64, 1024]) * 1024);
+        let journal_in_memory = journal_rng.chance(500);
+
+        let mut plan = Plan {
             seed,
             upgrades: rng.chance(300),
             models,
@@ -287,7 +315,7 @@ impl Plan {
             other_defaults: None,
             retention: Retention { max_checkpoints: 1 + rng.index(4), max_logs: 1 + rng.index(5) },
             weather: weather(&mut rng),
-            load: rng.pick(&[30, 100, 100, 300, 1000]) * Duration::from_millis(1) / flurry,
+            load: rng.pick(&[30, 100, 100, 300, 1000]) * Duration::from_millis(1) / load_factor,
             reads: Rng::new(seed, 12).pick(&[10, 10, 100, 1000]),
             writes: 1000,
             long_requests: rng.chance(400),
@@ -319,8 +347,14 @@ impl Plan {
         }
         .with_node()
         .with_recommendation(is_recommended);
-        let plan = if mixture.is_some() { plan.with_features() } else { plan }.with_defaults();
-        if pipelines { plan.with_long_tails() } else { plan }.with_durations()
+        if mixture.is_some() {
+            plan = plan.with_features();
+        }
+        plan = plan.with_defaults();
+        if has_long_tails {
+            plan = plan.with_long_tails();
+        }
+        plan.with_durations()
     }
 
     /// Cuts members off under load, while the others save checkpoints and delete their logs.
@@ -337,8 +371,11 @@ impl Plan {
             let node = rng.index(self.initial);
             let lasts = rng.between(delay, delay * 2);
             let isolate = Fault::Isolate { node, inbound: true, outbound: true, stop: Stop::Lose, lasts };
-            self.faults.extend([(at, isolate), (at + rng.between(delay, lasts), Fault::SaveState)]);
-            self.faults.extend(reconfigures.then(|| (at + rng.between(delay, lasts), Fault::Reconfigure)));
+            self.faults.push((at, isolate));
+            self.faults.push((at + rng.between(delay, lasts), Fault::SaveState));
+            if reconfigures {
+                self.faults.push((at + rng.between(delay, lasts), Fault::Reconfigure));
+            }
             at += lasts + rng.between(Duration::ZERO, delay);
         }
         self.faults.sort_by_key(|(at, _)| *at);
@@ -349,13 +386,18 @@ impl Plan {
     /// converge.
     pub(super) fn patience(&self) -> Duration {
         let timeout = LIVENESS_TIMEOUT + self.durations.checkpoint() * 10;
-        if self.models.contains(&true) {
+        if self.has_legacy() {
             // A legacy candidate whose Prepare cannot win gives up after 30 election delays [HARD-325].
             timeout + self.slowest_delay() * 45
         } else {
             // An election may need several long packets in a row.
             timeout + (self.copy_takes + self.long_packet_takes) * 10
         }
+    }
+
+    /// Whether any node begins as the model of the legacy library.
+    pub(super) fn has_legacy(&self) -> bool {
+        self.models.contains(&true)
     }
 
     /// The number of machines that may become members. A twin and a second set get further ones.
@@ -488,8 +530,8 @@ fn drawn_settings(rng: &mut Rng) -> Settings {
 }
 
 fn weather(rng: &mut Rng) -> Weather {
-    let rough = rng.chance(600);
-    let rate = |rng: &mut Rng, most: u64| if rough && rng.chance(600) { rng.below(most) } else { 0 };
+    let is_rough = rng.chance(600);
+    let rate = |rng: &mut Rng, limit: u64| if is_rough && rng.chance(600) { rng.below(limit) } else { 0 };
     Weather {
         delay: rng.between(Duration::from_micros(50), Duration::from_millis(10)),
         jitter: rng.between(Duration::ZERO, Duration::from_millis(20)),

@@ -26,11 +26,11 @@ code is then 1. It is also 1 when more runs need an excuse than the ceilings of 
 /// `rsl-sim --seed 1 --log full | head`.
 macro_rules! println {
     ($($text:tt)*) => {
-        written(writeln!(io::stdout(), $($text)*))
+        exit_on_output_error(writeln!(io::stdout(), $($text)*))
     };
 }
 
-fn written(result: io::Result<()>) {
+fn exit_on_output_error(result: io::Result<()>) {
     if let Err(error) = result
         && error.kind() != io::ErrorKind::BrokenPipe
     {
@@ -91,7 +91,10 @@ fn parse() -> Option<Options> {
                     _ => return None,
                 };
             }
-            "--log" => options.log = (arguments.next()? == "full").then_some(true)?,
+            "--log" => match arguments.next()?.as_str() {
+                "full" => options.log = true,
+                _ => return None,
+            },
             "--json" => options.json = true,
             "--keep-going" => options.keep_going = true,
             "--jobs" => options.jobs = arguments.next()?.parse().ok().filter(|jobs| *jobs > 0)?,
@@ -103,7 +106,7 @@ fn parse() -> Option<Options> {
     (!options.seeds.is_empty()).then_some(options)
 }
 
-const fn name(profile: Profile) -> &'static str {
+const fn profile_name(profile: Profile) -> &'static str {
     match profile {
         Profile::Ci => "ci",
         Profile::Nightly => "nightly",
@@ -148,47 +151,47 @@ fn main() -> ExitCode {
         summary(&outcomes, failures.len(), elapsed);
         summary_of_excuses(&outcomes, options.profile);
     }
-    let has_gaps = options.reach_all && !gaps(&outcomes).is_empty();
+    let has_gaps = options.reach_all && !unreached_branches(&outcomes).is_empty();
     let is_within_ceilings = above_ceiling(&outcomes, options.profile).is_empty();
     if failures.is_empty() && !has_gaps && is_within_ceilings { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Runs the seeds and passes their outcomes to `goes_on` in order, until it returns false.
-fn simulate_all(options: &Options, mut goes_on: impl FnMut(Outcome) -> bool) {
+/// Runs the seeds and passes their outcomes to `should_continue` in order, until it returns false.
+fn simulate_all(options: &Options, mut should_continue: impl FnMut(Outcome) -> bool) {
     if options.log {
         for seed in options.seeds.clone() {
-            if !goes_on(simulate(seed, options.profile, Some(&mut |line| println!("{line}")))) {
+            if !should_continue(simulate(seed, options.profile, Some(&mut |line| println!("{line}")))) {
                 return;
             }
         }
         return;
     }
     let next = AtomicU64::new(options.seeds.start);
-    let ended = AtomicBool::new(false);
-    let work = |done: mpsc::Sender<Outcome>| {
-        while !ended.load(Ordering::Relaxed) {
+    let is_cancelled = AtomicBool::new(false);
+    let work = |sender: mpsc::Sender<Outcome>| {
+        while !is_cancelled.load(Ordering::Relaxed) {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if !options.seeds.contains(&seed) || done.send(simulate(seed, options.profile, None)).is_err() {
+            if !options.seeds.contains(&seed) || sender.send(simulate(seed, options.profile, None)).is_err() {
                 return;
             }
         }
     };
     thread::scope(|scope| {
-        let (done, outcomes) = mpsc::channel();
+        let (sender, outcomes) = mpsc::channel();
         for _ in 0..options.jobs {
-            let done = done.clone();
-            scope.spawn(|| work(done));
+            let sender = sender.clone();
+            scope.spawn(|| work(sender));
         }
-        drop(done);
+        drop(sender);
         // The threads finish in any order, so an outcome waits here until all lower seeds are reported.
-        let mut early = BTreeMap::new();
-        let mut due = options.seeds.start;
+        let mut unreported = BTreeMap::new();
+        let mut next_to_report = options.seeds.start;
         for outcome in outcomes {
-            early.insert(outcome.seed, outcome);
-            while let Some(outcome) = early.remove(&due) {
-                due += 1;
-                if !goes_on(outcome) {
-                    ended.store(true, Ordering::Relaxed);
+            unreported.insert(outcome.seed, outcome);
+            while let Some(outcome) = unreported.remove(&next_to_report) {
+                next_to_report += 1;
+                if !should_continue(outcome) {
+                    is_cancelled.store(true, Ordering::Relaxed);
                     return;
                 }
             }
@@ -197,9 +200,9 @@ fn simulate_all(options: &Options, mut goes_on: impl FnMut(Outcome) -> bool) {
 }
 
 /// The command that replays a seed, event for event.
-fn replay(seed: u64, profile: Profile) -> String {
+fn replay_command(seed: u64, profile: Profile) -> String {
     let simulator = "cargo run --profile checked --package rsl-sim --";
-    format!("{simulator} --seed {seed} --profile {} --log full", name(profile))
+    format!("{simulator} --seed {seed} --profile {} --log full", profile_name(profile))
 }
 
 /// The faults that a failing seed needs. `None` with `--no-shrink`, or if the search fails.
@@ -211,7 +214,7 @@ fn explain(outcome: &Outcome, options: &Options) {
     let Some(violation) = &outcome.violation else { return };
     println!("seed {}: {violation}", outcome.seed);
     println!("  trace: {:016x}", outcome.trace);
-    println!("  replay: {}", replay(outcome.seed, options.profile));
+    println!("  replay: {}", replay_command(outcome.seed, options.profile));
     if let Some(faults) = needed_faults(outcome.seed, options) {
         println!("  faults that are needed: {}", if faults.is_empty() { "none" } else { "" });
         for fault in faults {
@@ -231,7 +234,7 @@ fn cpu_time() -> Option<Duration> {
     Some(Duration::from_millis((ticks()? + ticks()?) * 10))
 }
 
-fn simulated(outcomes: &[Outcome]) -> Duration {
+fn simulated_time(outcomes: &[Outcome]) -> Duration {
     outcomes.iter().map(|outcome| outcome.simulated).sum()
 }
 
@@ -250,14 +253,14 @@ fn totals(outcomes: &[Outcome]) -> Vec<(&'static str, u64)> {
 }
 
 /// The rare branches, each with the number of seeds that reach it.
-fn rare(outcomes: &[Outcome]) -> impl Iterator<Item = (RareBranch, usize)> {
+fn seeds_per_branch(outcomes: &[Outcome]) -> impl Iterator<Item = (RareBranch, usize)> {
     let seeds = |index: usize| outcomes.iter().filter(|outcome| outcome.rare[index] > 0).count();
     RareBranch::ALL.iter().enumerate().map(move |(index, branch)| (*branch, seeds(index)))
 }
 
 /// The rare branches that no seed reaches: gaps of the generator.
-fn gaps(outcomes: &[Outcome]) -> Vec<RareBranch> {
-    rare(outcomes).filter(|(_, seeds)| *seeds == 0).map(|(branch, _)| branch).collect()
+fn unreached_branches(outcomes: &[Outcome]) -> Vec<RareBranch> {
+    seeds_per_branch(outcomes).filter(|(_, seeds)| *seeds == 0).map(|(branch, _)| branch).collect()
 }
 
 /// The excuses that were needed, each with the number of its runs.
@@ -293,7 +296,7 @@ fn summary_of_excuses(outcomes: &[Outcome], profile: Profile) {
 }
 
 /// A hash over the trace hashes of all seeds.
-fn trace(outcomes: &[Outcome]) -> u64 {
+fn combined_trace(outcomes: &[Outcome]) -> u64 {
     outcomes.iter().fold(0, |hash: u64, outcome| {
         (hash ^ outcome.trace).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(31)
     })
@@ -301,22 +304,23 @@ fn trace(outcomes: &[Outcome]) -> u64 {
 
 fn summary(outcomes: &[Outcome], failures: usize, elapsed: Duration) {
     let seconds = elapsed.as_secs_f64().max(0.001);
-    let simulated = simulated(outcomes).as_secs_f64();
+    let simulated = simulated_time(outcomes).as_secs_f64();
     println!(
         "{} seeds, {failures} failed, trace {:016x}; {:.1} s, {:.0} seeds and {:.1} simulated hours per CPU minute",
         outcomes.len(),
-        trace(outcomes),
+        combined_trace(outcomes),
         seconds,
         outcomes.len() as f64 * 60.0 / seconds,
         simulated / 60.0 / seconds,
     );
     let totals: Vec<_> = totals(outcomes).iter().map(|(name, count)| format!("{name} {count}")).collect();
     println!("{}", totals.join(", "));
-    let reached: Vec<_> = rare(outcomes).map(|(branch, seeds)| format!("{branch:?} {seeds}")).collect();
+    let reached: Vec<_> =
+        seeds_per_branch(outcomes).map(|(branch, seeds)| format!("{branch:?} {seeds}")).collect();
     println!("seeds that reach a rare branch: {}", reached.join(", "));
-    let gaps: Vec<_> = gaps(outcomes).iter().map(|branch| format!("{branch:?}")).collect();
-    if !gaps.is_empty() {
-        println!("no seed reaches: {}", gaps.join(", "));
+    let unreached: Vec<_> = unreached_branches(outcomes).iter().map(|branch| format!("{branch:?}")).collect();
+    if !unreached.is_empty() {
+        println!("no seed reaches: {}", unreached.join(", "));
     }
 }
 
@@ -341,7 +345,7 @@ fn json(outcomes: &[Outcome], failures: &[Outcome], options: &Options, elapsed: 
                 outcome.trace,
                 quote(violation.rule),
                 quote(&violation.text),
-                quote(&replay(outcome.seed, options.profile)),
+                quote(&replay_command(outcome.seed, options.profile)),
                 faults.join(",")
             ))
         })
@@ -351,19 +355,25 @@ fn json(outcomes: &[Outcome], failures: &[Outcome], options: &Options, elapsed: 
     let excused: Vec<_> = excuses(outcomes).map(|(excuse, runs)| format!("\"{excuse:?}\":{runs}")).collect();
     let above: Vec<_> =
         above_ceiling(outcomes, options.profile).iter().map(|scope| format!("\"{scope:?}\"")).collect();
+    let has_gaps = options.reach_all && !unreached_branches(outcomes).is_empty();
+    let is_ok = failures.is_empty() && above.is_empty() && !has_gaps;
     format!(
         "{{\"ok\":{},\"profile\":{},\"seeds\":{},\"trace\":\"{:016x}\",\"seconds\":{:.3},\"simulated_seconds\":{:.3},\"simulated_hours_per_cpu_minute\":{:.1},\"counts\":{{{}}},\"excuses\":{{{}}},\"above_ceiling\":[{}],\"unreached\":[{}],\"failures\":[{}]}}",
-        failures.is_empty() && above.is_empty() && (!options.reach_all || gaps(outcomes).is_empty()),
-        quote(name(options.profile)),
+        is_ok,
+        quote(profile_name(options.profile)),
         outcomes.len(),
-        trace(outcomes),
+        combined_trace(outcomes),
         elapsed.as_secs_f64(),
-        simulated(outcomes).as_secs_f64(),
-        simulated(outcomes).as_secs_f64() / 60.0 / elapsed.as_secs_f64().max(0.001),
+        simulated_time(outcomes).as_secs_f64(),
+        simulated_time(outcomes).as_secs_f64() / 60.0 / elapsed.as_secs_f64().max(0.001),
         counts.join(","),
         excused.join(","),
         above.join(","),
-        gaps(outcomes).iter().map(|branch| format!("\"{branch:?}\"")).collect::<Vec<_>>().join(","),
+        unreached_branches(outcomes)
+            .iter()
+            .map(|branch| format!("\"{branch:?}\""))
+            .collect::<Vec<_>>()
+            .join(","),
         failed.join(",")
     )
 }

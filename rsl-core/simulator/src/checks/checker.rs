@@ -47,35 +47,35 @@ type Check = Result<(), Violation>;
 
 /// A record on its way to the disk.
 #[derive(Debug)]
-struct Pending {
+struct PendingRecord {
     seq: AppendSeq,
     record: Record,
-    /// A proposal of this replica.
-    own: bool,
+    is_own_proposal: bool,
 }
 
 /// What is known of one replica, across its restarts.
 #[derive(Debug, Default)]
-struct Facts {
-    pending: VecDeque<Pending>,
+struct ReplicaFacts {
+    pending: VecDeque<PendingRecord>,
     /// Vote records known to be durable.
     durable: BTreeSet<(Decree, Ballot)>,
     /// The durable votes that no linked vote has replaced.
-    kept: BTreeSet<(Decree, Ballot)>,
+    unreplaced: BTreeSet<(Decree, Ballot)>,
     /// The highest ballot known to be durable.
     promised: Ballot,
-    /// The newest vote in the log, with its value.
-    held: (Position, u64),
+    /// The newest vote in the log.
+    last_appended: Position,
     /// Values of the votes of this replica by position.
     values: BTreeMap<(Decree, Ballot), u64>,
     /// The durable votes that are linked to the one before, each with its configuration.
     linked: BTreeMap<(Decree, Ballot), u32>,
     /// The highest ballot that the replica has promised or acknowledged.
-    spoken: Ballot,
-    /// The newest vote that the replica has acknowledged, whether that vote was linked, and its
-    /// configuration.
+    announced_ballot: Ballot,
+    /// The newest vote that the replica has acknowledged.
     acked: Position,
+    /// That vote is linked to the one before it.
     acked_linked: bool,
+    /// The configuration of that vote.
     acked_in: u32,
     /// The number and size of a configuration that the replica has entered. For a legacy replica, the check
     /// waits for its appends.
@@ -87,26 +87,45 @@ struct Facts {
     has_voted: bool,
     /// After a loss of data: the last decree that was chosen with the replica's help. Its next
     /// acknowledgement resets this.
-    owed: Decree,
-    /// After a loss of data: the configuration of the last lost acknowledgement, and the nodes whose status
-    /// has arrived since.
-    forgot_in: u32,
+    helped_choose: Decree,
+    /// After a loss of data: the configuration of the last lost acknowledgement.
+    lost_configuration: u32,
+    /// The nodes whose status has arrived since that loss.
     heard: BTreeSet<usize>,
     /// The last chosen decree at the time of that loss.
-    forgot_at: Decree,
+    chosen_at_loss: Decree,
     /// The last proposed decree at that time, and the highest ballot that the replica has forgotten.
     forgot_through: Position,
 }
 
-impl Facts {
+impl ReplicaFacts {
+    /// Checks that a vote may follow the last one in the log [PROTO-18] [V7-12].
+    fn check_append(&self, node: usize, vote: &Vote) -> Check {
+        let last = self.last_appended;
+        let position = vote.position();
+        let begins_configuration = last.ballot == Ballot::EMPTY;
+        let may_follow = begins_configuration || vote.is_linked() || position.is_next(&last);
+        if !may_follow {
+            return Err(Violation::new("PROTO-18", format!("node {node} logs {position} behind {last}")));
+        }
+
+        let acked = self.acked;
+        let replaces_acked_vote = vote.is_linked() && last == acked && vote.decree() < acked.decree;
+        if replaces_acked_vote && vote.ballot() <= acked.ballot {
+            let text = format!("node {node} replaces {acked}, which it has acknowledged, by {position}");
+            return Err(Violation::new("V7-12", text));
+        }
+        Ok(())
+    }
+
     /// Records that a vote is durable.
     fn keep(&mut self, vote: &Vote) {
         if vote.is_linked() {
             // A linked vote replaces all votes from its decree on.
-            self.kept.split_off(&(vote.decree(), Ballot::EMPTY));
+            self.unreplaced.split_off(&(vote.decree(), Ballot::EMPTY));
             self.linked.insert((vote.decree(), vote.ballot()), vote.header().configuration);
         }
-        self.kept.insert((vote.decree(), vote.ballot()));
+        self.unreplaced.insert((vote.decree(), vote.ballot()));
         self.durable.insert((vote.decree(), vote.ballot()));
     }
 }
@@ -126,7 +145,7 @@ pub(crate) struct Checker {
     is_mixed_up: bool,
     /// The clients of a service on the core of `Replicated`.
     pub(crate) population: Population,
-    facts: Vec<Facts>,
+    facts: Vec<ReplicaFacts>,
     /// Requests acknowledged to clients.
     acknowledged: Vec<Vec<u8>>,
     /// How many forwarded requests have found the queue of the primary full.
@@ -139,7 +158,7 @@ pub(crate) struct Checker {
     /// The highest decree that a client has got an answer from.
     pub(crate) answered: Decree,
     /// Which nodes run the model of the legacy library at present.
-    models: Vec<bool>,
+    is_legacy: Vec<bool>,
     /// Cookies that a legacy replica delivered twice.
     pub(crate) doubled: u64,
     /// Restarts of legacy replicas that would have forgotten a promise or a vote, or that fail an assertion.
@@ -150,12 +169,12 @@ pub(crate) struct Checker {
 
 impl Checker {
     pub(crate) fn is_legacy(&self, node: usize) -> bool {
-        self.models[node]
+        self.is_legacy[node]
     }
 
     /// Switches a node between the legacy model and this library.
     pub(crate) fn swap(&mut self, node: usize) {
-        self.models[node] ^= true;
+        self.is_legacy[node] = !self.is_legacy[node];
     }
 
     pub(crate) const fn is_mixed_up(&self) -> bool {
@@ -175,8 +194,8 @@ impl Checker {
     }
 
     pub(crate) fn add_machine(&mut self, is_legacy: bool) {
-        self.facts.push(Facts::default());
-        self.models.push(is_legacy);
+        self.facts.push(ReplicaFacts::default());
+        self.is_legacy.push(is_legacy);
     }
 
     pub(crate) fn new(configuration: &Configuration, seed: u64, has_slips: bool) -> Checker {
@@ -197,7 +216,7 @@ impl Checker {
             refused: Vec::new(),
             aborted: 0,
             answered: Decree::ZERO,
-            models: Vec::new(),
+            is_legacy: Vec::new(),
             doubled: 0,
             forgotten: 0,
             repaired: 0,
@@ -240,70 +259,69 @@ impl Checker {
 
     /// The decree of the newest durable vote of a replica.
     fn newest_durable(&self, node: usize) -> Decree {
-        self.facts[node].kept.last().map_or(Decree::ZERO, |(decree, _)| *decree)
+        self.facts[node].unreplaced.last().map_or(Decree::ZERO, |(decree, _)| *decree)
     }
 
     /// Checks a replica that tells others that its log ends at `decree`: the log must include all that was
     /// chosen with its help.
-    fn speaks_for(&self, node: usize, decree: Decree) -> Check {
-        let owed = self.facts[node].owed;
-        if decree < owed && !self.is_mixed_up {
-            let text = format!("node {node} votes or answers with {decree}; {owed} was chosen with its help");
+    fn check_log_end(&self, node: usize, decree: Decree) -> Check {
+        let helped_choose = self.facts[node].helped_choose;
+        if decree < helped_choose && !self.is_mixed_up {
+            let text = format!(
+                "node {node} votes or answers with {decree}; {helped_choose} was chosen with its help"
+            );
             return Err(Violation::new("HARD-395", text));
         }
         Ok(())
     }
 
-    /// Checks a record that a replica appends. `own` says that it is a vote which the replica itself
-    /// proposes.
-    pub(crate) fn appended(&mut self, node: usize, seq: AppendSeq, record: &Record, own: bool) -> Check {
+    /// Checks a record that a replica appends.
+    pub(crate) fn appended(
+        &mut self,
+        node: usize,
+        seq: AppendSeq,
+        record: &Record,
+        is_own_proposal: bool,
+    ) -> Check {
         let facts = &mut self.facts[node];
-        if let Record::Vote(vote) = record {
-            let is_next = vote.is_linked() || vote.position().is_next(&facts.held.0);
-            if !is_next && facts.held.0.ballot != Ballot::EMPTY {
-                let text = format!("node {node} logs {} behind {}", vote.position(), facts.held.0);
-                return Err(Violation::new("PROTO-18", text));
+        match record {
+            Record::Vote(vote) => {
+                facts.check_append(node, vote)?;
+                facts.last_appended = vote.position();
+                facts.values.insert((vote.decree(), vote.ballot()), value_of(vote));
+                if is_own_proposal && !self.is_mixed_up {
+                    self.acknowledge_as_sole_legacy_member(node, vote.header().configuration)?;
+                    self.history.proposed(vote)?;
+                }
             }
-            let acked = facts.acked;
-            let replaces = vote.is_linked() && vote.decree() < acked.decree && facts.held.0 == acked;
-            if replaces && vote.ballot() <= acked.ballot {
-                let text = format!(
-                    "node {node} replaces {acked}, which it has acknowledged, by {}",
-                    vote.position()
-                );
-                return Err(Violation::new("V7-12", text));
-            }
-            let value = value_of(vote);
-            facts.held = (vote.position(), value);
-            facts.values.insert((vote.decree(), vote.ballot()), value);
-            if own && !self.is_mixed_up {
-                self.settle_sole(node, vote.header().configuration)?;
-                self.history.proposed(vote)?;
-            }
-        }
-        if let Record::Decision(header) = record {
             // The next vote begins a new configuration.
-            let facts = &mut self.facts[node];
-            facts.held = (Position::new(header.decree.next(), Ballot::EMPTY), 0);
+            Record::Decision(header) => {
+                facts.last_appended = Position::new(header.decree.next(), Ballot::EMPTY);
+            }
+            Record::Prepare(_) => {}
         }
-        self.facts[node].pending.push_back(Pending { seq, record: record.clone(), own });
+        self.facts[node].pending.push_back(PendingRecord { seq, record: record.clone(), is_own_proposal });
         Ok(())
     }
 
     /// Counts the pending votes of a sole legacy member as acknowledged. It waits for each write, so it may
     /// propose twice in a turn.
-    fn settle_sole(&mut self, node: usize, configuration: u32) -> Check {
-        if !self.models[node] || self.history.majority(configuration) > 1 {
+    fn acknowledge_as_sole_legacy_member(&mut self, node: usize, configuration: u32) -> Check {
+        if !self.is_legacy[node] || self.history.majority(configuration) > 1 {
             return Ok(());
         }
-        let own = self.facts[node].pending.iter().filter(|pending| pending.own);
-        let keys: Vec<Key> = own
-            .filter_map(|pending| match &pending.record {
-                Record::Vote(vote) => Some(Key::of(vote)),
-                Record::Prepare(_) | Record::Decision(_) => None,
-            })
-            .collect();
-        keys.into_iter().try_for_each(|key| self.acked(node, key))
+        let mut proposals = Vec::new();
+        for pending in &self.facts[node].pending {
+            if pending.is_own_proposal
+                && let Record::Vote(vote) = &pending.record
+            {
+                proposals.push(Key::of(vote));
+            }
+        }
+        for key in proposals {
+            self.acked(node, key)?;
+        }
+        Ok(())
     }
 
     /// Records that the appends up to `through` are on stable storage.
@@ -313,7 +331,7 @@ impl Checker {
             facts.promised = facts.promised.max(pending.record.position().ballot);
             if let Record::Vote(vote) = &pending.record {
                 facts.keep(vote);
-                if pending.own {
+                if pending.is_own_proposal {
                     self.acked(node, Key::of(vote))?;
                 }
             }
@@ -331,8 +349,11 @@ impl Checker {
     /// them within the turn.
     fn check_entered(&mut self, node: usize) -> Check {
         let facts = &mut self.facts[node];
-        let waits = self.models[node] && !facts.pending.is_empty();
-        match facts.entered.take_if(|_| !waits && !self.is_mixed_up) {
+        let awaits_appends = self.is_legacy[node] && !facts.pending.is_empty();
+        if awaits_appends || self.is_mixed_up {
+            return Ok(());
+        }
+        match facts.entered.take() {
             Some((number, members)) => self.history.entered(number, members),
             None => Ok(()),
         }
@@ -341,13 +362,13 @@ impl Checker {
     /// Checks and records that a node counts towards a vote's majority: it has acknowledged the vote, or has
     /// proposed it and made it durable.
     fn acked(&mut self, node: usize, key: Key) -> Check {
-        self.speaks_for(node, self.newest_durable(node))?;
+        self.check_log_end(node, self.newest_durable(node))?;
         if !self.is_mixed_up {
-            self.check_return(node, key.configuration)?;
+            self.check_first_vote_after_loss(node, key.configuration)?;
         }
         let facts = &mut self.facts[node];
         facts.has_voted = true;
-        facts.owed = Decree::ZERO;
+        facts.helped_choose = Decree::ZERO;
         let value = facts.values.get(&(key.decree, key.ballot)).copied();
         let Some(value) = value else {
             return Err(Violation::new("PROTO-16", format!("node {node} acknowledges {key:?} unseen")));
@@ -356,7 +377,7 @@ impl Checker {
         facts.acked_in = key.configuration;
         facts.acked_linked =
             facts.linked.contains_key(&(key.decree, key.ballot)) || self.history.is_linked(&key);
-        facts.spoken = facts.spoken.max(key.ballot);
+        facts.announced_ballot = facts.announced_ballot.max(key.ballot);
         if self.is_mixed_up {
             return Ok(());
         }
@@ -463,38 +484,39 @@ impl Checker {
         request: Option<&[u8]>,
         decree: Decree,
     ) -> Check {
-        let before = self.end(node, token)?;
-        if decree <= before && !self.is_mixed_up {
-            let text =
-                format!("token {token} of node {node} is executed in {decree}, submitted after {before}");
+        let answered_before = self.close_request(node, token)?;
+        if decree <= answered_before && !self.is_mixed_up {
+            let text = format!(
+                "token {token} of node {node} is executed in {decree}, submitted after {answered_before}"
+            );
             return Err(Violation::new("linearizability", text));
         }
         self.answered = self.answered.max(decree);
-        let number = format!("request {token} ");
-        if request.map(payload_of).is_some_and(|request| {
-            request.starts_with(b"request ") && !request.starts_with(number.as_bytes())
-        }) {
-            return Err(Violation::new(
-                "DEC-12",
-                format!("token {token} of node {node} comes with another request"),
-            ));
+
+        let Some(request) = request else { return Ok(()) };
+        let payload = payload_of(request);
+        let names_a_token = payload.starts_with(b"request ");
+        let names_this_token = payload.starts_with(format!("request {token} ").as_bytes());
+        if names_a_token && !names_this_token {
+            let text = format!("token {token} of node {node} comes with another request");
+            return Err(Violation::new("DEC-12", text));
         }
-        self.acknowledged.extend(request.map(<[u8]>::to_vec));
+        self.acknowledged.push(request.to_vec());
         Ok(())
     }
 
     pub(crate) fn aborted(&mut self, node: usize, token: u64) -> Check {
         self.aborted += 1;
-        self.end(node, token).map(|_| ())
+        self.close_request(node, token).map(|_| ())
     }
 
     /// Closes a request, which must be open. Returns the highest decree that had been answered when it was
     /// submitted.
-    fn end(&mut self, node: usize, token: u64) -> Result<Decree, Violation> {
+    fn close_request(&mut self, node: usize, token: u64) -> Result<Decree, Violation> {
         if let Some(before) = self.facts[node].tokens.remove(&token) {
             return Ok(before);
         }
-        if self.models[node] {
+        if self.is_legacy[node] {
             // A legacy replica can abort a request, and still execute it when it wins again [HARD-331].
             self.doubled += 1;
             self.excuses.add(Excuse::LegacyBug, "DEC-12");
@@ -505,12 +527,15 @@ impl Checker {
 
     /// Checks that a replica leaves no request open after an orderly stop [PROTO-168].
     pub(crate) fn ended(&mut self, node: usize) -> Check {
-        let left = std::mem::take(&mut self.facts[node].tokens);
-        match left.first_key_value() {
+        let open_requests = std::mem::take(&mut self.facts[node].tokens);
+        match open_requests.first_key_value() {
             None => Ok(()),
             Some((token, _)) => Err(Violation::new(
                 "PROTO-168",
-                format!("node {node} ended without a word about token {token} and {} in all", left.len()),
+                format!(
+                    "node {node} ended without a word about token {token} and {} in all",
+                    open_requests.len()
+                ),
             )),
         }
     }
@@ -528,8 +553,8 @@ impl Checker {
         } else if executed < self.answered {
             return Ok(false);
         }
-        let told = self.history.is_state_after(executed, digest);
-        told.map_err(|text| Violation::new("PROTO-183", format!("a read at node {node}: {text}")))?;
+        let checked = self.history.is_state_after(executed, digest);
+        checked.map_err(|text| Violation::new("PROTO-183", format!("a read at node {node}: {text}")))?;
         self.answered = executed;
         Ok(true)
     }

@@ -21,8 +21,9 @@ const MAX_REPORT_GAP_MICROS: u64 = 13_000_000;
 pub(crate) struct Examination {
     node: usize,
     task: Task,
-    /// When the task was set, and when it was last given to the member.
+    /// When the time limit of the task began.
     since: Instant,
+    /// When the task was last given to the member.
     given_at: Option<Instant>,
     /// The last chosen decree when the task was set.
     chosen: Decree,
@@ -70,35 +71,32 @@ impl World<'_> {
         let primary = self.open().last()?.node;
         let status = self.nodes[primary].process.as_ref()?.node.status();
         let is_excused = self.is_legacy(node) || self.nodes[node].is_stranded;
+        if is_excused || !nodes_of(&status.state_members).contains(&node) {
+            return Some(false);
+        }
         // Legacy primaries take no forwarded requests, and hand over to nobody.
-        let can_be_asked = !self.is_legacy(primary);
+        let is_primary_ours = !self.is_legacy(primary);
         // Version 1 has no primary cookie, in which forwarded requests travel.
-        let applies = match task {
+        let takes_forwarded = is_primary_ours && status.version.has_primary_cookie();
+        Some(match task {
             Task::BeReady | Task::Read => true,
             Task::Report => status.version.has_primary_cookie(),
             // A primary has a backlog even if it cannot forward, and the next task would wait for it.
-            Task::EndRequests => can_be_asked && status.version.has_primary_cookie(),
-            Task::Forward => can_be_asked && self.can_forward(node) && status.version.has_primary_cookie(),
-            Task::TakeOver => can_be_asked && voters_of(&status.state_members).contains(&node),
-        };
-        Some(applies && !is_excused && nodes_of(&status.state_members).contains(&node))
+            Task::EndRequests => takes_forwarded,
+            Task::Forward => takes_forwarded && self.can_forward(node),
+            Task::TakeOver => is_primary_ours && voters_of(&status.state_members).contains(&node),
+        })
     }
 
     fn has_done(&self, examination: &Examination) -> bool {
         let Some(process) = &self.nodes[examination.node].process else { return false };
         match examination.task {
-            Task::BeReady => process.node.unready(process.clock.shows(self.now)).is_none(),
+            Task::BeReady => process.is_ready(self.now),
             Task::Report => {
+                let since = Instant(self.now.0.saturating_sub(MAX_REPORT_GAP_MICROS));
+                let takes_reports = |peer: &usize| !self.is_legacy(*peer) && self.end(*peer).is_some();
                 let peers = process.peers.iter().filter_map(|peer| node_of(peer.id));
-                let mut peers =
-                    peers.filter(|peer| !self.is_legacy(*peer) && self.nodes[*peer].process.is_some());
-                peers.all(|peer| {
-                    self.has_reported(
-                        examination.node,
-                        peer,
-                        Instant(self.now.0.saturating_sub(MAX_REPORT_GAP_MICROS)),
-                    )
-                })
+                peers.filter(takes_reports).all(|peer| self.has_reported(examination.node, peer, since))
             }
             Task::Read => {
                 examination.given_at.is_some() && process.reads.is_empty() && process.indexed_reads.is_empty()
@@ -131,6 +129,27 @@ impl World<'_> {
         Ok(())
     }
 
+    /// The time limit is tight where possible, because given enough time some lucky race admits almost any
+    /// member.
+    fn time_limit(&self, examination: &Examination) -> Duration {
+        // Deleted files are replaced only after the pause that follows a failed save [HARD-361].
+        let awaits_save = self.nodes[examination.node].slips.has_deleted_files();
+        let has_no_bound = self.plan.has_legacy() || examination.task == Task::EndRequests || awaits_save;
+        let base = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
+        let for_task = match examination.task {
+            // Secondaries notice a dead connection between them only at the next report [V7-43].
+            Task::Report => Duration::from_micros(MAX_REPORT_GAP_MICROS),
+            // After a start or a copy, readiness waits for a digest, which may be twenty digests
+            // away [V7-58].
+            Task::BeReady => self.plan.durations.digest * 20,
+            Task::Read | Task::EndRequests | Task::Forward | Task::TakeOver => Duration::ZERO,
+        };
+        // On a slow link, the requests that have piled up may make many long votes.
+        let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
+        let for_long_votes = self.plan.long_packet_takes * u32::try_from(votes.min(100)).unwrap_or(0);
+        base + for_task + for_long_votes
+    }
+
     /// Moves on if the member has done its task. Otherwise fails if its time is up, or repeats the task.
     pub(crate) fn examine(&mut self, mut examination: Examination) -> Check {
         let Examination { node, task, since, given_at, .. } = examination;
@@ -154,23 +173,12 @@ impl World<'_> {
         let awaits_digest = task == Task::BeReady && self.plan.service.has_digest;
         let queued_at = if awaits_digest { 0..self.nodes.len() } else { node..node + 1 };
         let backlog: usize = queued_at.map(|node| self.checker.open_requests(node).count()).sum();
-        if (task == Task::EndRequests || awaits_digest) && backlog < examination.backlog {
+        let awaits_backlog = task == Task::EndRequests || awaits_digest;
+        if awaits_backlog && backlog < examination.backlog {
             self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
             return Ok(());
         }
-        // The time limit is tight where possible, because given enough time some lucky race admits almost any
-        // member. Deleted files are replaced only after the pause that follows a failed save [HARD-361].
-        let awaits_save = self.nodes[node].slips.has_deleted_files();
-        let has_no_bound = self.plan.models.contains(&true) || task == Task::EndRequests || awaits_save;
-        let bound = if has_no_bound { self.plan.patience() } else { self.time_bound(0) };
-        // Secondaries notice a dead connection between them only at the next report [V7-43].
-        let bound =
-            bound + Duration::from_micros(if task == Task::Report { MAX_REPORT_GAP_MICROS } else { 0 });
-        // After a start or a copy, readiness waits for a digest, which may be twenty digests away [V7-58].
-        let bound = bound + self.plan.durations.digest * if task == Task::BeReady { 20 } else { 0 };
-        // On a slow link, the requests that have piled up may make many long votes.
-        let votes = self.checker.history.last_chosen().0 - examination.chosen.0;
-        let bound = bound + self.plan.long_packet_takes * u32::try_from(votes.min(100)).unwrap_or(0);
+        let bound = self.time_limit(&examination);
         if self.now.since(since) > bound {
             return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
         }
@@ -178,9 +186,9 @@ impl World<'_> {
         // write.
         let interval =
             if task == Task::TakeOver { self.plan.slowest_delay() * 3 } else { self.time_bound(0) / 3 };
-        let is_due = given_at.is_none_or(|at| self.now.since(at) > interval);
+        let should_repeat = given_at.is_none_or(|at| self.now.since(at) > interval);
         if let Some(end) = self.end(node)
-            && is_due
+            && should_repeat
         {
             self.give_task(end, &mut examination)?;
         }

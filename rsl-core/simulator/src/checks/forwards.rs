@@ -14,7 +14,7 @@ use crate::world::{Check, World};
 use rsl_core_node::{Action, NodeEvent};
 use rsl_core_protocol::engine::Fate;
 use rsl_core_protocol::types::{Ballot, Decree};
-use rsl_core_protocol::wire::{Header, Kind, Named, Placement};
+use rsl_core_protocol::wire::{Header, Kind, Message, Named, Placement};
 
 /// What one process has forwarded in its present term.
 #[derive(Debug, Default)]
@@ -29,7 +29,39 @@ pub(crate) struct Forwards {
 
 impl Forwards {
     fn is_of_term(&self, header: &Header) -> bool {
-        header.configuration == self.term.0 && header.ballot.id == self.term.1.id
+        let (configuration, promised) = self.term;
+        header.configuration == configuration && header.ballot.id == promised.id
+    }
+
+    /// Records a message, if it forwards a batch in this term.
+    fn note_sent(&mut self, message: &Message) {
+        if message.kind() == Kind::Forward
+            && let Named::Forward(header, batch) = message.clone().into()
+            && self.is_of_term(&header)
+        {
+            self.unplaced.insert((batch.id.run, batch.id.number), batch.requests);
+        }
+    }
+
+    /// Records the place of some batches. It counts only if it arrives before the commit of its decree.
+    fn note_placement(&mut self, placement: Placement, last_committed: Decree) {
+        for (id, _) in placement.batches {
+            let Some(requests) = self.unplaced.remove(&(id.run, id.number)) else { continue };
+            if placement.decree > last_committed {
+                self.placed.entry(placement.decree).or_default().extend(requests);
+            }
+        }
+    }
+
+    /// Removes and returns the requests whose decree is committed.
+    fn take_committed(&mut self, last_committed: Decree) -> Vec<Bytes> {
+        let mut requests = Vec::new();
+        while let Some(oldest) = self.placed.first_entry()
+            && *oldest.key() <= last_committed
+        {
+            requests.extend(oldest.remove());
+        }
+        requests
     }
 
     /// Whether the process knows the place of a request in a decree after this one.
@@ -68,26 +100,16 @@ impl World<'_> {
         if forwards.term != term {
             *forwards = Forwards { term, ..Forwards::default() };
         }
-        // The requests whose decree was committed in this turn must be answered.
-        let mut owed = Vec::new();
-        while let Some(first) = forwards.placed.first_entry().filter(|first| *first.key() <= engine.passed())
-        {
-            owed.extend(first.remove());
-        }
-        // Record the new batches, and check that none of those requests ends as unknown before its timeout.
+        let committed = forwards.take_committed(engine.passed());
         for action in actions {
             match action {
-                Action::Send(_, message) if message.kind() == Kind::Forward => {
-                    if let Named::Forward(header, batch) = message.clone().into()
-                        && forwards.is_of_term(&header)
-                    {
-                        forwards.unplaced.insert((batch.id.run, batch.id.number), batch.requests);
-                    }
-                }
+                Action::Send(_, message) => forwards.note_sent(message),
+                // A committed request must get its answer, unless its timeout has passed.
                 Action::GiveBack(writes) => {
                     for (write, fate) in writes {
                         let is_in_time = write.until > process.clock.shows(self.now);
-                        if *fate == Fate::Unknown && is_in_time && owed.contains(&write.payload) {
+                        let is_owed_answer = is_in_time && committed.contains(&write.payload);
+                        if *fate == Fate::Unknown && is_owed_answer {
                             let text = format!(
                                 "node {} has no answer for token {} under an unchanged primary",
                                 end.node, write.token.0
@@ -99,15 +121,9 @@ impl World<'_> {
                 _ => {}
             }
         }
-        // A place counts only if it has arrived before the commit of its decree.
-        for (header, Placement { decree, batches, .. }) in placements {
-            for (id, _) in batches {
-                if forwards.is_of_term(&header)
-                    && let Some(requests) = forwards.unplaced.remove(&(id.run, id.number))
-                    && decree > engine.passed()
-                {
-                    forwards.placed.entry(decree).or_default().extend(requests);
-                }
+        for (header, placement) in placements {
+            if forwards.is_of_term(&header) {
+                forwards.note_placement(placement, engine.passed());
             }
         }
         Ok(())

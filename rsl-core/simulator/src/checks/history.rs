@@ -47,7 +47,7 @@ struct Proposal {
     /// Fingerprint of all its bytes [PROTO-6].
     bytes: u64,
     /// The vote to which this one is linked. Choosing this vote chooses that one too [V7-14].
-    before: Option<Key>,
+    linked_to: Option<Key>,
     /// The members that the vote proposes. Once chosen, such a vote ends its configuration [PROTO-23].
     reconfigures: Option<Arc<MemberSet>>,
     acks: BTreeSet<MemberId>,
@@ -142,7 +142,7 @@ impl History {
 
     /// Whether the vote at this position is linked to the one before it.
     pub(crate) fn is_linked_at(&self, position: Position) -> bool {
-        self.proposals_at(position).any(|proposal| proposal.before.is_some())
+        self.proposals_at(position).any(|proposal| proposal.linked_to.is_some())
     }
 
     /// Whether the vote at this position changes the members.
@@ -195,80 +195,101 @@ impl History {
         let key = Key::of(vote);
         let value = value_of(vote);
         let bytes = checksum(vote.encoded());
-        // A sole member may replace a proposal that it had not logged before it ended, because nobody has
-        // seen that proposal.
-        let sole = self.majority(key.configuration) == 1;
-        if let Some(known) = self.proposals.get_mut(&key) {
-            if sole && known.abandoned && known.acks.is_empty() {
-                known.value = value;
-                known.bytes = bytes;
-                known.reconfigures = vote.reconfiguration().cloned();
-                known.abandoned = false;
+        let is_sole_member = self.majority(key.configuration) == 1;
+        if let Some(earlier) = self.proposals.get_mut(&key) {
+            // A sole member may replace a proposal that it had not logged before it ended, because nobody has
+            // seen that proposal.
+            let is_unseen = earlier.abandoned && earlier.acks.is_empty();
+            if is_sole_member && is_unseen {
+                earlier.value = value;
+                earlier.bytes = bytes;
+                earlier.reconfigures = vote.reconfiguration().cloned();
+                earlier.abandoned = false;
             }
-            if known.value != value || known.bytes != bytes {
+            if earlier.value != value || earlier.bytes != bytes {
                 return Err(Violation::new("PROTO-6", format!("two votes for {key:?}")));
             }
             return Ok(());
         }
-        // With several votes in flight, a deposed primary may propose past the decree at which a later
-        // primary has ended the configuration.
-        let is_deposed =
-            |end| vote.is_linked() && self.chosen.get(end).is_some_and(|end| key.ballot < end.under.ballot);
-        if let Some(end) =
-            self.ends.get(&key.configuration).filter(|end| key.decree > **end && !is_deposed(*end))
-        {
-            return Err(Violation::new("PROTO-23", format!("{key:?} is behind the end at {end}")));
-        }
-        let previous = key.configuration.checked_sub(1).and_then(|number| self.ends.get(&number));
-        if let Some(end) = previous.filter(|end| key.decree <= **end) {
-            return Err(Violation::new("PROTO-23", format!("{key:?} is not behind {end}")));
-        }
-        // A ballot proposes consecutive decrees. Without pipelining, each waits until the last is chosen.
-        match self.ballots.get_mut(&(key.configuration, key.ballot)) {
-            None => {
-                self.ballots.insert((key.configuration, key.ballot), (key.decree, key.decree));
-            }
-            Some((_, last)) if key.decree.follows(*last) => {
-                let before = Key { decree: *last, ..key };
-                *last = key.decree;
-                if !vote.is_linked() && !self.is_chosen(&before) {
-                    return Err(Violation::new(
-                        "PROTO-5",
-                        format!("{key:?} is proposed before {before:?} is chosen"),
-                    ));
-                }
-            }
-            Some((first, last)) => {
-                return Err(Violation::new(
-                    "PROTO-20",
-                    format!("{key:?} is proposed after {first}..={last}"),
-                ));
-            }
-        }
-        // A link must name a known proposal for the previous decree.
-        let before = vote.link().filter(|_| vote.is_linked()).and_then(|link| self.links.get(&link).copied());
-        if vote.is_linked() && before.is_none_or(|before| !key.decree.follows(before.decree)) {
-            return Err(Violation::new("V7-12", format!("{key:?} is linked to {before:?}")));
-        }
+
+        self.check_within_configuration(vote)?;
+        self.extend_ballot(vote)?;
+        let linked_to = self.linked_proposal(vote)?;
         self.links.insert(Link::to(vote), key);
         let reconfigures = vote.reconfiguration().cloned();
         let acks = BTreeSet::new();
         let forgotten = BTreeSet::new();
-        let proposal = Proposal { value, bytes, before, reconfigures, acks, forgotten, abandoned: false };
+        let proposal = Proposal { value, bytes, linked_to, reconfigures, acks, forgotten, abandoned: false };
         self.proposals.insert(key, proposal);
         Ok(())
+    }
+
+    /// Checks that the decree of a new proposal belongs to its configuration [PROTO-23].
+    fn check_within_configuration(&self, vote: &Vote) -> Result<(), Violation> {
+        let key = Key::of(vote);
+        if let Some(end) = self.ends.get(&key.configuration)
+            && key.decree > *end
+        {
+            // With several votes in flight, a deposed primary may propose past the decree at which a later
+            // primary has ended the configuration.
+            let is_deposed = self.chosen.get(end).is_some_and(|chosen| key.ballot < chosen.under.ballot);
+            let is_allowed = vote.is_linked() && is_deposed;
+            if !is_allowed {
+                return Err(Violation::new("PROTO-23", format!("{key:?} is behind the end at {end}")));
+            }
+        }
+        if let Some(previous) = key.configuration.checked_sub(1)
+            && let Some(end) = self.ends.get(&previous)
+            && key.decree <= *end
+        {
+            return Err(Violation::new("PROTO-23", format!("{key:?} is not behind {end}")));
+        }
+        Ok(())
+    }
+
+    /// Checks and records that a ballot proposes consecutive decrees. Without pipelining, each waits until
+    /// the last is chosen [PROTO-5] [PROTO-20].
+    fn extend_ballot(&mut self, vote: &Vote) -> Result<(), Violation> {
+        let key = Key::of(vote);
+        let Some((first, last)) = self.ballots.get_mut(&(key.configuration, key.ballot)) else {
+            self.ballots.insert((key.configuration, key.ballot), (key.decree, key.decree));
+            return Ok(());
+        };
+        if !key.decree.follows(*last) {
+            return Err(Violation::new("PROTO-20", format!("{key:?} is proposed after {first}..={last}")));
+        }
+        let previous = Key { decree: *last, ..key };
+        *last = key.decree;
+        if !vote.is_linked() && !self.is_chosen(&previous) {
+            let text = format!("{key:?} is proposed before {previous:?} is chosen");
+            return Err(Violation::new("PROTO-5", text));
+        }
+        Ok(())
+    }
+
+    /// The proposal to which a vote is linked. It must be a known one, for the previous decree [V7-12].
+    fn linked_proposal(&self, vote: &Vote) -> Result<Option<Key>, Violation> {
+        if !vote.is_linked() {
+            return Ok(None);
+        }
+        let key = Key::of(vote);
+        let linked = vote.link().and_then(|link| self.links.get(&link).copied());
+        if linked.is_some_and(|linked| key.decree.follows(linked.decree)) {
+            return Ok(linked);
+        }
+        Err(Violation::new("V7-12", format!("{key:?} is linked to {linked:?}")))
     }
 
     /// Records that a replica has ended, which abandons the proposals that it had not logged.
     pub(crate) fn ended(&mut self, owner: MemberId) {
         let unlogged =
             |key: &Key, proposal: &Proposal| key.ballot.member == owner && !proposal.acks.contains(&owner);
-        self.revise(|key, proposal| proposal.abandoned |= unlogged(key, proposal));
+        self.update_proposals(|key, proposal| proposal.abandoned |= unlogged(key, proposal));
     }
 
     /// Records that a replica has lost its disk, and with it its proposals and acknowledgements.
     pub(crate) fn forgotten(&mut self, member: MemberId) {
-        self.revise(|key, proposal| {
+        self.update_proposals(|key, proposal| {
             proposal.abandoned |= key.ballot.member == member;
             if proposal.acks.contains(&member) {
                 proposal.forgotten.insert(member);
@@ -277,7 +298,7 @@ impl History {
     }
 
     /// Applies `change` to every proposal, and drops the acknowledgements that can no longer count.
-    fn revise(&mut self, change: impl Fn(&Key, &mut Proposal)) {
+    fn update_proposals(&mut self, change: impl Fn(&Key, &mut Proposal)) {
         let configurations = &self.configurations;
         for (key, proposal) in &mut self.proposals {
             change(key, proposal);
@@ -289,7 +310,7 @@ impl History {
 
     /// Whether a vote is linked to the one before it.
     pub(crate) fn is_linked(&self, key: &Key) -> bool {
-        self.proposals.get(key).is_some_and(|proposal| proposal.before.is_some())
+        self.proposals.get(key).is_some_and(|proposal| proposal.linked_to.is_some())
     }
 
     /// Whether a vote was in flight past the end of its configuration. It is never chosen, so a replica may
@@ -329,17 +350,20 @@ impl History {
         }
         let majority = self.majority(key.configuration);
         let mut next = Some(key);
-        while let Some(at) = next.filter(|at| at.ballot == key.ballot)
-            && let Some(proposal) = self.proposals.get_mut(&at)
-            // Stop at a vote that the member has already acknowledged. Otherwise the cost is quadratic in the
-            // length of the window.
-            && (at == key || !proposal.is_held_by(member))
+        while let Some(current) = next
+            && current.ballot == key.ballot
+            && let Some(proposal) = self.proposals.get_mut(&current)
         {
+            // Stop at an earlier vote that the member has already acknowledged. Otherwise the cost is
+            // quadratic in the length of the window.
+            if current != key && proposal.is_held_by(member) {
+                break;
+            }
             proposal.acks.insert(member);
             proposal.forgotten.remove(&member);
-            next = proposal.before;
+            next = proposal.linked_to;
             if proposal.acks.len() >= majority {
-                self.choose(at)?;
+                self.choose(current)?;
             }
         }
         Ok(())
@@ -368,7 +392,7 @@ impl History {
                     return Err(Violation::new("PROTO-11", text));
                 }
             };
-            next = proposal.before;
+            next = proposal.linked_to;
         }
         Ok(())
     }
@@ -388,7 +412,7 @@ impl History {
                 return Err(Violation::new("PROTO-19", text));
             }
         }
-        let now = Executed { value, digest };
+        let result = Executed { value, digest };
         match self.executed.get(&decree) {
             None => {
                 let expected = self.last_executed();
@@ -396,7 +420,7 @@ impl History {
                     let text = format!("decree {decree} is executed first after {expected}");
                     return Err(Violation::new("PROTO-12", text));
                 }
-                self.executed.insert(decree, now);
+                self.executed.insert(decree, result);
                 // The library's own requests may occur twice, because no client makes their bytes unique.
                 for request in vote.requests().filter(|request| !is_of_library(request)) {
                     if let Some(before) = self.requests.insert(request.to_vec(), decree) {
@@ -406,7 +430,7 @@ impl History {
                 }
                 Ok(())
             }
-            Some(before) if *before == now => Ok(()),
+            Some(before) if *before == result => Ok(()),
             Some(before) => {
                 let text = format!("decree {decree} gives the state {digest:?}, before {:?}", before.digest);
                 Err(Violation::new("PROTO-12", text))

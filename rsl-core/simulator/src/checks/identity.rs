@@ -34,9 +34,13 @@ impl World<'_> {
 
     /// Connects a replica of this library to a peer, and retries until its greeting is sent.
     pub(crate) fn greet(&mut self, end: End, node: usize) {
-        let calls = self.peer_at(end, node).is_some()
-            && self.process(end).is_some_and(|process| process.identity.is_some());
-        if calls && !self.connect(end, node) {
+        let is_peer = self.peer_at(end, node).is_some();
+        let has_greeting = self.process(end).is_some_and(|process| process.identity.is_some());
+        if !is_peer || !has_greeting {
+            return;
+        }
+        let is_sent = self.connect(end, node);
+        if !is_sent {
             self.after(REDIAL_INTERVAL, Event::Greet(end, node));
         }
     }
@@ -57,7 +61,8 @@ impl World<'_> {
             return Ok(());
         }
         self.counts.settled += 1;
-        if *self.set_identity.get_or_insert(set) != set {
+        let first_identity = *self.set_identity.get_or_insert(set);
+        if set != first_identity {
             if !self.identity_is_lost {
                 return Err(Violation::new(
                     "V7-26",
@@ -67,7 +72,7 @@ impl World<'_> {
             // The members now belong to different sets, which is beyond the fault model.
             self.excuse(Excuse::NewIdentity, "V7-26");
             self.phase = Phase::Done;
-        } else if self.identity_is_lost && !self.plan.models.contains(&true) {
+        } else if self.identity_is_lost && !self.plan.has_legacy() {
             // In a set without legacy members, the loss is over once all have stored the identity again.
             let mut members =
                 self.checker.history.configurations().flat_map(|(.., members)| nodes_of(members));
@@ -79,11 +84,10 @@ impl World<'_> {
     /// Checks that the set has an identity before it acknowledges a request. A set with legacy members is
     /// exempt.
     pub(crate) fn check_identity_is_known(&self) -> Check {
-        if !self.is_mixed_up()
-            && self.checker.acknowledged() > 0
-            && self.set_identity.is_none()
-            && !self.plan.models.contains(&true)
-        {
+        if self.is_mixed_up() || self.plan.has_legacy() {
+            return Ok(());
+        }
+        if self.checker.acknowledged() > 0 && self.set_identity.is_none() {
             return Err(Violation::new(
                 "V7-26",
                 "a request is acknowledged in a history without an identity",

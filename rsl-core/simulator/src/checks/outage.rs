@@ -29,13 +29,14 @@ const MAX_COPY_TIME: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Outage {
     /// How many more outages follow this one.
-    faults: u64,
+    outages_left: u64,
     /// The outage lasts for this many more answers, and at least until `until`.
-    answers: u32,
+    answers_left: u32,
     until: Instant,
-    /// When the present pause in the answers began, and the set's progress at that time.
-    since: Instant,
-    before: Option<ProgressSample>,
+    /// When the present pause between two answers began.
+    pause_began_at: Instant,
+    /// The set's progress at that time.
+    progress_at_pause: Option<ProgressSample>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,52 +44,68 @@ struct ProgressSample {
     acknowledged: u64,
     chosen: Decree,
     copied: u64,
-    /// The requests of clients in the history, and those that a full queue has refused.
+    /// The requests of clients in the history.
     requests: usize,
-    busy: usize,
+    /// The requests that a full queue has refused.
+    refused: usize,
 }
 
 impl World<'_> {
     /// Whether the sound members that do not stay broken are a majority. Always false with legacy members,
     /// which have no time bound.
     pub(crate) fn has_sound_majority(&self) -> bool {
-        let counts =
+        let can_serve =
             |node| self.is_sound(node) && !self.nodes[node].is_stranded && !self.outside.contains(&node);
-        !self.plan.models.contains(&true) && self.has_majority(counts)
+        !self.plan.has_legacy() && self.has_majority(can_serve)
     }
 
     pub(crate) fn begin_outages(&mut self) {
-        let faults = if self.plan.loses_minority { self.rng.below(MAX_OUTAGES) } else { 0 };
-        self.begin_outage(faults);
+        let outages_left = if self.plan.loses_minority { self.rng.below(MAX_OUTAGES) } else { 0 };
+        self.begin_outage(outages_left);
     }
 
-    /// Breaks as many members as the set can spare, if the plan says so. `self.outside` lists them. `faults`
-    /// more outages follow.
-    fn begin_outage(&mut self, faults: u64) {
+    /// Breaks as many members as the set can spare, if the plan says so. `self.outside` lists them.
+    fn begin_outage(&mut self, outages_left: u64) {
+        self.choose_broken_members();
+
+        // The time limit begins when the other members have started and finished their pending work.
+        let must_start = |node: usize| self.nodes[node].process.is_none() && !self.outside.contains(&node);
+        let start_time = if (0..self.nodes.len()).any(must_start) { MAX_START_TIME } else { Duration::ZERO };
+        let begins_at = self.calm_at(|node| !self.outside.contains(&node)).max(self.now + start_time);
+
+        for node in self.outside.clone() {
+            self.counts.absent += 1;
+            self.break_for_good(node);
+        }
+        let delays = if self.outside.is_empty() { 0 } else { MIN_ELECTION_DELAYS };
+        self.phase = Phase::Outage(Outage {
+            outages_left,
+            answers_left: MIN_ANSWERS,
+            until: begins_at + self.plan.settings.election_delay * delays,
+            pause_began_at: begins_at,
+            progress_at_pause: None,
+        });
+    }
+
+    /// Adds members to `self.outside` in a random order, as long as the others are a sound majority.
+    fn choose_broken_members(&mut self) {
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
-        // A broken primary is the hardest case.
-        let first = self.open().last().map(|end| end.node).filter(|_| self.rng.chance(600));
+        // A broken primary is the hardest case, so the primary often comes first.
+        let first = match self.open().last() {
+            Some(primary) if self.rng.chance(600) => Some(primary.node),
+            _ => None,
+        };
         members.sort_by_cached_key(|node| (Some(*node) != first, self.rng.bits()));
-        members.retain(|_| self.plan.loses_minority);
+        if !self.plan.loses_minority {
+            return;
+        }
         for node in members {
             self.outside.push(node);
             if !self.has_sound_majority() {
                 self.outside.pop();
             }
         }
-        // The time limit begins when the other members have started and finished their pending work.
-        let is_down = |node: usize| self.nodes[node].process.is_none() && !self.outside.contains(&node);
-        let starts = if (0..self.nodes.len()).any(is_down) { MAX_START_TIME } else { Duration::ZERO };
-        let begins = self.calm_at(|node| !self.outside.contains(&node)).max(self.now + starts);
-        for node in self.outside.clone() {
-            self.counts.absent += 1;
-            self.break_for_good(node);
-        }
-        let delays = if self.outside.is_empty() { 0 } else { MIN_ELECTION_DELAYS };
-        let until = begins + self.plan.settings.election_delay * delays;
-        self.phase =
-            Phase::Outage(Outage { faults, answers: MIN_ANSWERS, until, since: begins, before: None });
     }
 
     /// Gives a node a random fault that lasts for the whole outage.
@@ -148,15 +165,20 @@ impl World<'_> {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             let outward = self.rng.chance(share);
             let inward = if is_mutual { outward } else { self.rng.chance(500) };
-            for (from, to, _) in
-                [(node, other, outward), (other, node, inward)].into_iter().filter(|link| link.2)
-            {
-                self.network.block(from, to, stop, until);
-                self.trace.note(self.now, &[31, from as u64, to as u64], || {
-                    format!("{stop:?} from {from} to {to} for good")
-                });
+            if outward {
+                self.break_link(node, other, stop, until);
+            }
+            if inward {
+                self.break_link(other, node, stop, until);
             }
         }
+    }
+
+    fn break_link(&mut self, from: usize, to: usize, stop: Stop, until: Instant) {
+        self.network.block(from, to, stop, until);
+        self.trace.note(self.now, &[31, from as u64, to as u64], || {
+            format!("{stop:?} from {from} to {to} for good")
+        });
     }
 
     fn sample_progress(&self) -> ProgressSample {
@@ -165,7 +187,7 @@ impl World<'_> {
             chosen: self.checker.history.last_chosen(),
             copied: self.counts.copied,
             requests: self.checker.history.requests(),
-            busy: self.checker.busy,
+            refused: self.checker.busy,
         }
     }
 
@@ -173,31 +195,32 @@ impl World<'_> {
     pub(crate) fn time_bound(&self, copies: u64) -> Duration {
         let plan = &self.plan;
         let copies = u32::try_from(copies.min(4)).unwrap_or(0);
-        let bytes = plan.long_packet_takes * 4 + (MAX_COPY_TIME + plan.copy_takes) * copies;
-        // A sound source whose connection has died costs two timeouts: the learner avoids it for a second
-        // one, even if needed [XFER-53].
-        let cost = |(source, timeout): (&usize, &Duration)| {
-            *timeout * if self.outside.contains(source) { 1 } else { 2 }
-        };
+        let election = plan.slowest_delay() * 10 + plan.service.lease.unwrap_or_default();
+        let transfers =
+            plan.long_packet_takes * 4 + plan.copy_takes + (MAX_COPY_TIME + plan.copy_takes) * copies;
+
+        let mut source_timeouts = Duration::ZERO;
+        for (source, timeout) in &self.silent_sources {
+            // A sound source whose connection has died costs two timeouts: the learner avoids it for a second
+            // one, even if needed [XFER-53].
+            let count = if self.outside.contains(source) { 1 } else { 2 };
+            source_timeouts += *timeout * count;
+        }
         // Each copy can repeat these waits, because the restart after a copied checkpoint forgets which
         // sources were silent.
-        let silence = self.silent_sources.iter().map(cost).sum::<Duration>() * (1 + copies);
+        source_timeouts *= 1 + copies;
+
         // A member may load its state and each copy, and a checkpoint may stop its execution before an
         // election and after it.
-        let calls =
+        let application_calls =
             (plan.durations.load + plan.durations.digest) * (1 + copies) + plan.durations.checkpoint() * 2;
-        silence
-            + calls
-            + plan.slowest_delay() * 10
-            + plan.service.lease.unwrap_or_default()
-            + bytes
-            + plan.copy_takes
+        election + transfers + source_timeouts + application_calls
     }
 
     /// Checks that the set answers in time, and moves on when the outage has lasted long enough.
     pub(crate) fn watch_outage(&mut self, mut outage: Outage) -> Check {
-        let now = self.sample_progress();
-        // "No majority runs": a change of the members that was under way can leave too few of them.
+        // A change of the members that was under way can leave too few of them. GUARANTEES calls that "No
+        // majority runs".
         if !self.has_sound_majority() {
             self.excuse(Excuse::NoMajority, "liveness");
             if self.load == Load::Paused {
@@ -206,45 +229,53 @@ impl World<'_> {
             self.repair_outside();
             self.demand_progress();
             return Ok(());
-        } else if self.now < outage.since {
+        }
+        if self.now < outage.pause_began_at {
             return Ok(());
         }
-        let before = *outage.before.get_or_insert(now);
-        let bound = self.time_bound(now.copied - before.copied);
+
+        let current = self.sample_progress();
+        let earlier = *outage.progress_at_pause.get_or_insert(current);
+        let bound = self.time_bound(current.copied - earlier.copied);
+        let has_acknowledged = current.acknowledged > earlier.acknowledged;
         // A set that commits requests while its full queue refuses others also counts as serving.
-        let is_saturated = now.busy > before.busy && now.requests > before.requests;
-        let is_answered = (now.acknowledged > before.acknowledged || is_saturated)
-            && now.chosen > before.chosen
-            && self.load != Load::Paused;
-        if is_answered {
-            if now.acknowledged == before.acknowledged {
-                self.excuse(Excuse::FullQueue, "liveness");
+        let is_saturated = current.refused > earlier.refused && current.requests > earlier.requests;
+        let has_served = current.chosen > earlier.chosen && (has_acknowledged || is_saturated);
+        if !has_served || self.load == Load::Paused {
+            if self.now > outage.pause_began_at + bound {
+                if !self.relieve_overload(earlier.chosen) {
+                    let text = format!("a sound majority without {:?} serves nothing", self.outside);
+                    return Err(self.stuck(&text, bound));
+                }
+                outage.pause_began_at = self.now;
+                outage.progress_at_pause = Some(current);
             }
-            outage = Outage {
-                answers: outage.answers.saturating_sub(1),
-                since: self.now,
-                before: Some(now),
-                ..outage
-            };
-        } else if self.now > outage.since + bound {
-            if !self.relieve_overload(before.chosen) {
-                let text = format!("a sound majority without {:?} serves nothing", self.outside);
-                return Err(self.stuck(&text, bound));
-            }
-            outage = Outage { since: self.now, before: Some(now), ..outage };
-        }
-        self.phase = Phase::Outage(outage);
-        if !is_answered || outage.answers > 0 || self.now < outage.until {
+            self.phase = Phase::Outage(outage);
             return Ok(());
         }
-        // This part is over. If nobody is broken, the next outage or phase follows. Otherwise the broken
-        // members are repaired, once the majority has admitted every member that waits for its vote.
+
+        if !has_acknowledged {
+            self.excuse(Excuse::FullQueue, "liveness");
+        }
+        outage.answers_left = outage.answers_left.saturating_sub(1);
+        outage.pause_began_at = self.now;
+        outage.progress_at_pause = Some(current);
+        self.phase = Phase::Outage(outage);
+        if outage.answers_left == 0 && self.now >= outage.until {
+            self.end_outage(outage, bound)?;
+        }
+        Ok(())
+    }
+
+    /// If nobody is broken, the next outage or phase follows. Otherwise the broken members are repaired, once
+    /// the majority has admitted every member that waits for its vote. It has `bound` for that.
+    fn end_outage(&mut self, outage: Outage, bound: Duration) -> Check {
         if self.outside.is_empty() {
-            match outage.faults.checked_sub(1) {
-                Some(faults) => self.begin_outage(faults),
+            match outage.outages_left.checked_sub(1) {
+                Some(outages_left) => self.begin_outage(outages_left),
                 None => self.demand_progress(),
             }
-        } else if let Some(node) = self.waits_for_admission() {
+        } else if let Some(node) = self.member_awaiting_admission() {
             if self.now > outage.until + bound {
                 let text = format!("a sound majority without {:?} does not admit node {node}", self.outside);
                 return Err(self.stuck(&text, bound));
@@ -252,7 +283,7 @@ impl World<'_> {
         } else {
             self.repair_outside();
             let until = self.now + self.plan.settings.election_delay * self.rng.pick(&[0, 1, 4]);
-            self.phase = Phase::Outage(Outage { answers: 1, until, ..outage });
+            self.phase = Phase::Outage(Outage { answers_left: 1, until, ..outage });
         }
         Ok(())
     }
@@ -271,15 +302,12 @@ impl World<'_> {
     }
 
     /// Finds a member that is not broken and knows its configuration, but does not vote yet.
-    fn waits_for_admission(&self) -> Option<usize> {
-        let waits = |node: &usize| {
-            let wait = self.nodes[*node]
-                .process
-                .as_ref()
-                .and_then(|run| run.node.engine().and_then(|engine| engine.waits_for()));
-            wait.is_some_and(|wait| wait != Wait::Membership) && !self.outside.contains(node)
+    fn member_awaiting_admission(&self) -> Option<usize> {
+        let wait_of = |node: usize| self.process_at(node)?.node.engine()?.waits_for();
+        let awaits_admission = |node: &usize| {
+            wait_of(*node).is_some_and(|wait| wait != Wait::Membership) && !self.outside.contains(node)
         };
-        self.checker.history.members().into_iter().filter_map(node_of).find(waits)
+        self.checker.history.members().into_iter().filter_map(node_of).find(awaits_admission)
     }
 
     /// Repairs the members that stayed broken, and resumes their hung work.

@@ -31,7 +31,7 @@ const MIN_QUIET_LOG: u64 = 16 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quiet {
     /// When the next request is due. `None` in the idle part.
-    request_at: Option<Instant>,
+    next_request_at: Option<Instant>,
     until: Instant,
     before: Work,
 }
@@ -50,7 +50,7 @@ impl World<'_> {
     pub(crate) fn begin_quiet(&mut self) {
         if self.plan.service.has_digest {
             self.begin_part(Some(self.now));
-        } else if self.can_rest() {
+        } else if self.must_stop_writing_when_idle() {
             self.begin_part(None);
         } else {
             self.phase = Phase::Done;
@@ -59,20 +59,18 @@ impl World<'_> {
 
     /// Whether an idle set stops writing. Without fast fail-over it does not, because empty votes are its
     /// only heartbeats. Checkpoints by time need empty votes too.
-    fn can_rest(&self) -> bool {
+    fn must_stop_writing_when_idle(&self) -> bool {
         let plan = &self.plan;
-        plan.all_have_fast_failover()
-            && !plan.models.contains(&true)
-            && plan.settings.max_checkpoint_interval.is_zero()
+        plan.all_have_fast_failover() && !plan.has_legacy() && plan.settings.max_checkpoint_interval.is_zero()
     }
 
     fn length_of_part(&self) -> Duration {
         MIN_LENGTH.max(self.plan.durations.digest * MIN_DIGESTS)
     }
 
-    fn begin_part(&mut self, request_at: Option<Instant>) {
+    fn begin_part(&mut self, next_request_at: Option<Instant>) {
         let until = self.now + self.length_of_part();
-        self.phase = Phase::Quiet(Quiet { request_at, until, before: self.work_so_far() });
+        self.phase = Phase::Quiet(Quiet { next_request_at, until, before: self.work_so_far() });
     }
 
     fn work_so_far(&self) -> Work {
@@ -88,36 +86,37 @@ impl World<'_> {
     pub(crate) fn watch_quiet(&mut self, quiet: Quiet) -> Check {
         if self.now >= quiet.until {
             self.check_work(quiet)?;
-            if quiet.request_at.is_some() { self.begin_part(None) } else { self.phase = Phase::Done }
-        } else if quiet.request_at.is_some_and(|at| at <= self.now) {
+            if quiet.next_request_at.is_some() { self.begin_part(None) } else { self.phase = Phase::Done }
+        } else if quiet.next_request_at.is_some_and(|at| at <= self.now) {
             self.submit_special(b"quiet", &[]);
-            let request_at = Some(self.now + self.length_of_part() / REQUESTS);
-            self.phase = Phase::Quiet(Quiet { request_at, ..quiet });
+            let next_request_at = Some(self.now + self.length_of_part() / REQUESTS);
+            self.phase = Phase::Quiet(Quiet { next_request_at, ..quiet });
         }
         Ok(())
     }
 
     /// Checks the numbers of digests, decrees and checkpoints in the part that has just ended.
-    fn check_work(&self, Quiet { request_at, before, .. }: Quiet) -> Check {
-        let now = self.work_so_far();
+    fn check_work(&self, Quiet { next_request_at, before, .. }: Quiet) -> Check {
+        let after = self.work_so_far();
         let length = self.length_of_part();
         let settings = &self.plan.settings;
         let members = self.nodes.iter().filter(|node| node.process.is_some()).count() as u64;
-        let digests = now.digests - before.digests;
-        let saves = now.saves - before.saves;
-        let changes = now.changes - before.changes;
-        let decrees = now.decrees - before.decrees;
+        let digests = after.digests - before.digests;
+        let saves = after.saves - before.saves;
+        let changes = after.changes - before.changes;
+        let decrees = after.decrees - before.decrees;
         let interval = DIGEST_INTERVAL.max(self.plan.durations.digest / 2 * DIGEST_SHARE);
-        let routine = request_at.map_or(0, |_| length.as_micros().div_ceil(interval.as_micros()));
+        let is_idle = next_request_at.is_none();
+        let routine_digests = if is_idle { 0 } else { length.as_micros().div_ceil(interval.as_micros()) };
         // Each checkpoint needs a digest, and so does each member that has started.
-        let allowed = LATE_DIGESTS + u64::try_from(routine).unwrap_or(0) + saves + changes;
-        let must_rest = request_at.is_none() && self.can_rest();
-        let ends_saving = settings.max_log_len >= MIN_QUIET_LOG;
-        let excess = if digests > allowed * members {
+        let allowed_digests = LATE_DIGESTS + u64::try_from(routine_digests).unwrap_or(0) + saves + changes;
+        let must_stop_writing = is_idle && self.must_stop_writing_when_idle();
+        let must_stop_saving = must_stop_writing && settings.max_log_len >= MIN_QUIET_LOG;
+        let excess = if digests > allowed_digests * members {
             format!("{members} members take {digests} digests beside {saves} checkpoints")
-        } else if must_rest && decrees > allowed * DECREES_PER_DIGEST {
+        } else if must_stop_writing && decrees > allowed_digests * DECREES_PER_DIGEST {
             format!("an idle set chooses {decrees} decrees beside {saves} checkpoints")
-        } else if must_rest && ends_saving && saves > members * (2 + changes) {
+        } else if must_stop_saving && saves > members * (2 + changes) {
             format!("{members} idle members save {saves} checkpoints")
         } else {
             return Ok(());

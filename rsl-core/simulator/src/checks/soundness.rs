@@ -5,8 +5,9 @@
 
 use crate::plan::node_of;
 use crate::world::World;
+use crate::world::process::Process;
 use rsl_core_protocol::engine::{Role, Wait};
-use rsl_core_protocol::types::{Decree, MemberSet};
+use rsl_core_protocol::types::{Decree, MemberSet, Position};
 
 /// Whether a directory has all that its member has promised and acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,26 +33,25 @@ pub(crate) fn voters_of(members: &MemberSet) -> Vec<usize> {
 impl World<'_> {
     /// Marks a member as sound once it votes, and would also be allowed to vote after a restart.
     pub(crate) fn note_soundness(&mut self, node: usize) {
-        let known = &mut self.nodes[node];
-        known.has_lost_store &= known.process.as_ref().is_none_or(|run| run.state.progress.lacks_state());
-        if self.checker.has_voted(node)
-            && known
-                .process
-                .as_ref()
-                .is_some_and(|run| run.node.engine().and_then(|engine| engine.return_mark()).is_none())
-        {
-            known.soundness = Soundness::Sound;
+        let machine = &mut self.nodes[node];
+        let Some(process) = &machine.process else { return };
+        if !process.state.progress.lacks_state() {
+            machine.has_lost_store = false;
+        }
+        let has_return_mark = process.node.engine().is_some_and(|engine| engine.return_mark().is_some());
+        if self.checker.has_voted(node) && !has_return_mark {
+            machine.soundness = Soundness::Sound;
         }
     }
 
     /// Whether a node has lost nothing, has no damage that it may find later, and tells the truth.
     pub(crate) fn is_intact(&self, node: usize) -> bool {
-        let known = &self.nodes[node];
-        known.soundness != Soundness::Lost
-            && !known.has_lost_store
-            && !known.slips.has_deleted_files()
-            && !known.disk.has_damaged_file()
-            && self.plan.liar != Some(node)
+        let machine = &self.nodes[node];
+        let has_lost_data = machine.soundness == Soundness::Lost
+            || machine.has_lost_store
+            || machine.slips.has_deleted_files();
+        let is_liar = self.plan.liar == Some(node);
+        !has_lost_data && !is_liar && !machine.disk.has_damaged_file()
     }
 
     /// Whether a node is intact and has voted.
@@ -60,37 +60,37 @@ impl World<'_> {
     }
 
     /// The voters of each configuration that the set depends on. These are the newest one and its
-    /// predecessors, back to the latest in which a member selected by `counts` has voted.
-    fn needed_configurations(&self, counts: impl Fn(usize) -> bool) -> Vec<Vec<usize>> {
+    /// predecessors, back to the latest in which a selected member has voted.
+    fn needed_configurations(&self, is_selected: impl Fn(usize) -> bool) -> Vec<Vec<usize>> {
         let mut needed = Vec::new();
         for (number, _, members) in self.checker.history.configurations().rev() {
             let nodes = voters_of(members);
-            let works = nodes.iter().any(|node| counts(*node) && self.checker.voted_in(*node) >= number);
+            let has_begun =
+                nodes.iter().any(|node| is_selected(*node) && self.checker.voted_in(*node) >= number);
             needed.push(nodes);
-            if works {
+            if has_begun {
                 break;
             }
         }
         needed
     }
 
-    /// Whether every majority includes a member that `counts` selects.
-    pub(crate) fn meets_every_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
-        let others = |nodes: &[usize]| nodes.iter().filter(|node| !counts(**node)).count();
-        self.needed_configurations(&counts).iter().all(|nodes| others(nodes) <= nodes.len() / 2)
+    /// Whether every majority includes a selected member.
+    pub(crate) fn meets_every_majority(&self, is_selected: impl Fn(usize) -> bool) -> bool {
+        let others = |nodes: &[usize]| nodes.iter().filter(|node| !is_selected(**node)).count();
+        self.needed_configurations(&is_selected).iter().all(|nodes| others(nodes) <= nodes.len() / 2)
     }
 
-    /// Whether the members that `counts` selects are a majority, in every configuration that the set depends
-    /// on.
-    pub(crate) fn has_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
-        let counted = |nodes: &[usize]| nodes.iter().filter(|node| counts(**node)).count();
-        self.needed_configurations(&counts).iter().all(|nodes| counted(nodes) > nodes.len() / 2)
+    /// Whether the selected members are a majority, in every configuration that the set depends on.
+    pub(crate) fn has_majority(&self, is_selected: impl Fn(usize) -> bool) -> bool {
+        let selected = |nodes: &[usize]| nodes.iter().filter(|node| is_selected(**node)).count();
+        self.needed_configurations(&is_selected).iter().all(|nodes| selected(nodes) > nodes.len() / 2)
     }
 
     /// Whether the plan lets this node lose something now.
     pub(crate) fn may_lose(&self, node: usize) -> bool {
-        let stays_within = || self.meets_every_majority(|other| other != node && self.is_sound(other));
-        !self.is_legacy(node) && (self.plan.exceeds_model || stays_within())
+        let stays_within_model = || self.meets_every_majority(|other| other != node && self.is_sound(other));
+        !self.is_legacy(node) && (self.plan.exceeds_model || stays_within_model())
     }
 
     /// Whether every node runs, or will, and tells the truth.
@@ -101,41 +101,51 @@ impl World<'_> {
     /// Whether the admission of a member may have to wait until a majority decides something: a change of
     /// members that an intact replica has accepted, or a decree whose vote only that member has held.
     pub(crate) fn returns_need_a_majority(&self) -> bool {
-        let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.node.status().accepted);
-        let intact = || (0..self.nodes.len()).filter(|node| self.is_intact(*node)).filter_map(accepted);
+        let intact_nodes = (0..self.nodes.len()).filter(|node| self.is_intact(*node));
+        let newest_votes: Vec<Position> = intact_nodes.filter_map(|node| self.newest_vote(node)).collect();
+        let has_accepted_change = newest_votes.iter().any(|vote| self.checker.history.is_change(*vote));
+
         // Journal entries that do not fit their log still prove that the member once had these votes.
+        let newest_decree = newest_votes.iter().map(|vote| vote.decree).max();
         let is_only_in_journal = |decree: Decree| {
+            let is_beyond_intact_logs = newest_decree.is_some_and(|newest| newest < decree);
             self.plan.journal.is_some()
+                && is_beyond_intact_logs
                 && decree <= self.checker.history.last_proposed()
-                && intact().map(|position| position.decree).max().is_some_and(|newest| newest < decree)
         };
-        let lacks_a_vote = self.nodes.iter().flat_map(|node| &node.process).any(|run| {
-            let Some(engine) = run.node.engine() else { return false };
-            (run.relearns && engine.must_relearn())
-                || matches!(engine.waits_for(), Some(Wait::History { decree }) if is_only_in_journal(decree))
-        });
-        lacks_a_vote || intact().any(|position| self.checker.history.is_change(position))
+        let lacks_a_vote = |process: &Process| {
+            let Some(engine) = process.node.engine() else { return false };
+            if process.relearns && engine.must_relearn() {
+                return true;
+            }
+            matches!(engine.waits_for(), Some(Wait::History { decree }) if is_only_in_journal(decree))
+        };
+        has_accepted_change || self.processes().any(lacks_a_vote)
+    }
+
+    /// The position of the newest vote of a node. `None` while the node is down.
+    fn newest_vote(&self, node: usize) -> Option<Position> {
+        Some(self.process_at(node)?.node.status().accepted)
     }
 
     /// Whether no primary is ready, the intact members are no majority, and only damaged logs have the
     /// entries that the others lack. A member whose log goes bad while it runs keeps its position.
     pub(crate) fn waits_for_damaged_logs(&self) -> bool {
-        let mut primaries = self.processes().filter(|run| run.node.role() == Role::Primary);
-        if primaries.any(|run| run.node.unready(run.clock.shows(self.now)).is_none()) {
+        let mut primaries = self.processes().filter(|process| process.node.role() == Role::Primary);
+        if primaries.any(|process| process.is_ready(self.now)) {
             return false;
         }
-        let is_whole = |node: usize| !self.nodes[node].disk.has_damaged_file();
-        let accepted = |node: usize| Some(self.nodes[node].process.as_ref()?.node.status().accepted.decree);
-        let nodes = 0..self.nodes.len();
-        let Some(reached) = nodes.clone().filter(|node| is_whole(*node)).filter_map(accepted).max() else {
+        if self.has_majority(|node| self.is_intact(node)) {
             return false;
-        };
-        let sources: Vec<usize> = nodes.filter(|node| accepted(*node) > Some(reached)).collect();
+        }
+        let log_end = |node: usize| self.newest_vote(node).map(|vote| vote.decree);
+        let undamaged = (0..self.nodes.len()).filter(|node| !self.nodes[*node].disk.has_damaged_file());
+        let Some(undamaged_end) = undamaged.filter_map(log_end).max() else { return false };
+        let sources: Vec<usize> =
+            (0..self.nodes.len()).filter(|node| log_end(*node) > Some(undamaged_end)).collect();
         // A fetch begins with the last entry that the member has [WIRE-38].
-        let cannot_send = |node: &usize| self.nodes[*node].disk.has_damaged_log_from(reached);
-        !self.has_majority(|node| self.is_intact(node))
-            && !sources.is_empty()
-            && sources.iter().all(cannot_send)
+        let cannot_send = |node: &usize| self.nodes[*node].disk.has_damaged_log_from(undamaged_end);
+        !sources.is_empty() && sources.iter().all(cannot_send)
     }
 
     /// Whether the set has to serve once nothing fails any more: an intact majority runs, or all members run
@@ -143,9 +153,12 @@ impl World<'_> {
     pub(crate) fn must_serve(&self) -> bool {
         let runs = |node: usize| !self.absent.contains(&node) && !self.nodes[node].is_stranded;
         self.has_majority(|node| runs(node) && self.is_intact(node))
-            || (self.all_answer()
-                && !self.returns_need_a_majority()
-                && self.meets_every_majority(|node| self.is_intact(node)))
+            || self.can_admit_without_majority(|node| self.is_intact(node))
+    }
+
+    /// Whether the members that `may_vote` selects can bring the others back although they are no majority.
+    pub(crate) fn can_admit_without_majority(&self, may_vote: impl Fn(usize) -> bool) -> bool {
+        self.all_answer() && !self.returns_need_a_majority() && self.meets_every_majority(may_vote)
     }
 
     /// Whether these nodes may be the next members. A member that reports wrong values (a *liar*) at worst
@@ -159,15 +172,19 @@ impl World<'_> {
     /// everything. Otherwise the members look like a new set. A majority can found the first configuration,
     /// and later ones need all their members.
     pub(crate) fn leaves_a_witness(&self, node: usize, from_configuration: u32) -> bool {
-        let is_witnessed = |(number, first, members): (u32, Decree, &MemberSet)| {
-            let nodes = voters_of(members);
-            let holds_more =
-                |other: &&usize| **other != node && self.checker.acknowledged_by(**other) > first;
-            let least = if number == 1 { nodes.len().div_ceil(2) } else { 1 };
-            number < from_configuration
-                || !nodes.contains(&node)
-                || nodes.iter().filter(holds_more).count() >= least
-        };
-        self.checker.history.configurations().all(is_witnessed)
+        for (number, first_decree, members) in self.checker.history.configurations() {
+            let voters = voters_of(members);
+            if number < from_configuration || !voters.contains(&node) {
+                continue;
+            }
+            let is_witness =
+                |other: usize| other != node && self.checker.acknowledged_by(other) > first_decree;
+            let witnesses = voters.iter().filter(|voter| is_witness(**voter)).count();
+            let needed = if number == 1 { voters.len().div_ceil(2) } else { 1 };
+            if witnesses < needed {
+                return false;
+            }
+        }
+        true
     }
 }

@@ -8,13 +8,15 @@ use rsl_core_protocol::engine::ConnectionId;
 
 impl World<'_> {
     pub(crate) fn end_connection(&mut self, end: End, connection: u64) {
-        if self.process(end).is_some_and(|process| process.connections.remove(&connection)) {
+        let Some(process) = self.process(end) else { return };
+        let was_used = process.connections.remove(&connection);
+        if was_used {
             self.arrive(end, NodeEvent::ConnectionEnded(ConnectionId(connection)));
         }
     }
 
     /// Runs after a turn, when the node has read its sockets. A table that only grows would need thousands of
-    /// faults to fill, so the first entry that stays behind is a violation [V7-27].
+    /// faults to fill, so the first leaked entry is a violation [V7-27].
     pub(crate) fn check_tables(&mut self, end: End) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         match process.node.known_connections().iter().find(|known| !process.connections.contains(&known.0)) {

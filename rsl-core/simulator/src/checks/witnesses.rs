@@ -14,18 +14,37 @@ use crate::faults::slips::record_of;
 use crate::plan::member;
 use crate::world::World;
 use crate::world::network::End;
-use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_protocol::types::{Decree, Instant, MemberSet};
 use rsl_core_protocol::wire::{Kind, Message, Named};
+
+/// How far a directory has come. An old copy has less than the directory from which it was made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DirectoryProgress {
+    pub(crate) generation: u64,
+    pub(crate) last_decree: Decree,
+}
+
+/// The last summary that has reached another node.
+#[derive(Clone, Copy, Debug)]
+struct ReceivedSummary {
+    receiver: End,
+    received_at: Instant,
+    progress: DirectoryProgress,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct OldDirectory {
+    configuration: u32,
+    progress: DirectoryProgress,
+}
 
 /// What the others have been told of the directory of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Witnesses {
-    /// For each other node: its run that received the last summary, when that was, and the generation and
-    /// decree in the summary.
-    told: BTreeMap<usize, (End, Instant, (u64, Decree))>,
-    /// Set while the node runs on an old directory and has not noticed that. Holds the directory's
-    /// configuration, its generation and its last decree.
-    old: Option<(u32, (u64, Decree))>,
+    /// By the node that has received them.
+    summaries: BTreeMap<usize, ReceivedSummary>,
+    /// Set while the node runs on an old directory and has not noticed that.
+    old: Option<OldDirectory>,
     /// Too few members could notice that the directory is old.
     is_unnoticed: bool,
     /// The directory has lost its history, and too few members show that there was one.
@@ -35,35 +54,42 @@ pub(crate) struct Witnesses {
 impl World<'_> {
     /// If `message` is a summary, records what its receiver now knows about the sender's directory.
     pub(crate) fn note_report(&mut self, from: End, to: End, message: &Message) {
-        if message.kind() == Kind::Summary
-            && let Named::Summary(_, summary) = Named::from(message.clone())
-        {
-            let witnesses = &mut self.nodes[from.node].witnesses;
-            let known = if witnesses.old.is_some() {
-                witnesses.told.get(&to.node).map(|(.., has)| *has)
-            } else {
-                None
-            };
-            // The summaries of an old directory cannot reveal that it is old, so they only update the time.
-            let has =
-                known.or(witnesses.old.map(|(_, has)| has)).unwrap_or((summary.generation, summary.held));
-            let run = witnesses.told.get(&to.node).filter(|_| known.is_some()).map_or(to, |(run, ..)| *run);
-            witnesses.told.insert(to.node, (run, self.now, has));
+        if message.kind() != Kind::Summary {
+            return;
         }
+        let Named::Summary(_, summary) = Named::from(message.clone()) else { return };
+        let witnesses = &mut self.nodes[from.node].witnesses;
+        let received_at = self.now;
+        // The summaries of an old directory cannot reveal that it is old, so they only update the time.
+        let received = match (witnesses.old, witnesses.summaries.get(&to.node)) {
+            (Some(_), Some(earlier)) => ReceivedSummary { received_at, ..*earlier },
+            (Some(old), None) => ReceivedSummary { receiver: to, received_at, progress: old.progress },
+            (None, _) => {
+                let progress =
+                    DirectoryProgress { generation: summary.generation, last_decree: summary.held };
+                ReceivedSummary { receiver: to, received_at, progress }
+            }
+        };
+        witnesses.summaries.insert(to.node, received);
     }
 
     /// Whether a summary of one node has reached another one since this time.
     pub(crate) fn has_reported(&self, node: usize, to: usize, since: Instant) -> bool {
-        self.nodes[node].witnesses.told.get(&to).is_some_and(|(_, at, _)| *at >= since)
+        self.nodes[node].witnesses.summaries.get(&to).is_some_and(|summary| summary.received_at >= since)
     }
 
-    /// Records that the node runs on an old directory, with this configuration, generation and last decree.
-    pub(crate) fn note_old_directory(&mut self, node: usize, configuration: u32, has: (u64, Decree)) {
+    /// Records that the node runs on an old directory.
+    pub(crate) fn note_old_directory(
+        &mut self,
+        node: usize,
+        configuration: u32,
+        progress: DirectoryProgress,
+    ) {
         self.account_for_hidden_loss(node);
         if self.is_mixed_up() {
             return;
         }
-        self.nodes[node].witnesses.old = Some((configuration, has));
+        self.nodes[node].witnesses.old = Some(OldDirectory { configuration, progress });
         self.review_witnesses();
     }
 
@@ -72,37 +98,45 @@ impl World<'_> {
         self.nodes[node].witnesses.is_blind = true;
     }
 
-    /// Whether `other` remembers that the node's directory once had more than this generation and decree.
-    fn remembers_more(&self, other: usize, node: usize, has: (u64, Decree)) -> bool {
-        // Either the process that received the summary is still running, or its identity file has the values.
-        let is_told = |(run, _, told): &(End, Instant, _)| {
-            self.end(other) == Some(*run) && self.peer_at(*run, node).is_some() && *told > has
-        };
-        if self.nodes[node].witnesses.told.get(&other).is_some_and(is_told) {
-            return true;
+    /// Whether `other` remembers that the node's directory was once beyond `progress`.
+    fn remembers_more(&self, other: usize, node: usize, progress: DirectoryProgress) -> bool {
+        if let Some(summary) = self.nodes[node].witnesses.summaries.get(&other) {
+            let is_in_memory =
+                self.end(other) == Some(summary.receiver) && self.peer_at(summary.receiver, node).is_some();
+            if is_in_memory && summary.progress > progress {
+                return true;
+            }
         }
-        let mut stored = record_of(&self.nodes[other].disk).into_iter().flat_map(|record| record.members);
-        stored.any(|known| known.member == member(node) && (known.generation, known.held) > has)
+        let Some(identity_file) = record_of(&self.nodes[other].disk) else { return false };
+        identity_file.members.iter().any(|entry| {
+            let stored = DirectoryProgress { generation: entry.generation, last_decree: entry.held };
+            entry.member == member(node) && stored > progress
+        })
     }
 
     /// Whether the node has an old directory, and some majority has no member that remembers a newer one.
     fn has_too_few_witnesses(&self, node: usize) -> bool {
-        let Some((first, has)) = self.nodes[node].witnesses.old else { return false };
-        let knows = |other: usize| other != node && self.remembers_more(other, node, has);
-        let answers = |other: usize| {
+        let Some(old) = self.nodes[node].witnesses.old else { return false };
+        let is_witness = |other: usize| other != node && self.remembers_more(other, node, old.progress);
+        let is_reachable = |other: usize| {
             self.end(other).is_some()
                 && self.network.passes(other, node, self.now)
                 && self.network.passes(node, other, self.now)
         };
-        let mut later = self.checker.history.configurations().filter(|(number, ..)| *number >= first);
-        later.any(|(.., members)| {
+        let lacks_witnesses = |members: &MemberSet| {
             let voters = voters_of(members);
             if voters == [node] {
                 // The only voter relies on a non-voting member.
-                return !nodes_of(members).into_iter().any(|other| knows(other) && answers(other));
+                return !nodes_of(members).into_iter().any(|other| is_witness(other) && is_reachable(other));
             }
-            voters.contains(&node) && voters.iter().filter(|voter| !knows(**voter)).count() > voters.len() / 2
-        })
+            if !voters.contains(&node) {
+                return false;
+            }
+            let unaware = voters.iter().filter(|voter| !is_witness(**voter)).count();
+            unaware > voters.len() / 2
+        };
+        let mut configurations = self.checker.history.configurations();
+        configurations.any(|(number, _, members)| number >= old.configuration && lacks_witnesses(members))
     }
 
     /// After a start or a loss, finds the old directories that too few members would notice.
@@ -117,14 +151,15 @@ impl World<'_> {
     /// After a turn, ends the excuses of a loss that is over. That includes a loss that the member has
     /// noticed, because it then catches up before it votes.
     pub(crate) fn watch_witnesses(&mut self, node: usize) {
-        let known = &mut self.nodes[node];
-        let is_in_doubt = known.process.as_ref().is_some_and(|run| run.must_relearn());
-        if known.witnesses.old.is_some() && (is_in_doubt || self.checker.has_outgrown_loss(node)) {
-            known.witnesses.old = None;
+        let machine = &mut self.nodes[node];
+        let has_noticed = machine.process.as_ref().is_some_and(|process| process.must_relearn());
+        if has_noticed || self.checker.has_outgrown_loss(node) {
+            machine.witnesses.old = None;
         }
-        if !is_in_doubt && known.soundness == Soundness::Sound && known.witnesses.old.is_none() {
-            known.witnesses.is_unnoticed = false;
-            known.witnesses.is_blind = false;
+        let is_sound = machine.soundness == Soundness::Sound && !has_noticed;
+        if is_sound && machine.witnesses.old.is_none() {
+            machine.witnesses.is_unnoticed = false;
+            machine.witnesses.is_blind = false;
         }
     }
 

@@ -65,8 +65,7 @@ impl Node {
     }
 
     fn is_ready(&self, now: Instant) -> bool {
-        let process = if self.has_stopped() { None } else { self.process.as_ref() };
-        process.is_some_and(|process| process.node.unready(process.clock.shows(now)).is_none())
+        !self.has_stopped() && self.process.as_ref().is_some_and(|process| process.is_ready(now))
     }
 
     /// The ballot of the newest vote of a running member.

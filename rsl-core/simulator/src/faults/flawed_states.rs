@@ -38,8 +38,8 @@ impl World<'_> {
     /// Decides whether the process that starts has the defect of the plan.
     pub(crate) fn plant_defect(&mut self, node: usize) {
         let Some((defect, share)) = self.plan.service.defect else { return };
-        let has_it = !self.is_healed() && self.flawed_states.rng.chance(share);
-        self.nodes[node].build.planted = Planted::new(has_it.then_some(defect));
+        let has_defect = !self.is_healed() && self.flawed_states.rng.chance(share);
+        self.nodes[node].build.planted = Planted::new(has_defect.then_some(defect));
     }
 
     /// The operator corrects the service, and deletes the spoiled stores. A digest works again without a
@@ -52,9 +52,9 @@ impl World<'_> {
             self.nodes[node].build.planted.correct();
             let is_spoiled = self.has_spoiled_store(node);
             // A copy that is under way may be spoiled too.
-            let copies =
-                self.nodes[node].process.as_ref().is_some_and(|run| run.state.progress.lacks_state());
-            if is_spoiled || (copies && self.plan.service.spoils_stores()) {
+            let is_copying =
+                self.nodes[node].process.as_ref().is_some_and(|process| process.state.progress.lacks_state());
+            if is_spoiled || (is_copying && self.plan.service.spoils_stores()) {
                 self.crash(node, Crash::Kill, Duration::from_millis(50));
             }
             if is_spoiled {
@@ -64,15 +64,16 @@ impl World<'_> {
     }
 
     fn has_spoiled_store(&self, node: usize) -> bool {
-        let known = &self.nodes[node];
-        let service = known.process.as_ref().and_then(|process| process.machine.service());
+        let machine = &self.nodes[node];
+        let service = machine.process.as_ref().and_then(|process| process.machine.service());
         self.plan.service.spoils_stores()
-            && (known.store.is_spoiled() || service.is_some_and(|service| service.is_spoiled()))
+            && (machine.store.is_spoiled() || service.is_some_and(|service| service.is_spoiled()))
     }
 
     /// Whether a planted failure of the digest has kept a node from proving its last checkpoint [V7-59].
     pub(crate) fn has_digest_failed_proof(&self, node: usize) -> bool {
-        let failure = self.nodes[node].process.as_ref().and_then(|run| run.state.service.failed_save(true));
+        let failure =
+            self.nodes[node].process.as_ref().and_then(|process| process.state.service.failed_save(true));
         failure.is_some_and(|why| why.contains(FAILED_DIGEST))
     }
 
@@ -81,8 +82,7 @@ impl World<'_> {
         if self.plan.service.defect.is_none() {
             return Ok(());
         }
-        let population = &self.checker.population;
-        if population.is_spoiled_proposed || !population.spoiled.is_empty() {
+        if self.checker.population.has_spoiled_digest() {
             // "What nobody can detect": a majority of the voters has lost the same data.
             self.course.is_unwitnessed = self.plan.service.spoils_stores();
             return Err(Violation::new("V7-58", "the voters agree on the digest of a spoiled store"));
@@ -91,7 +91,7 @@ impl World<'_> {
         let is_spoiled = self.has_spoiled_store(node);
         if process.state.progress.is_refuted() && !is_spoiled {
             return Err(Violation::new("V7-58", format!("node {node} has a sound state, and has stopped")));
-        } else if process.node.unready(process.clock.shows(self.now)).is_some() {
+        } else if !process.is_ready(self.now) {
             return Ok(());
         }
         self.flawed_states.were_ready.insert(node);

@@ -42,10 +42,10 @@ pub(crate) struct Course {
     /// limit.
     pub(crate) is_calm: bool,
     is_open: bool,
-    /// The token of the request with the mistake, when it was submitted, and the newest proposed decree at
-    /// that time.
+    /// The token of the request with the mistake.
     token: u64,
     submitted_at: Option<Instant>,
+    /// The newest decree that was proposed while that request could still be queued.
     pub(crate) proposed: Decree,
     /// The position of that request in the log.
     position: Option<Position>,
@@ -69,10 +69,12 @@ impl World<'_> {
     pub(crate) fn plan_incident(&mut self) {
         self.checker.population.bad_clock = self.plan.service.bad_clock;
         let Some(incident) = self.plan.service.incident else { return };
-        for (place, node) in self.nodes.iter_mut().enumerate() {
-            node.build.fails_at_poison = matches!(incident, Incident::Poison { immune } if immune != Some(place))
-                || incident == Incident::BadBuild { node: place };
-            node.build.strays = incident == Incident::Stray { node: place };
+        for (index, node) in self.nodes.iter_mut().enumerate() {
+            node.build.fails_at_poison = match incident {
+                Incident::Poison { immune } => immune != Some(index),
+                _ => incident == Incident::BadBuild { node: index },
+            };
+            node.build.strays = incident == Incident::Stray { node: index };
         }
         self.course.is_open = true;
         let at = self.rng.between(Duration::ZERO, self.plan.safety);
@@ -103,15 +105,13 @@ impl World<'_> {
     /// Upgrades each member that says that it can get a state only from newer builds.
     pub(crate) fn upgrade_where_needed(&mut self) {
         for node in 0..self.nodes.len() {
-            let Some(process) =
-                self.nodes[node].process.as_ref().filter(|process| process.state.progress.lacks_state())
-            else {
+            let Some(process) = self.process_at(node) else { continue };
+            if !process.state.progress.lacks_state() {
                 continue;
-            };
+            }
             let why = process.node.unready(process.clock.shows(self.now));
-            if self.plan.service.has_versions
-                && why.is_some_and(|why| why.contains("upgrade this member too"))
-            {
+            let asks_for_upgrade = why.is_some_and(|why| why.contains("upgrade this member too"));
+            if self.plan.service.has_versions && asks_for_upgrade {
                 self.excuse(Excuse::OlderBuild, "liveness");
                 self.nodes[node].build.version = NEWEST_VERSION;
                 self.crash(node, Crash::Kill, Duration::ZERO);
@@ -125,10 +125,8 @@ impl World<'_> {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
             self.roll_forward(node, why);
         } else if !why.starts_with("poison") {
-            if !self.is_mixed_up()
-                && self.checker.history.configurations().count() <= 1
-                && node < self.plan.initial
-            {
+            let has_same_members = !self.is_mixed_up() && self.checker.history.configurations().count() <= 1;
+            if has_same_members && node < self.plan.initial {
                 return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
             }
             self.nodes[node].build.version = NEWEST_VERSION;
@@ -148,29 +146,31 @@ impl World<'_> {
         }
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
         let now = process.clock.shows(self.now);
-        if process.machine.service().is_some_and(|service| service.is_spoiled()) {
+        if process.has_spoiled_state() {
             return Err(Violation::new(
                 "V7-63",
                 format!("node {node} has loaded the state of a newer build"),
             ));
         }
-        if !process
-            .node
-            .service_status(now)
-            .is_some_and(|status| status.answers_differ || status.states_differ)
-        {
+        let status = process.node.service_status(now);
+        let reports_difference = status.is_some_and(|status| status.answers_differ || status.states_differ);
+        if !reports_difference {
             return Ok(());
         }
-        let found = process.node.findings(now).differences;
+        let differences = process.node.findings(now).differences;
         // Only a stray command, which has another effect at one member, may cause a difference.
-        let is_right = match self.plan.service.incident {
-            Some(Incident::Stray { .. }) => found.split("first at position ").skip(1).all(|rest| {
-                let named = rest.split([':', ',', ' ']).next().and_then(|text| text.parse().ok());
-                named.is_some_and(|named| self.checker.population.planted.contains(&named))
-            }),
-            _ => false,
-        };
-        if is_right { Ok(()) } else { Err(Violation::new("V7-49", format!("node {node} says: {found}"))) }
+        let has_stray_command = matches!(self.plan.service.incident, Some(Incident::Stray { .. }));
+        if has_stray_command && self.names_only_planted_positions(&differences) {
+            return Ok(());
+        }
+        Err(Violation::new("V7-49", format!("node {node} says: {differences}")))
+    }
+
+    fn names_only_planted_positions(&self, differences: &str) -> bool {
+        differences.split("first at position ").skip(1).all(|text| {
+            let position = text.split([':', ',', ' ']).next().and_then(|word| word.parse().ok());
+            position.is_some_and(|position| self.checker.population.planted.contains(&position))
+        })
     }
 
     /// The process of each founder, or `None` while it is down.
@@ -180,36 +180,38 @@ impl World<'_> {
 
     /// Whether all members run with their state, and have no repair under way.
     pub(crate) fn are_all_working(&self) -> bool {
-        let works = |process: &Process| {
+        let is_working = |process: &Process| {
             let findings = process.node.findings(process.clock.shows(self.now));
             !findings.has_stopped && !findings.is_under_repair && !process.state.progress.lacks_state()
         };
-        self.members().all(|process| process.is_some_and(works))
+        self.members().all(|process| process.is_some_and(is_working))
     }
 
     /// Gives a running member an order. Returns whether the member accepts it.
     pub(crate) fn order(&mut self, node: usize, order: Order) -> bool {
-        let (Some(end), now) = (self.end(node), self.now) else { return false };
-        let is_taken = self
+        let Some(end) = self.end(node) else { return false };
+        let now = self.now;
+        let is_accepted = self
             .process(end)
             .is_some_and(|process| process.node.obey(process.clock.shows(now), order).is_ok());
-        self.trace.note(now, &[45, node as u64, is_taken.into()], || {
-            format!("node {node} gets {order:?}: taken {is_taken}")
+        self.trace.note(now, &[45, node as u64, is_accepted.into()], || {
+            format!("node {node} gets {order:?}: taken {is_accepted}")
         });
         self.wake_soon(end);
-        is_taken
+        is_accepted
     }
 
+    /// Takes the operator's next step in the incident, and schedules the one after it.
     pub(crate) fn attend_incident(&mut self) -> Check {
         let Some(incident) = self.plan.service.incident else { return Ok(()) };
         if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT + self.plan.patience() {
-            let says = self
+            let reasons = self
                 .members()
                 .map(|process| process.map(|process| process.node.unready(process.clock.shows(self.now))));
             let text = format!(
                 "{incident:?} does not end: {:?}, and the members say {:?}",
                 self.course,
-                Vec::from_iter(says)
+                Vec::from_iter(reasons)
             );
             return Err(Violation::new("incident", text));
         }
@@ -230,17 +232,17 @@ impl World<'_> {
         }
         self.upgrade_where_needed();
         self.course.position = self.checker.population.planted.first().copied();
-        let is_over = match (incident, self.course.position) {
+        let is_resolved = match (incident, self.course.position) {
             (Incident::NeedlessRepair, _) => self.repair_needlessly(),
             (Incident::BadRelease(flaw), _) => self.roll_out(flaw)?,
             (Incident::TimeAhead, _) => self.reset_time(),
             (Incident::Poison { immune }, _) => self.skip_poison(immune),
             (Incident::BadBuild { node }, _) => self.skip_alone(node),
-            (Incident::Stray { .. }, None) => self.plant(STRAY),
+            (Incident::Stray { .. }, None) => self.submit_mistake(STRAY),
             (Incident::Stray { .. }, Some(position)) => self.take_states(position),
         };
-        self.course.is_open = !is_over;
-        if !is_over {
+        self.course.is_open = !is_resolved;
+        if !is_resolved {
             self.after(OPERATOR_INTERVAL, Event::Incident);
         }
         Ok(())
@@ -248,21 +250,25 @@ impl World<'_> {
 
     /// Submits the request with the mistake once. Returns true if that request was lost, which ends the
     /// incident.
-    fn plant(&mut self, start: &[u8]) -> bool {
-        if self.course.submitted_at.is_some_and(|at| self.now.since(at) < 3 * OPERATOR_TIMEOUT) {
+    fn submit_mistake(&mut self, prefix: &[u8]) -> bool {
+        let Some(submitted_at) = self.course.submitted_at else {
+            if self.submit_special(prefix, b"") {
+                self.course.token = self.requests;
+                self.course.submitted_at = Some(self.now);
+                self.course.proposed = self.checker.history.last_proposed();
+            }
+            return false;
+        };
+        if self.now.since(submitted_at) < 3 * OPERATOR_TIMEOUT {
             // The request may still be queued at the primary.
             self.course.proposed = self.checker.history.last_proposed();
-        } else if self.course.submitted_at.is_some() {
-            // Later entries have been executed, and no member has the request any more, so it is lost.
-            let is_open = |node| self.checker.open_requests(node).any(|token| *token == self.course.token);
-            return self.checker.history.last_executed() > self.course.proposed
-                && !(0..self.nodes.len()).any(is_open);
-        } else if self.submit_special(start, b"") {
-            self.course.token = self.requests;
-            self.course.submitted_at = Some(self.now);
-            self.course.proposed = self.checker.history.last_proposed();
+            return false;
         }
-        false
+
+        // The request is lost if later entries have been executed, and no member still has it.
+        let has_request = |node| self.checker.open_requests(node).any(|token| *token == self.course.token);
+        let has_later_entries = self.checker.history.last_executed() > self.course.proposed;
+        has_later_entries && !(0..self.nodes.len()).any(has_request)
     }
 
     /// Orders a sound member to take another's state, and waits until all work again.
@@ -297,7 +303,9 @@ impl World<'_> {
                 &Kind::Alarm.bare(Some(Time(wall.0 + 2 * YEAR))),
                 format!("request {} ", self.requests).as_bytes(),
             );
-            self.course.submitted_at = self.submit(end, request, Grouping::Batched).then_some(self.now);
+            if self.submit(end, request, Grouping::Batched) {
+                self.course.submitted_at = Some(self.now);
+            }
         } else if are_ahead[end.node] == Some(true) {
             self.order(end.node, Order::ResetTime);
         }
@@ -308,54 +316,46 @@ impl World<'_> {
     /// Orders the members that report a difference, one at a time, to take the state of a working member.
     /// Returns true when all agree.
     fn take_states(&mut self, position: Position) -> bool {
-        let Some(all) = self.members().collect::<Option<Vec<_>>>() else { return false };
-        let local = |process: &Process| process.clock.shows(self.now);
-        let has_stopped = |process: &Process| process.state.differs() || process.state.progress.is_refuted();
-        let has_strayed =
-            |node: usize| all[node].machine.service().is_some_and(|service| service.has_strayed());
-        // Wait for a repair that is under way.
-        let repairing =
-            (0..all.len()).find(|node| all[*node].node.findings(local(all[*node])).is_under_repair);
-        if let Some(node) = repairing {
-            // The member or its source may have stopped since, because a majority has got the other state. It
-            // then needs a new order.
-            let pending =
-                read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default().pending;
-            let is_stuck = (0..all.len()).any(|other| {
-                has_stopped(all[other])
-                    && (other == node || pending == Some(Repair::TakeState(member(other))))
-            });
-            let source = (0..all.len()).find(|source| *source != node && !has_stopped(all[*source]));
-            if is_stuck && let Some(source) = source {
+        let Some(members) = self.members().collect::<Option<Vec<_>>>() else { return false };
+        let nodes = 0..members.len();
+        let is_under_repair =
+            |process: &&Process| process.node.findings(process.clock.shows(self.now)).is_under_repair;
+        if let Some(node) = members.iter().position(is_under_repair) {
+            if let Some(source) = self.source_for_stuck_repair(&members, node) {
                 self.order(node, Order::TakeState(member(source)));
             }
             return false;
         }
+
+        let has_stopped = |node: usize| members[node].has_diverged();
+        let has_executed = |node: usize| members[node].state.progress.finished() >= position.decree;
+        let reports_difference = |node: usize| members[node].node.difference().is_some();
+        let has_strayed =
+            |node: usize| members[node].machine.service().is_some_and(|service| service.has_strayed());
+
         // The incident is over once all have executed the command, have one state, and report no difference.
-        let is_past = |process: &&Process| process.state.progress.finished() >= position.decree;
-        let is_calm = |process: &&Process| process.node.difference().is_none();
-        if self.are_all_working()
-            && all.iter().all(is_past)
-            && (1..all.len()).all(|node| has_strayed(node) == has_strayed(0))
-        {
-            if all.iter().all(is_calm) {
+        let have_one_state = nodes.clone().all(|node| has_strayed(node) == has_strayed(0));
+        if self.are_all_working() && nodes.clone().all(has_executed) && have_one_state {
+            if !nodes.clone().any(reports_difference) {
                 // The corrected build could not reproduce the stray command's effect from the log.
                 if has_strayed(0) && !self.order_checkpoints(position.decree) {
                     return false;
                 }
                 self.course.mended.after(self.checker.history.last_proposed());
                 return true;
-            } else if !self.plan.service.stops_for_answers {
+            }
+            if !self.plan.service.stops_for_answers {
                 return false;
             }
         }
+
         // Repair the next member, a stopped one first. Prefer a source with the right state.
-        let differing = (0..all.len())
-            .filter(|node| !is_calm(&all[*node]))
-            .max_by_key(|node| (has_stopped(all[*node]), has_strayed(*node)));
-        let Some(node) = differing else { return false };
-        let sources = (0..all.len())
-            .filter(|source| *source != node && !has_stopped(all[*source]) && is_past(&all[*source]));
+        let differing = nodes.clone().filter(|node| reports_difference(*node));
+        let Some(node) = differing.max_by_key(|node| (has_stopped(*node), has_strayed(*node))) else {
+            return false;
+        };
+        let can_give_state = |source: usize| !has_stopped(source) && has_executed(source);
+        let sources = nodes.filter(|source| *source != node && can_give_state(*source));
         if let Some(source) = sources.min_by_key(|source| has_strayed(*source)) {
             self.order(node, Order::TakeState(member(source)));
         } else {
@@ -363,6 +363,18 @@ impl World<'_> {
             self.order(0, Order::ChooseState);
         }
         false
+    }
+
+    /// A new source for the repair of `node`, if it needs one. The node or its source may have stopped since
+    /// the order, because a majority has got the other state.
+    fn source_for_stuck_repair(&self, members: &[&Process], node: usize) -> Option<usize> {
+        let pending = self.repairs_at(node).pending;
+        let is_involved = |other: usize| other == node || pending == Some(Repair::TakeState(member(other)));
+        let is_stuck = (0..members.len()).any(|other| is_involved(other) && members[other].has_diverged());
+        if !is_stuck {
+            return None;
+        }
+        (0..members.len()).find(|source| *source != node && !members[*source].has_diverged())
     }
 
     /// "Run `rsl checkpoint` for each member, so that no restart applies the command again." Returns whether
@@ -384,11 +396,24 @@ impl World<'_> {
     }
 
     /// The position of the poison command at which a member has failed, as its directory records it.
-    fn has_ended_at(&self, node: usize) -> Option<Position> {
+    fn failed_command(&self, node: usize) -> Option<Position> {
         let note = read_execution(&*self.disk_of(node), Path::new(DIRECTORY)).ok()?;
+        if note.why != "poison" {
+            return None;
+        }
         let unfinished = note.unfinished?;
-        let why = note.why;
-        Some(Position { decree: unfinished.decree, index: unfinished.index? }).filter(|_| why == "poison")
+        Some(Position { decree: unfinished.decree, index: unfinished.index? })
+    }
+
+    /// The repairs that a member's directory records.
+    fn repairs_at(&self, node: usize) -> Repairs {
+        read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default()
+    }
+
+    /// Whether all members work, and have executed or skipped the command at this position.
+    fn have_all_recovered(&self, position: Position) -> bool {
+        let has_executed = |process: &Process| process.state.progress.finished() >= position.decree;
+        self.are_all_working() && self.members().flatten().all(has_executed)
     }
 
     /// Stops a member for a moment, and runs the tool on its directory. The operator tries again after a
@@ -404,88 +429,88 @@ impl World<'_> {
     /// Orders a skip at the only member that fails. The skip must not happen, and the member must copy a
     /// state that includes the command.
     fn skip_alone(&mut self, node: usize) -> bool {
-        let ended = self.has_ended_at(node);
-        self.checker.population.planted.extend(ended);
+        let failed_command = self.failed_command(node);
+        self.checker.population.planted.extend(failed_command);
         let Some(position) = self.checker.population.planted.first().copied() else {
-            return self.plant(POISON);
+            return self.submit_mistake(POISON);
         };
-        let repairs = read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default();
-        if ended.is_some() && repairs == Repairs::default() {
+        let has_no_order = self.repairs_at(node) == Repairs::default();
+        if failed_command.is_some() && has_no_order {
             let others: Vec<MemberId> =
                 (0..self.plan.initial).filter(|other| *other != node).map(member).collect();
             self.run_tool(node, |disk, path| order_skip(disk, path, position, &others));
         }
-        let is_past = |process: &Process| process.state.progress.finished() >= position.decree;
-        self.are_all_working() && self.members().flatten().all(is_past)
+        self.have_all_recovered(position)
     }
 
     /// Plants a command at which every member but `immune` fails, and runs `rsl skip` at those that have
     /// failed. Members that do not reach the command in time are stopped, and left out of the agreement.
     fn skip_poison(&mut self, immune: Option<usize>) -> bool {
-        let members = 0..self.plan.initial;
-        let ended: Vec<(usize, Position)> =
-            members.clone().filter_map(|node| Some((node, self.has_ended_at(node)?))).collect();
-        if let Some((_, position)) = ended.first()
-            && self.course.position.is_none()
-        {
-            self.checker.population.planted.insert(*position);
-            self.course.since = self.now;
+        let mut failed_nodes = Vec::new();
+        for node in 0..self.plan.initial {
+            let Some(position) = self.failed_command(node) else { continue };
+            let is_first_failure = failed_nodes.is_empty() && self.course.position.is_none();
+            if is_first_failure {
+                self.checker.population.planted.insert(position);
+                self.course.since = self.now;
+            }
+            failed_nodes.push(node);
         }
         let Some(position) = self.checker.population.planted.first().copied() else {
-            return self.plant(POISON);
+            return self.submit_mistake(POISON);
         };
-        // A member that lacks a state cannot reach the command, so it is left out like any member that has
-        // not failed there.
-        let cannot_apply = |node: &usize| {
-            let lacks_state = |process: &Process| {
-                process.state.progress.lacks_state() || process.node.status().configuration == 0
-            };
-            self.course.left_out.contains(node)
-                || (self.nodes[*node].process.as_ref().is_some_and(lacks_state)
-                    && self.checker.history.last_executed() < position.decree)
-        };
-        let immune = immune.filter(|node| !cannot_apply(node));
-        let repairs: Vec<_> = members
-            .clone()
-            .map(|node| read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default())
-            .collect();
+
+        let repairs: Vec<Repairs> = (0..self.plan.initial).map(|node| self.repairs_at(node)).collect();
         let is_agreed = repairs.iter().any(|repairs| repairs.skips.contains(&position));
-        // The members that were left out may return now.
+        // Each run of the tool stops a member, and an election has to fit between two runs.
+        let timeout = OPERATOR_TIMEOUT.max(self.plan.slowest_delay() * 6);
+        let is_overdue = self.now.since(self.course.since) > timeout;
         if is_agreed {
+            // The members that were left out may return now.
             self.absent.clear();
             for node in std::mem::take(&mut self.course.left_out) {
                 self.after(OPERATOR_INTERVAL, Event::Start(node));
             }
-        }
-        // Each run of the tool stops a member, and an election has to fit between two runs.
-        let patience = OPERATOR_TIMEOUT.max(self.plan.slowest_delay() * 6);
-        let is_late = self.now.since(self.course.since) > patience;
-        if is_late && !is_agreed && self.course.left_out.is_empty() {
+        } else if is_overdue && self.course.left_out.is_empty() {
             self.course.since = self.now;
-            if immune.is_some() {
+            if immune.is_some_and(|node| self.can_reach_command(node, position)) {
                 return false;
             }
-            let has_ended = |node: usize| ended.iter().any(|(other, _)| *other == node);
-            // The manual allows leaving members out only if the remaining ones are a majority.
-            let is_majority = self.has_majority(has_ended);
-            self.course.left_out = members.filter(|node| is_majority && !has_ended(*node)).collect();
-            self.absent.clone_from(&self.course.left_out);
-            for node in self.course.left_out.clone() {
-                self.crash(node, Crash::Kill, OPERATOR_INTERVAL);
-            }
+            self.leave_out_all_but(&failed_nodes);
         }
+
         // Run the tool at each failed member that lacks the present order.
-        let without: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
-        for (node, _) in ended {
+        let left_out: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
+        for node in failed_nodes {
             let has_order = match &repairs[node].pending {
-                Some(Repair::Skip { without: known, .. }) => is_agreed || *known == without,
+                Some(Repair::Skip { without, .. }) => is_agreed || *without == left_out,
                 _ => repairs[node].skips.contains(&position),
             };
             if !has_order && self.rng.chance(500) {
-                self.run_tool(node, |disk, path| order_skip(disk, path, position, &without));
+                self.run_tool(node, |disk, path| order_skip(disk, path, position, &left_out));
             }
         }
-        let is_past = |process: &Process| process.state.progress.finished() >= position.decree;
-        self.are_all_working() && self.members().flatten().all(is_past)
+        self.have_all_recovered(position)
+    }
+
+    /// Whether a member can get as far as the command. One that lacks a state cannot, unless another member
+    /// has executed the command.
+    fn can_reach_command(&self, node: usize, position: Position) -> bool {
+        let lacks_state = self.process_at(node).is_some_and(|process| {
+            process.state.progress.lacks_state() || process.node.status().configuration == 0
+        });
+        !lacks_state || self.checker.history.last_executed() >= position.decree
+    }
+
+    /// Stops the other members until the command is skipped. The manual allows that only if the remaining
+    /// ones are a majority.
+    fn leave_out_all_but(&mut self, remaining: &[usize]) {
+        if self.has_majority(|node| remaining.contains(&node)) {
+            self.course.left_out = (0..self.plan.initial).filter(|node| !remaining.contains(node)).collect();
+        }
+        self.absent.clone_from(&self.course.left_out);
+        for node in self.course.left_out.clone() {
+            self.crash(node, Crash::Kill, OPERATOR_INTERVAL);
+        }
     }
 }

@@ -8,6 +8,7 @@ use crate::world::app::{PAD, SAVE};
 use crate::world::clients::Way;
 use crate::world::disk::{Crash, Harm};
 use crate::world::network::End;
+use crate::world::process::Process;
 use crate::world::{Check, Event, World};
 use rsl_core_node::{Grouping, NodeEvent};
 use rsl_core_protocol::engine::{BootstrapToken, Command, Event as EngineEvent, Role, StopReason};
@@ -143,8 +144,8 @@ impl World<'_> {
                 }
             }
             Fault::HandOver { node, at_primary } => {
-                let told = if at_primary { self.open().last().copied() } else { self.end(node) };
-                if let Some(end) = told {
+                let recipient = if at_primary { self.open().last().copied() } else { self.end(node) };
+                if let Some(end) = recipient {
                     self.hand_over(end, member(node));
                 }
             }
@@ -167,25 +168,7 @@ impl World<'_> {
             Fault::Drain { lasts } => self.drain(lasts)?,
             Fault::Harm { node, harm, down } => {
                 self.crash(node, Crash::Kill, down);
-                // Spare the small files while `progress.dat` is the only evidence of an earlier loss.
-                let hides_a_loss = harm == Harm::SmallFile && self.nodes[node].needs_progress;
-                let done = if self.nodes[node].process.is_none() && !hides_a_loss && self.may_lose(node) {
-                    self.nodes[node].disk.harm(harm, &mut self.rng)
-                } else {
-                    None
-                };
-                self.nodes[node].has_suffered |= done.is_some();
-                self.nodes[node].has_lost_way_back |= done.is_some() && self.release.has_reached(node);
-                if harm == Harm::SmallFile {
-                    self.nodes[node].written = Written::default();
-                    self.note_identity_loss();
-                    self.note_generation_loss(node);
-                }
-                self.counts.harmed += u64::from(done.is_some());
-                self.counts.skipped += u64::from(done.is_none());
-                self.trace.note(now, &[22, node as u64], || {
-                    format!("node {node}: {}", done.unwrap_or_else(|| "nothing to damage".to_owned()))
-                });
+                self.damage_stored_data(node, harm);
             }
             Fault::Holes { node, down } => {
                 self.nodes[node].disk.allow_holes(true);
@@ -216,6 +199,34 @@ impl World<'_> {
             Fault::Misreport { node, says } => self.misreport = Some((node, says)),
         }
         Ok(())
+    }
+
+    /// Damages a file of a node that has just been killed, if the fault model allows that.
+    fn damage_stored_data(&mut self, node: usize, harm: Harm) {
+        // Spare the small files while `progress.dat` is the only evidence of an earlier loss.
+        let would_hide_loss = harm == Harm::SmallFile && self.nodes[node].needs_progress;
+        let is_down = self.nodes[node].process.is_none();
+        let damage = if is_down && !would_hide_loss && self.may_lose(node) {
+            self.nodes[node].disk.harm(harm, &mut self.rng)
+        } else {
+            None
+        };
+        if damage.is_some() {
+            self.nodes[node].has_suffered = true;
+            self.nodes[node].has_lost_way_back |= self.release.has_reached(node);
+            self.counts.harmed += 1;
+        } else {
+            self.skip();
+        }
+
+        if harm == Harm::SmallFile {
+            self.nodes[node].written = Written::default();
+            self.note_identity_loss();
+            self.note_generation_loss(node);
+        }
+        self.trace.note(self.now, &[22, node as u64], || {
+            format!("node {node}: {}", damage.as_deref().unwrap_or("nothing to damage"))
+        });
     }
 
     /// May block a node's messages right after it changes its role. Faults at random times seldom hit that
@@ -255,15 +266,15 @@ impl World<'_> {
     pub(crate) fn lift(&mut self, node: usize) {
         let now = self.now;
         let conditions = &self.nodes[node].conditions;
-        let full = conditions.full_disk > now;
-        let refuses = conditions.refuses_saves > now;
-        let closed = conditions.gate_closed > now;
-        self.nodes[node].disk.set_full(full);
+        let is_disk_full = conditions.full_disk > now;
+        let refuses_to_save = conditions.refuses_saves > now;
+        let declines_messages = conditions.gate_closed > now;
+        self.nodes[node].disk.set_full(is_disk_full);
         if let Some(end) = self.end(node) {
-            if !refuses {
+            if !refuses_to_save {
                 self.allow_saving(node, true);
             }
-            if !closed {
+            if !declines_messages {
                 self.command(end, Command::SetAcceptMessages(true));
             }
         }
@@ -273,27 +284,25 @@ impl World<'_> {
     /// pending input qualifies: it might otherwise step down, refuse the request, and accept others when it
     /// is primary again.
     fn drain(&mut self, lasts: Duration) -> Check {
-        let mut open = self.open();
-        open.retain(|end| {
-            let process = self.nodes[end.node].process.as_ref();
-            process.is_some_and(|process| {
-                process
-                    .mailbox
-                    .iter()
-                    .all(|event| matches!(event, NodeEvent::Engine(EngineEvent::Executed { .. })))
-                    && process.sockets.is_empty()
-                    && process.node.role() == Role::Primary
-            })
-        });
-        if open.is_empty() {
+        let is_execution_report =
+            |event: &NodeEvent| matches!(event, NodeEvent::Engine(EngineEvent::Executed { .. }));
+        let is_idle_primary = |process: &Process| {
+            let is_idle = process.sockets.is_empty() && process.mailbox.iter().all(is_execution_report);
+            is_idle && process.node.role() == Role::Primary
+        };
+        let mut primaries = self.open();
+        primaries.retain(|end| self.process_at(end.node).is_some_and(is_idle_primary));
+        if primaries.is_empty() {
             return Ok(());
         }
-        let end = self.rng.pick(&open);
-        let (Some(request), last) = (self.request(end, Way::Plain)?, self.requests) else { return Ok(()) };
+
+        let end = self.rng.pick(&primaries);
+        let Some(request) = self.request(end, Way::Plain)? else { return Ok(()) };
+        let token = self.requests;
         if self.submit(end, request, Grouping::LastDecree)
             && let Some(process) = self.process(end)
         {
-            process.last_request.get_or_insert(last);
+            process.last_request.get_or_insert(token);
             self.after(lasts, Event::Drained(end));
         }
         Ok(())

@@ -5,23 +5,25 @@ use std::time::Duration;
 
 use super::slips::record_of;
 use crate::checks::soundness::{Soundness, nodes_of};
+use crate::checks::witnesses::DirectoryProgress;
 use crate::checks::written::Written;
 use crate::plan::Fault;
 use crate::rng::Rng;
 use crate::world::World;
 use crate::world::disk::{Crash, Loss, SimDisk};
-use crate::world::process::DIRECTORY;
+use crate::world::process::{DIRECTORY, Process};
 use rsl_core_protocol::types::Decree;
 
 /// Draws one to three losses of files, in a quarter of the runs with three or more members.
 pub(crate) fn losses(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
     let count = if members >= 3 && rng.chance(250) { 1 + rng.below(3) } else { 0 };
-    let mut loss = || {
-        let at = rng.between(Duration::ZERO, safety);
+    let mut faults = Vec::new();
+    for _ in 0..count {
+        let time = rng.between(Duration::ZERO, safety);
         let node = rng.index(members);
-        (at, Fault::Lose { node, down: rng.millis(10, 5_000), loss: rng.pick(&Loss::ALL) })
-    };
-    (0..count).map(|_| loss()).collect()
+        faults.push((time, Fault::Lose { node, down: rng.millis(10, 5_000), loss: rng.pick(&Loss::ALL) }));
+    }
+    faults
 }
 
 impl World<'_> {
@@ -37,26 +39,29 @@ impl World<'_> {
         let disk = self.nodes[node].disk.clone();
         let before = disk.keep();
         let generation = record_of(&disk).map_or(0, |record| record.generation);
-        let newest = disk.lose(loss, &mut self.rng);
+        let newest_log = disk.lose(loss, &mut self.rng);
         let written = &self.nodes[node].written;
-        // Whether `progress.dat` must reveal the loss to the next start.
-        let shows = if loss == Loss::EndOfLog {
+        let progress_file_shows_loss = if loss == Loss::EndOfLog {
             written.shows_decree() > disk.highest_decree()
         } else if matches!(loss, Loss::NewestLog | Loss::NewestLogContents) {
             // A log file that only an unfinished write has created holds nothing that was acknowledged.
-            written.shows_log() && newest <= self.nodes[node].durable_log
+            written.shows_log() && newest_log <= self.nodes[node].durable_log
         } else {
             written.shows_log()
         };
-        if shows || loss == Loss::AllLogs {
+        if progress_file_shows_loss || loss == Loss::AllLogs {
             self.note_loss(node, loss);
-            if !shows {
+            if !progress_file_shows_loss {
                 self.note_loss_of_all_logs(node);
             }
         } else if self.plan.journal.is_none() && disk.highest_decree() < self.checker.acknowledged_by(node) {
             // The node's own files do not show the loss, so it is like an old directory.
             self.note_loss(node, loss);
-            self.note_old_directory(node, 0, (generation, disk.highest_decree()));
+            self.note_old_directory(
+                node,
+                0,
+                DirectoryProgress { generation, last_decree: disk.highest_decree() },
+            );
         } else {
             disk.put_back(before);
             self.skip();
@@ -130,29 +135,32 @@ impl World<'_> {
 
     /// Whether the node is a wiped sole founder that should delay its start until a primary connects to it.
     pub(crate) fn awaits_call(&self, node: usize) -> bool {
-        let known = &self.nodes[node];
-        known.would_found_alone
+        let machine = &self.nodes[node];
+        machine.would_found_alone
             && !self.is_mixed_up()
             && !self.gets_founding_list(node)
-            && known.disk.highest_decree() == Decree::ZERO
+            && machine.disk.highest_decree() == Decree::ZERO
     }
 
     /// Whether a node starts with the list of the founders. A wiped sole founder gets the list only while a
     /// primary connects to it, because nothing else tells it that its set exists. A frozen primary connects
     /// to nobody.
     pub(crate) fn gets_founding_list(&self, node: usize) -> bool {
-        let calls = |other: &crate::world::Node| {
-            other.process.as_ref().is_some_and(|run| {
-                let status = run.node.status();
-                run.state.request_queue.is_open()
-                    && run.frozen_until <= self.now
-                    && status.configuration == status.state_configuration
-                    && nodes_of(&status.state_members).contains(&node)
-            })
-        };
-        let is_called = || self.is_healed() && !self.outside.contains(&node) && self.nodes.iter().any(calls);
-        node < self.plan.initial
-            && !self.plan.bootstrap
-            && (!self.nodes[node].would_found_alone || is_called())
+        if node >= self.plan.initial || self.plan.bootstrap {
+            return false;
+        }
+        if !self.nodes[node].would_found_alone {
+            return true;
+        }
+        let is_repaired = self.is_healed() && !self.outside.contains(&node);
+        is_repaired && self.processes().any(|process| self.is_primary_connecting_to(process, node))
+    }
+
+    fn is_primary_connecting_to(&self, process: &Process, node: usize) -> bool {
+        let status = process.node.status();
+        let is_active_primary = process.state.request_queue.is_open() && process.frozen_until <= self.now;
+        let has_node_as_peer = status.configuration == status.state_configuration
+            && nodes_of(&status.state_members).contains(&node);
+        is_active_primary && has_node_as_peer
     }
 }

@@ -68,119 +68,120 @@ impl Misreport {
     }
 
     /// The message that the member sends instead of `message`, or `None` if that cannot be encoded. `status`
-    /// is the member's real state, and `begins` is the first decree of its configuration.
-    pub(crate) fn apply(self, message: &Message, status: &Status, begins: Decree) -> Option<Message> {
-        let mut said = message.clone();
+    /// is the member's real state, and `first_decree` is the first decree of its configuration.
+    pub(crate) fn apply(self, message: &Message, status: &Status, first_decree: Decree) -> Option<Message> {
+        let mut outgoing = message.clone();
         // This special age claims that the newest vote is chosen. That is a decision, so the answer stays
         // correct [V7-29].
         if matches!(message, Message::StatusResponse(response) if response.last_received_ago == i64::MIN) {
-            return Some(said);
+            return Some(outgoing);
         }
         match self.value {
-            Value::Configuration => self.configuration(&mut said, status, begins),
-            Value::Defunct => self.defunct(&mut said, status),
+            Value::Configuration => self.falsify_configuration(&mut outgoing, status, first_decree),
+            Value::Defunct => self.claim_defunct(&mut outgoing, status),
             Value::Decree => {
-                if self.is_too_low() && answers_a_read(&said) {
-                    return Some(said);
+                if self.is_too_low() && answers_a_read(&outgoing) {
+                    return Some(outgoing);
                 }
-                if let Some(header) = hint(&mut said) {
-                    header.decree = Decree(self.number(header.decree.0, 1 << 40));
+                if let Some(header) = hint_header(&mut outgoing) {
+                    header.decree = Decree(self.falsify(header.decree.0, 1 << 40));
                 }
             }
-            Value::Ballot => self.ballot(&mut said),
-            Value::LogStart => self.log(&mut said, |log| &mut log.min_decree_in_log.0),
-            Value::Checkpoint => self.log(&mut said, |log| &mut log.checkpointed_decree.0),
-            Value::CheckpointSize => self.log(&mut said, |log| &mut log.checkpoint_size),
+            Value::Ballot => self.falsify_ballot(&mut outgoing),
+            Value::LogStart => self.falsify_log_range(&mut outgoing, |log| &mut log.min_decree_in_log.0),
+            Value::Checkpoint => self.falsify_log_range(&mut outgoing, |log| &mut log.checkpointed_decree.0),
+            Value::CheckpointSize => self.falsify_log_range(&mut outgoing, |log| &mut log.checkpoint_size),
             Value::Version => {
-                if let Some(header) = hint(&mut said) {
-                    let number = self.number(header.version.number().into(), 1 << 15);
+                if let Some(header) = hint_header(&mut outgoing) {
+                    let number = self.falsify(header.version.number().into(), 1 << 15);
                     // A message with an unknown version cannot be decoded, so it is dropped.
                     header.version = ProtocolVersion::from_number(u16::try_from(number).ok()?)?;
                 }
             }
         }
-        Some(said)
+        Some(outgoing)
     }
 
     const fn is_too_low(self) -> bool {
         matches!(self.wrong, Wrong::OneTooLow | Wrong::FarTooLow | Wrong::Zero)
     }
 
-    /// Falsifies the value `right`. `far` is what `FarTooHigh` adds.
-    fn number(self, right: u64, far: u64) -> u64 {
+    /// The value to report instead of `true_value`. `large_error` is what `FarTooHigh` adds.
+    fn falsify(self, true_value: u64, large_error: u64) -> u64 {
         match self.wrong {
-            Wrong::FarTooHigh => right.saturating_add(far),
-            Wrong::OneTooHigh => right.saturating_add(1),
-            Wrong::OneTooLow => right.saturating_sub(1),
-            Wrong::FarTooLow => right / 8,
+            Wrong::FarTooHigh => true_value.saturating_add(large_error),
+            Wrong::OneTooHigh => true_value.saturating_add(1),
+            Wrong::OneTooLow => true_value.saturating_sub(1),
+            Wrong::FarTooLow => true_value / 8,
             Wrong::Zero => 0,
         }
     }
 
-    fn configuration_number(self, right: u32) -> u32 {
-        u32::try_from(self.number(right.into(), 1 << 22)).unwrap_or(u32::MAX)
+    fn configuration_number(self, true_value: u32) -> u32 {
+        u32::try_from(self.falsify(true_value.into(), 1 << 22)).unwrap_or(u32::MAX)
     }
 
     /// The member claims another configuration: it sends an invitation to that one in place of each
     /// acknowledgement.
-    fn configuration(self, said: &mut Message, status: &Status, begins: Decree) {
+    fn falsify_configuration(self, outgoing: &mut Message, status: &Status, first_decree: Decree) {
         let number = self.configuration_number(status.configuration);
-        if let Message::VoteAccepted(header) = said {
-            let decree = Decree(begins.0.wrapping_sub(1));
+        if let Message::VoteAccepted(header) = outgoing {
+            let decree = Decree(first_decree.0.wrapping_sub(1));
             let header = Header { configuration: number, decree, ballot: Ballot::EMPTY, ..*header };
-            *said =
+            *outgoing =
                 Message::Join(Join { header, learn_port: crate::plan::LEARN_PORT, log: status.log_range });
-        } else if let Some(header) = hint(said) {
+        } else if let Some(header) = hint_header(outgoing) {
             header.configuration = number;
         }
     }
 
     /// The member claims that a configuration is defunct, and sends that claim in place of its answers to
     /// votes and Prepares.
-    fn defunct(self, said: &mut Message, status: &Status) {
+    fn claim_defunct(self, outgoing: &mut Message, status: &Status) {
         let number = self.configuration_number(status.configuration);
-        let answers = matches!(
-            said,
+        let is_answer = matches!(
+            outgoing,
             Message::VoteAccepted(_)
                 | Message::NotAccepted(_)
                 | Message::PrepareAccepted(_)
                 | Message::DefunctConfiguration(_)
         );
-        if answers && number > 0 {
+        if is_answer && number > 0 {
             let header = Header {
                 configuration: number,
                 decree: Decree::ZERO,
                 ballot: Ballot::EMPTY,
-                ..*said.header()
+                ..*outgoing.header()
             };
-            *said = Message::DefunctConfiguration(header);
+            *outgoing = Message::DefunctConfiguration(header);
         }
     }
 
-    fn ballot(self, said: &mut Message) {
-        let far = 1 << 19;
-        if let Message::StatusResponse(response) = said {
+    fn falsify_ballot(self, outgoing: &mut Message) {
+        let large_error = 1 << 19;
+        if let Message::StatusResponse(response) = outgoing {
             response.max_ballot.id =
-                u32::try_from(self.number(response.max_ballot.id.into(), far)).unwrap_or(u32::MAX);
+                u32::try_from(self.falsify(response.max_ballot.id.into(), large_error)).unwrap_or(u32::MAX);
         }
-        if let Some(header) = hint(said) {
-            header.ballot.id = u32::try_from(self.number(header.ballot.id.into(), far)).unwrap_or(u32::MAX);
+        if let Some(header) = hint_header(outgoing) {
+            header.ballot.id =
+                u32::try_from(self.falsify(header.ballot.id.into(), large_error)).unwrap_or(u32::MAX);
         }
     }
 
-    fn log(self, said: &mut Message, value: impl Fn(&mut LogRange) -> &mut u64) {
-        let log = match said {
+    fn falsify_log_range(self, outgoing: &mut Message, value: impl Fn(&mut LogRange) -> &mut u64) {
+        let log = match outgoing {
             Message::StatusResponse(response) => &mut response.log,
             Message::Join(join) => &mut join.log,
             _ => return,
         };
-        let wrong = self.number(*value(log), 1 << 40);
+        let wrong = self.falsify(*value(log), 1 << 40);
         *value(log) = wrong;
     }
 }
 
 /// The header of a message whose values are only hints: a question, or a report of the sender's status.
-fn hint(message: &mut Message) -> Option<&mut Header> {
+fn hint_header(message: &mut Message) -> Option<&mut Header> {
     match message {
         Message::StatusQuery(header)
         | Message::NotAccepted(header)

@@ -44,13 +44,9 @@ impl Release {
     }
 }
 
-fn is_spoiled(process: &Process) -> bool {
-    process.machine.service().is_some_and(|service| service.is_spoiled())
-}
-
 impl World<'_> {
     /// Why a node is not ready, or `None` if it is.
-    fn says(&self, node: usize) -> Option<String> {
+    fn why_unready(&self, node: usize) -> Option<String> {
         let Some(process) = &self.nodes[node].process else { return Some("it is down".to_owned()) };
         process.node.unready(process.clock.shows(self.now))
     }
@@ -58,71 +54,87 @@ impl World<'_> {
     /// One step of the operator, who may upgrade one more member, or roll back. Returns whether the incident
     /// is over.
     pub(crate) fn roll_out(&mut self, flaw: Flaw) -> Result<bool, Violation> {
-        let has_flaw = |node: &usize| self.nodes[*node].build.flaw.is_some();
-        let (bad, sound): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(has_flaw);
-        let advised = |advice| {
-            (0..self.nodes.len()).any(|node| self.says(node).is_some_and(|why| why.contains(advice)))
-        };
-        let is_noticed = advised("start the earlier one");
-        let must_choose = advised("rsl choose-state");
-        let is_last = sound.iter().filter(|node| **node < self.plan.initial).count() == 1;
-        // The rollout continues only while all upgraded members are ready, and no state has to be chosen.
+        let has_new_build = |node: &usize| self.nodes[*node].build.flaw.is_some();
+        let (upgraded, older): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(has_new_build);
+        let is_rollback_advised = self.any_member_advises("start the earlier one");
+        let must_choose_state = self.any_member_advises("rsl choose-state");
+        let are_upgraded_ready = upgraded.iter().all(|node| self.why_unready(*node).is_none());
+        let is_choosing_state = must_choose_state || self.release.chosen.is_some();
         // `Flaw::Applies` gets to one member only.
-        let may_continue = bad.iter().all(|node| self.says(*node).is_none())
-            && (bad.is_empty() || flaw != Flaw::Applies)
-            && !(must_choose || self.release.chosen.is_some());
-        let is_over = self.is_healing_overdue();
+        let is_complete = older.is_empty() || (flaw == Flaw::Applies && !upgraded.is_empty());
+        let may_continue = are_upgraded_ready && !is_choosing_state && !is_complete;
+        let is_time_up = self.is_healing_overdue();
+
         if flaw == Flaw::AppliesAtSeveral {
-            self.choose_state(must_choose);
+            self.choose_state(must_choose_state);
         }
-        // Roll back when the time is up, and else at random: mostly when a member advises it.
-        if is_over || self.rng.chance(if is_noticed { 200 } else { 20 }) {
+
+        let older_founders = older.iter().filter(|node| **node < self.plan.initial).count();
+        let upgrade_chance = if older_founders == 1 { 100 } else { 400 };
+        let rollback_chance = if is_rollback_advised { 200 } else { 20 };
+        if is_time_up || self.rng.chance(rollback_chance) {
             // The members return one at a time, or all at once.
-            let count = if is_over || self.rng.chance(500) { bad.len() } else { 1 };
-            for node in bad.iter().copied().take(count) {
-                let build = &mut self.nodes[node].build;
-                build.flaw = None;
-                build.version = self.course.sound_version;
-                self.release.rolled_back_at = self.checker.history.last_proposed();
-                self.restart_for_release(node);
+            let count = if is_time_up || self.rng.chance(500) { upgraded.len() } else { 1 };
+            for node in upgraded.iter().copied().take(count) {
+                self.roll_back(node);
             }
-        } else if may_continue && !sound.is_empty() && self.rng.chance(if is_last { 100 } else { 400 }) {
-            let node = self.rng.pick(&sound);
-            if bad.is_empty() {
+        } else if may_continue && self.rng.chance(upgrade_chance) {
+            let node = self.rng.pick(&older);
+            if upgraded.is_empty() {
                 self.course.proposed = self.checker.history.last_executed();
             }
-            let build = &mut self.nodes[node].build;
-            build.flaw = Some((flaw, self.course.proposed));
-            build.version = self.course.sound_version + 1;
-            self.release.upgraded.insert(node);
-            self.nodes[node].has_lost_way_back |= self.nodes[node].conditions.full_disk > self.now;
-            self.restart_for_release(node);
+            self.install_new_build(node, flaw);
         }
-        if is_over && flaw == Flaw::AppliesAtSeveral {
-            return Ok(bad.is_empty() && !must_choose && self.is_rollback_complete()?);
+
+        if is_time_up && flaw == Flaw::AppliesAtSeveral {
+            return Ok(upgraded.is_empty() && !must_choose_state && self.is_rollback_complete()?);
         }
-        Ok(is_over)
+        Ok(is_time_up)
+    }
+
+    fn any_member_advises(&self, advice: &str) -> bool {
+        (0..self.nodes.len()).any(|node| self.why_unready(node).is_some_and(|why| why.contains(advice)))
+    }
+
+    fn install_new_build(&mut self, node: usize, flaw: Flaw) {
+        let machine = &mut self.nodes[node];
+        machine.build.flaw = Some((flaw, self.course.proposed));
+        machine.build.version = self.course.sound_version + 1;
+        machine.has_lost_way_back |= machine.conditions.full_disk > self.now;
+        self.release.upgraded.insert(node);
+        self.restart_for_release(node);
+    }
+
+    fn roll_back(&mut self, node: usize) {
+        let build = &mut self.nodes[node].build;
+        build.flaw = None;
+        build.version = self.course.sound_version;
+        self.release.rolled_back_at = self.checker.history.last_proposed();
+        self.restart_for_release(node);
     }
 
     /// Runs `rsl choose-state`, as the messages say. The operator knows the right state, and names a member
     /// with the earlier build.
     fn choose_state(&mut self, is_advised: bool) {
-        let has_state = |node: &usize| {
-            let known = &self.nodes[*node];
-            known.build.flaw.is_none()
-                && known.process.as_ref().is_some_and(|process| !process.state.progress.lacks_state())
-        };
-        let is_right = |node: &usize| !self.nodes[*node].process.as_ref().is_some_and(is_spoiled);
-        let candidates: Vec<usize> = (0..self.plan.initial).filter(has_state).filter(is_right).collect();
-        if self.members().flatten().count() == self.plan.initial
-            && !self.members().flatten().any(|process| !is_spoiled(process))
-        {
+        let are_all_spoiled = self.members().all(|process| process.is_some_and(Process::has_spoiled_state));
+        if are_all_spoiled {
             // "What nobody can detect": the new build has spoiled every store.
             self.course.is_unwitnessed |= self.plan.service.stores_state;
         }
+
+        let has_right_state =
+            |process: &Process| !process.state.progress.lacks_state() && !process.has_spoiled_state();
+        let is_candidate = |node: &usize| {
+            self.nodes[*node].build.flaw.is_none() && self.process_at(*node).is_some_and(has_right_state)
+        };
+        let candidates: Vec<usize> = (0..self.plan.initial).filter(is_candidate).collect();
         let is_done = !is_advised && self.are_all_working();
-        self.release.chosen.take_if(|chosen| is_done || !candidates.contains(chosen));
-        if is_advised && self.release.chosen.is_none() && !candidates.is_empty() && self.rng.chance(200) {
+        if is_done || self.release.chosen.is_some_and(|chosen| !candidates.contains(&chosen)) {
+            self.release.chosen = None;
+        }
+
+        let needs_choice = is_advised && self.release.chosen.is_none();
+        if needs_choice && !candidates.is_empty() && self.rng.chance(200) {
             self.release.chosen = Some(self.rng.pick(&candidates));
         }
         if let Some(chosen) = self.release.chosen {
@@ -139,9 +151,9 @@ impl World<'_> {
         };
         if !self.are_all_working() || !self.members().flatten().all(is_confirmed) {
             // This is `rsl check`, which waits for its digests.
-            let is_due = self.now >= self.release.check_ends_at;
+            let has_last_check_ended = self.now >= self.release.check_ends_at;
             if let Some(primary) = self.open().pop()
-                && is_due
+                && has_last_check_ended
                 && self.rng.chance(100)
             {
                 self.order(primary.node, Order::Check);
@@ -149,7 +161,7 @@ impl World<'_> {
             }
             return Ok(false);
         }
-        match self.members().flatten().position(is_spoiled) {
+        match self.members().flatten().position(Process::has_spoiled_state) {
             Some(node) => {
                 Err(Violation::new("V7-63", format!("node {node} serves the wrong state after the rollback")))
             }
@@ -160,38 +172,32 @@ impl World<'_> {
     /// Notes a case of "What nobody can detect": the only voter starts with a bad build, and no digest in its
     /// log follows the mistake.
     pub(crate) fn note_start_of_release(&mut self, node: usize) {
-        let (Some((flaw, past)), Some(process)) = (self.nodes[node].build.flaw, &self.nodes[node].process)
-        else {
-            return;
-        };
+        let Some((flaw, released_after)) = self.nodes[node].build.flaw else { return };
+        let Some(process) = self.process_at(node) else { return };
         let loaded = process.machine.restored_from.get();
-        let end = process.node.status().accepted.decree;
+        let log_end = process.node.status().accepted.decree;
+
+        let replays_wrongly = flaw == Flaw::Replays;
+        let has_more_to_replay = process.state.progress.executed() < released_after;
+        let may_be_spoiled = process.has_spoiled_state() || (replays_wrongly && has_more_to_replay);
+
         // Only an agreed digest of a later decree, which this member's log holds, reveals the mistake.
         let wrong_until =
-            if flaw == Flaw::Replays { Decree(past.0.saturating_sub(1)).max(loaded) } else { loaded };
-        let is_covered = self
-            .checker
-            .population
-            .agreed
-            .iter()
-            .any(|(agreed, entry)| *agreed > wrong_until && *entry <= end);
-        let may_spoil =
-            is_spoiled(process) || (flaw == Flaw::Replays && process.state.progress.executed() < past);
-        let is_only_voter = self
-            .checker
-            .history
-            .configurations()
-            .next_back()
-            .is_some_and(|(.., members)| voters_of(members) == [node]);
-        self.course.is_unwitnessed |= may_spoil && !is_covered && is_only_voter;
+            if replays_wrongly { Decree(released_after.0.saturating_sub(1)).max(loaded) } else { loaded };
+        let mut agreed_digests = self.checker.population.agreed.iter();
+        let is_revealed = agreed_digests.any(|(decree, entry)| *decree > wrong_until && *entry <= log_end);
+
+        let newest_configuration = self.checker.history.configurations().next_back();
+        let is_only_voter = newest_configuration.is_some_and(|(.., members)| voters_of(members) == [node]);
+        self.course.is_unwitnessed |= may_be_spoiled && !is_revealed && is_only_voter;
     }
 
     /// Whether a mistake that nobody could notice is still in a state or in the log.
     pub(crate) fn has_unwitnessed_build(&self) -> bool {
-        self.course.is_unwitnessed
-            && (self.checker.population.is_spoiled_proposed
-                || !self.checker.population.spoiled.is_empty()
-                || self.processes().any(is_spoiled))
+        if !self.course.is_unwitnessed {
+            return false;
+        }
+        self.checker.population.has_spoiled_digest() || self.processes().any(Process::has_spoiled_state)
     }
 
     fn restart_for_release(&mut self, node: usize) {
@@ -207,10 +213,10 @@ impl World<'_> {
     /// The set has adopted the version of the bad build, so the operator gives the repaired build that
     /// version too.
     pub(crate) fn roll_forward(&mut self, node: usize, why: &str) {
-        let set =
-            why.strip_prefix("the set has version ").and_then(|rest| rest.split(' ').next()?.parse().ok());
-        self.course.sound_version =
-            self.course.sound_version.max(set.expect("the message names the version"));
+        let number = why.strip_prefix("the set has version ").and_then(|text| text.split(' ').next());
+        let set_version =
+            number.and_then(|number| number.parse().ok()).expect("the message names the version");
+        self.course.sound_version = self.course.sound_version.max(set_version);
         let build = &mut self.nodes[node].build;
         build.version = build.version.max(self.course.sound_version);
     }
@@ -218,92 +224,88 @@ impl World<'_> {
     /// Checks that a sound build never gets a spoiled state, and that a member stops only if its state or the
     /// log is spoiled [V7-58] [V7-59].
     pub(crate) fn check_release(&mut self, node: usize) -> Check {
-        self.check_digest_records(node)?;
-        let (build, Some(process)) = (&self.nodes[node].build, &self.nodes[node].process) else {
-            return Ok(());
-        };
+        self.check_digest_records()?;
+        self.update_heard_since(node);
+        let build = &self.nodes[node].build;
+        let Some(process) = &self.nodes[node].process else { return Ok(()) };
+
         // "What nobody can detect": all members have applied the commands in the same wrong way, and the
         // version has risen.
-        let has_risen = process
+        let has_version_risen = process
             .machine
             .service()
             .is_some_and(|service| service.set_version() > self.course.sound_version);
-        self.course.is_unwitnessed |= has_risen && build.has(Flaw::AppliesAtSeveral);
-        let has_stopped = process.state.differs() || process.state.progress.is_refuted();
-        if is_spoiled(process) && build.flaw.is_none() && !self.plan.service.stores_state {
-            return Err(Violation::new(
-                "V7-59",
-                format!("node {node} has a sound build and a spoiled state"),
-            ));
-        } else if is_spoiled(process)
-            && self.plan.service.incident == Some(Incident::BadRelease(Flaw::Nothing))
-        {
-            return Err(Violation::new(
-                "V7-63",
-                format!("node {node} has loaded the state of a newer build"),
-            ));
-        } else if has_stopped
-            && !is_spoiled(process)
-            && self.checker.population.spoiled.is_empty()
-            && !self.checker.population.is_spoiled_proposed
-            && !self.is_mixed_up()
-        {
-            let found = process.node.findings(process.clock.shows(self.now)).differences;
-            return Err(Violation::new(
-                "V7-58",
-                format!("node {node} has a sound state, and has stopped: {found}"),
-            ));
+        self.course.is_unwitnessed |= has_version_risen && build.has(Flaw::AppliesAtSeveral);
+
+        if process.has_spoiled_state() {
+            if build.flaw.is_none() && !self.plan.service.stores_state {
+                let text = format!("node {node} has a sound build and a spoiled state");
+                return Err(Violation::new("V7-59", text));
+            }
+            if self.plan.service.incident == Some(Incident::BadRelease(Flaw::Nothing)) {
+                let text = format!("node {node} has loaded the state of a newer build");
+                return Err(Violation::new("V7-63", text));
+            }
+            return Ok(());
+        }
+
+        let has_reason_to_stop = self.checker.population.has_spoiled_digest() || self.is_mixed_up();
+        if process.has_diverged() && !has_reason_to_stop {
+            let differences = process.node.findings(process.clock.shows(self.now)).differences;
+            let text = format!("node {node} has a sound state, and has stopped: {differences}");
+            return Err(Violation::new("V7-58", text));
         }
         Ok(())
     }
 
     /// Checks that no majority outvotes an older build that the primary has heard all along [V7-58].
-    fn check_digest_records(&mut self, node: usize) -> Check {
-        let spoiled = &self.checker.population.spoiled[self.release.checked_records..];
-        self.release.checked_records += spoiled.len();
-        for record in spoiled.iter().filter(|record| record.basis == Basis::Majority) {
-            let is_ignored = |((primary, older), since): &(&(usize, usize), &Decree)| {
-                **since < record.decree
-                    && self.is_older_and_sound(*older)
-                    && self.nodes[*primary].admits_requests()
-            };
-            if let Some(((_, older), _)) = self.release.heard_since.iter().find(is_ignored) {
-                return Err(Violation::new(
-                    "V7-58",
-                    format!("{record:?} outvotes the older build of node {older}"),
-                ));
+    fn check_digest_records(&mut self) -> Check {
+        let unchecked = &self.checker.population.spoiled[self.release.checked_records..];
+        self.release.checked_records += unchecked.len();
+        for record in unchecked.iter().filter(|record| record.basis == Basis::Majority) {
+            for (&(primary, older), &heard_since) in &self.release.heard_since {
+                let was_heard = heard_since < record.decree && self.nodes[primary].admits_requests();
+                if was_heard && self.is_older_and_sound(older) {
+                    let text = format!("{record:?} outvotes the older build of node {older}");
+                    return Err(Violation::new("V7-58", text));
+                }
             }
-        }
-        // Update `heard_since`. A primary hears itself and its connected peers.
-        let links = self.end(node).filter(|_| self.nodes[node].admits_requests()).map(|end| self.links(end));
-        let connected =
-            links.iter().flatten().filter(|link| link.connected).filter_map(|link| node_of(link.member));
-        let heard: Vec<usize> = connected
-            .chain(links.as_ref().map(|_| node))
-            .filter(|other| self.is_older_and_sound(*other))
-            .collect();
-        let is_sound = self.is_older_and_sound(node);
-        let release = &mut self.release;
-        release.heard_since.retain(|(primary, older), _| {
-            (*primary != node || heard.contains(older)) && (*older != node || is_sound)
-        });
-        for older in heard {
-            // The primary may still have the last report of a member whose state was missing or refuted.
-            release
-                .heard_since
-                .entry((node, older))
-                .or_insert(Decree(self.checker.history.last_proposed().0 + REPORT_DELAY));
         }
         Ok(())
     }
 
+    /// Updates the entries of `Release::heard_since` that name this node, as the primary or as the voter.
+    fn update_heard_since(&mut self, node: usize) {
+        // A primary hears itself and its connected peers.
+        let mut heard = Vec::new();
+        if let Some(end) = self.end(node)
+            && self.nodes[node].admits_requests()
+        {
+            let connected = self.links(end).into_iter().filter(|link| link.connected);
+            heard.extend(connected.filter_map(|link| node_of(link.member)));
+            heard.push(node);
+        }
+        heard.retain(|other| self.is_older_and_sound(*other));
+
+        if !self.is_older_and_sound(node) {
+            self.release.heard_since.retain(|(_, older), _| *older != node);
+        }
+        self.release.heard_since.retain(|(primary, older), _| *primary != node || heard.contains(older));
+        for older in heard {
+            // The primary may still have the last report of a member whose state was missing or refuted.
+            let reported_by = Decree(self.checker.history.last_proposed().0 + REPORT_DELAY);
+            self.release.heard_since.entry((node, older)).or_insert(reported_by);
+        }
+    }
+
     /// Whether a founder runs the earlier build with a right state, while the new build may reach a majority.
     fn is_older_and_sound(&self, node: usize) -> bool {
-        let is_sound = |process: &Process| !is_spoiled(process) && process.state.progress.has_usable_state();
-        let known = &self.nodes[node];
-        self.plan.service.incident == Some(Incident::BadRelease(Flaw::AppliesAtSeveral))
-            && node < self.plan.initial
-            && known.build.flaw.is_none()
-            && known.process.as_ref().is_some_and(is_sound)
+        if self.plan.service.incident != Some(Incident::BadRelease(Flaw::AppliesAtSeveral)) {
+            return false;
+        }
+        let is_older_founder = node < self.plan.initial && self.nodes[node].build.flaw.is_none();
+        let has_right_state =
+            |process: &Process| !process.has_spoiled_state() && process.state.progress.has_usable_state();
+        is_older_founder && self.process_at(node).is_some_and(has_right_state)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::checks::checker::Violation;
 use crate::checks::excuses::Excuse;
 use crate::checks::soundness::Soundness;
+use crate::checks::witnesses::DirectoryProgress;
 use crate::plan::{member, node};
 use crate::world::disk::{Crash, Loss, SimDisk};
 use crate::world::process::DIRECTORY;
@@ -24,15 +25,21 @@ const DELETION_NOTICE_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) struct Slips {
     /// A copy of the directory that will be put back, and the number of the configuration when it was made.
     shelved: Option<(SimDisk, u32)>,
-    /// The directory was restored from a backup of this decree, and so belongs to another set. `was_restored`
-    /// stays set afterwards, because its messages may arrive much later.
+    /// The directory was restored from a backup of this decree, and so belongs to another set.
     restored: Option<Decree>,
+    /// Stays set after a restore is undone, because the messages of that time may arrive much later.
     was_restored: bool,
-    /// `Some` from the deletion of files under the running replica until it has replaced them. True once it
-    /// has noticed.
-    deleted: Option<bool>,
+    /// `Some` from the deletion of files under the running replica until it has replaced them.
+    deleted: Option<Deletion>,
     /// The time by which the replica must have noticed the deletion.
-    looks_at: Instant,
+    notice_deadline: Instant,
+}
+
+/// Whether a replica has noticed that its files are deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Deletion {
+    Unnoticed,
+    Noticed,
 }
 
 impl Slips {
@@ -60,11 +67,8 @@ pub(crate) fn record_of(disk: &SimDisk) -> Option<DirectoryRecord> {
 /// checkpoint is a new one.
 fn has_new_files(disk: &SimDisk) -> bool {
     let files = Listing::read(disk, Path::new(DIRECTORY)).unwrap_or_default();
-    files
-        .checkpoints
-        .last()
-        .zip(files.logs.first())
-        .is_some_and(|(checkpoint, log)| *log <= checkpoint.next())
+    let Some(newest_checkpoint) = files.checkpoints.last() else { return false };
+    files.logs.first().is_some_and(|oldest_log| *oldest_log <= newest_checkpoint.next())
 }
 
 impl World<'_> {
@@ -74,14 +78,17 @@ impl World<'_> {
         (number, members.clone())
     }
 
+    /// Whether the checks could judge a loss at this node: it would be the first problem of its directory,
+    /// and the plan stays within the fault model.
+    fn may_lose_files_by_mistake(&self, node: usize) -> bool {
+        let is_untouched = self.is_sound(node) && !self.nodes[node].disk.has_been_harmed();
+        is_untouched && !self.plan.exceeds_model && self.may_lose(node)
+    }
+
     /// Keeps a copy of a node's disk, to put it back later. With `is_late`, the node runs on an empty disk
     /// meanwhile.
     pub(crate) fn shelve(&mut self, node: usize, is_late: bool, lasts: Duration) {
-        if !self.is_sound(node)
-            || !self.may_lose(node)
-            || self.nodes[node].disk.has_been_harmed()
-            || self.plan.exceeds_model
-        {
+        if !self.may_lose_files_by_mistake(node) {
             return self.skip();
         }
         let down = self.rng.millis(10, 500);
@@ -102,14 +109,15 @@ impl World<'_> {
         if self.is_healed() || !self.may_lose(node) {
             return self.skip();
         }
-        let has = (record_of(&copy).map_or(0, |record| record.generation), copy.highest_decree());
+        let generation = record_of(&copy).map_or(0, |record| record.generation);
+        let progress = DirectoryProgress { generation, last_decree: copy.highest_decree() };
         let down = self.rng.millis(10, 2_000);
         self.crash(node, Crash::Kill, down);
         self.nodes[node].disk = copy;
         self.nodes[node].slips.forget_directory();
         self.note_loss(node, Loss::Disk);
         self.note_identity_loss();
-        self.note_old_directory(node, number, has);
+        self.note_old_directory(node, number, progress);
         self.trace.note(self.now, &[35, node as u64], || format!("node {node} has its old directory again"));
     }
 
@@ -128,40 +136,41 @@ impl World<'_> {
 
     /// Replaces the directory of a node by one that is restored from a backup of a running member, for the
     /// same members.
-    pub(crate) fn restore_one(&mut self, own: usize, lasts: Duration) -> Check {
+    pub(crate) fn restore_one(&mut self, target: usize, lasts: Duration) -> Check {
         let (_, members) = self.present_configuration();
         let mut station = Workstation::new(self.rng.bits());
-        let knows_its_set = |other: &crate::world::Node| {
-            record_of(&other.disk).is_some_and(|record| record.lineage().is_some())
-        };
-        // A directory without an identity would take that of the restored one.
-        let is_ready = self.nodes.iter().filter(|other| other.is_used).all(knows_its_set)
-            && members.voters().count() > 2
-            && members.contains(node(own).id);
-        // Inject this mistake only while no other directory has a problem.
-        let is_alone = !self.plan.exceeds_model
-            && (0..self.nodes.len()).all(|other| {
-                !self.nodes[other].is_used || (self.is_sound(other) && !self.was_restored(other))
-            });
-        if !is_ready || !is_alone || !self.may_lose(own) {
+        let is_member_of_large_set = members.voters().count() > 2 && members.contains(node(target).id);
+        if !is_member_of_large_set || !self.are_all_directories_settled() || !self.may_lose(target) {
             self.skip();
             return Ok(());
         }
-        let running: Vec<usize> = (0..self.nodes.len()).collect();
-        let decree = match self.make_from_backup(&mut station, &running, &members) {
+        let all_nodes: Vec<usize> = (0..self.nodes.len()).collect();
+        let decree = match self.make_from_backup(&mut station, &all_nodes, &members) {
             Ok(Some(source)) => source.proved,
             Ok(None) | Err(NoSet::Refused(_)) => return Ok(()),
             Err(NoSet::Violation(violation)) => return Err(violation),
         };
         let down = self.rng.millis(10, 500);
-        self.crash(own, Crash::Kill, down);
-        self.wipe(own);
-        let made = Path::new(NEW_SET_DIRECTORY).join(member(own).to_string());
-        self.nodes[own].disk.copy_from(&station.files, &made, Path::new(DIRECTORY));
-        self.nodes[own].slips.restored = Some(decree);
-        self.nodes[own].slips.was_restored = true;
-        self.after(lasts, Event::PutBack(own));
+        self.crash(target, Crash::Kill, down);
+        self.wipe(target);
+        let made = Path::new(NEW_SET_DIRECTORY).join(member(target).to_string());
+        self.nodes[target].disk.copy_from(&station.files, &made, Path::new(DIRECTORY));
+        self.nodes[target].slips.restored = Some(decree);
+        self.nodes[target].slips.was_restored = true;
+        self.after(lasts, Event::PutBack(target));
         Ok(())
+    }
+
+    /// Whether no directory has a problem, and each has the set's identity. One without it would take the
+    /// identity of a restored directory.
+    fn are_all_directories_settled(&self) -> bool {
+        let is_settled = |node: usize| {
+            let record = record_of(&self.nodes[node].disk);
+            let has_identity = record.is_some_and(|record| record.lineage().is_some());
+            has_identity && self.is_sound(node) && !self.was_restored(node)
+        };
+        let mut used_nodes = (0..self.nodes.len()).filter(|node| self.nodes[*node].is_used);
+        !self.plan.exceeds_model && used_nodes.all(is_settled)
     }
 
     pub(crate) fn is_restored(&self, node: usize) -> bool {
@@ -188,25 +197,23 @@ impl World<'_> {
 
     /// Deletes files under a running replica.
     pub(crate) fn delete_files(&mut self, node: usize, checkpoints: bool) {
-        let known = &self.nodes[node];
-        let may_lose = self.is_sound(node) && self.may_lose(node);
-        let is_plain =
-            self.plan.journal.is_none() && !known.disk.has_been_harmed() && !self.plan.exceeds_model;
-        if known.process.is_none() || !may_lose || !is_plain {
+        let machine = &self.nodes[node];
+        if machine.process.is_none() || self.plan.journal.is_some() || !self.may_lose_files_by_mistake(node) {
             return self.skip();
         }
-        let Ok(listing) = Listing::read(&known.disk, Path::new(DIRECTORY)) else { return };
-        let logs = listing.logs.into_iter().map(FileName::Log);
-        for name in
-            logs.chain(listing.checkpoints.into_iter().filter(|_| checkpoints).map(FileName::Checkpoint))
-        {
-            // On a failing disk the file stays.
-            let _ = known.disk.remove(&Path::new(DIRECTORY).join(name.to_string()));
+        let Ok(listing) = Listing::read(&machine.disk, Path::new(DIRECTORY)) else { return };
+        let mut names: Vec<FileName> = listing.logs.into_iter().map(FileName::Log).collect();
+        if checkpoints {
+            names.extend(listing.checkpoints.into_iter().map(FileName::Checkpoint));
         }
-        let _ = known.disk.sync_dir(Path::new(DIRECTORY));
-        self.nodes[node].slips.deleted = Some(false);
+        for name in names {
+            // On a failing disk the file stays.
+            let _ = machine.disk.remove(&Path::new(DIRECTORY).join(name.to_string()));
+        }
+        let _ = machine.disk.sync_dir(Path::new(DIRECTORY));
+        self.nodes[node].slips.deleted = Some(Deletion::Unnoticed);
         self.nodes[node].has_suffered = true;
-        self.nodes[node].slips.looks_at = self.now + DELETION_NOTICE_TIMEOUT;
+        self.nodes[node].slips.notice_deadline = self.now + DELETION_NOTICE_TIMEOUT;
         self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
     }
 
@@ -234,42 +241,60 @@ impl World<'_> {
     pub(crate) fn watch_slips(&mut self, node: usize) -> Check {
         self.check_identity_is_known()?;
         self.watch_witnesses(node);
-        let known = &mut self.nodes[node];
-        let Some(process) = &known.process else { return Ok(()) };
-        if known.disk.is_written_elsewhere() {
+        if self.nodes[node].process.is_some() && self.nodes[node].disk.is_written_elsewhere() {
             return Err(Violation::new("HARD-399", format!("node {node} writes outside its directory")));
         }
-        let has_lost = process.node.has_lost_files();
-        if has_lost && known.slips.deleted.is_none() && !known.has_suffered {
-            return Err(Violation::new(
-                "HARD-399",
-                format!("node {node} misses files that nobody has deleted"),
-            ));
-        }
-        // A replica that has missed its files, and no longer does, has replaced them.
-        known.slips.deleted =
-            known.slips.deleted.and_then(|has_noticed| (has_lost || !has_noticed).then_some(has_lost));
+        self.check_deleted_files(node)?;
+        self.check_history_is_own(node)
+    }
+
+    /// Checks that a replica misses deleted files in time, and misses no others [HARD-399].
+    fn check_deleted_files(&mut self, node: usize) -> Check {
+        let machine = &mut self.nodes[node];
+        let Some(process) = &machine.process else { return Ok(()) };
+        let slips = &mut machine.slips;
+        let misses_files = process.node.has_lost_files();
+        slips.deleted = match slips.deleted {
+            None if misses_files && !machine.has_suffered => {
+                let text = format!("node {node} misses files that nobody has deleted");
+                return Err(Violation::new("HARD-399", text));
+            }
+            None => None,
+            Some(_) if misses_files => Some(Deletion::Noticed),
+            Some(Deletion::Unnoticed) => Some(Deletion::Unnoticed),
+            // The replica has missed its files and now does not, so it has replaced them.
+            Some(Deletion::Noticed) => None,
+        };
+
         // The replica inspects its files beside the loop, so a frozen process or a slow disk postpones the
         // deadline.
-        let stands_until =
-            process.frozen_until.max(known.conditions.slow_disk).max(known.conditions.hung_disk);
-        known.slips.looks_at = known.slips.looks_at.max(stands_until.min(self.now) + DELETION_NOTICE_TIMEOUT);
-        if known.slips.deleted == Some(false) && self.now > known.slips.looks_at {
-            if !has_new_files(&known.disk) {
-                return Err(Violation::new(
-                    "HARD-399",
-                    format!("node {node} does not miss its deleted files"),
-                ));
+        let stalled_until =
+            process.frozen_until.max(machine.conditions.slow_disk).max(machine.conditions.hung_disk);
+        slips.notice_deadline =
+            slips.notice_deadline.max(stalled_until.min(self.now) + DELETION_NOTICE_TIMEOUT);
+        if slips.deleted == Some(Deletion::Unnoticed) && self.now > slips.notice_deadline {
+            if !has_new_files(&machine.disk) {
+                let text = format!("node {node} does not miss its deleted files");
+                return Err(Violation::new("HARD-399", text));
             }
-            known.slips.deleted = None;
+            slips.deleted = None;
         }
+        Ok(())
+    }
+
+    /// Checks that a replica reports no fork without a cause, and that a restored one does not follow the old
+    /// set [V7-45] [V7-47].
+    fn check_history_is_own(&self, node: usize) -> Check {
+        let machine = &self.nodes[node];
+        let Some(process) = &machine.process else { return Ok(()) };
         if let Some(difference) = process.node.difference()
             && process.node.has_other_history()
             && !self.checker.is_mixed_up()
         {
             return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
         }
-        if known.slips.restored.is_some_and(|backup| process.node.status().accepted.decree > backup.next()) {
+        if machine.slips.restored.is_some_and(|backup| process.node.status().accepted.decree > backup.next())
+        {
             return Err(Violation::new(
                 "V7-45",
                 format!("node {node} continues the old history after a restore"),

@@ -19,38 +19,54 @@ impl World<'_> {
     /// Before a start, the operator may swap a node that began as legacy, in either direction, if it has run
     /// since its last swap.
     pub(crate) fn swap(&mut self, node: usize) {
-        let known = &self.nodes[node];
-        let directory = Path::new(DIRECTORY);
-        let is_guarded = known.disk.open(&directory.join(LEGACY_GUARD_FILE), OpenMode::Read).is_ok();
-        let may_swap = self.plan.node.swaps && self.plan.models[node] && known.swapped_in < known.incarnation;
-        // The operator swaps only a sound directory back, because `rsl check-upgrade` warns about one that
-        // has lost data.
-        let is_whole = self.is_legacy(node) || (self.is_sound(node) && !known.disk.has_been_harmed());
-        if !may_swap || is_guarded || !is_whole || !self.rng.chance(600) {
+        if !self.may_swap(node) || !self.rng.chance(600) {
             return;
         }
-        self.nodes[node].swapped_in = known.incarnation;
+        self.nodes[node].swapped_in = self.nodes[node].incarnation;
         self.checker.swap(node);
         let is_legacy = self.is_legacy(node);
         self.trace
             .note(self.now, &[37, node as u64], || format!("node {node} is swapped; legacy: {is_legacy}"));
-        if !is_legacy {
-            // If the legacy library has written nothing, the start cannot tell that it has run, and keeps the
-            // directory's identity.
-            let files = Listing::read(&self.nodes[node].disk, directory).unwrap_or_default();
-            let written = files.logs.last().and_then(|log| files.modified(FileName::Log(*log)));
-            let noted = files.entries.iter().find(|entry| entry.name == PROGRESS_FILE);
-            let has_run = noted.is_some_and(|noted| written > Some(noted.modified + Duration::from_secs(1)));
-            self.identity_is_lost |= !has_run && self.knows_identity(node);
-            return;
+        if is_legacy {
+            self.after_swap_to_legacy(node);
+        } else if !self.shows_legacy_run(node) {
+            // The start cannot tell that the legacy library has run, and keeps the directory's identity.
+            self.identity_is_lost |= self.knows_identity(node);
         }
+    }
+
+    fn may_swap(&self, node: usize) -> bool {
+        let machine = &self.nodes[node];
+        let guard_file = Path::new(DIRECTORY).join(LEGACY_GUARD_FILE);
+        let is_guarded = machine.disk.open(&guard_file, OpenMode::Read).is_ok();
+        let is_planned = self.plan.node.swaps && self.plan.models[node];
+        if is_guarded || !is_planned {
+            return false;
+        }
+        let has_run_since_swap = machine.swapped_in < machine.incarnation;
+        // The operator swaps only a sound directory back, because `rsl check-upgrade` warns about one that
+        // has lost data.
+        let may_go_back = self.is_sound(node) && !machine.disk.has_been_harmed();
+        has_run_since_swap && (self.is_legacy(node) || may_go_back)
+    }
+
+    /// Whether the newest log was written well after `progress.dat`, which only this library writes.
+    fn shows_legacy_run(&self, node: usize) -> bool {
+        let files = Listing::read(&self.nodes[node].disk, Path::new(DIRECTORY)).unwrap_or_default();
+        let log_time = files.logs.last().and_then(|log| files.modified(FileName::Log(*log)));
+        let progress_file = files.entries.iter().find(|entry| entry.name == PROGRESS_FILE);
+        progress_file.is_some_and(|file| log_time > Some(file.modified + Duration::from_secs(1)))
+    }
+
+    /// May re-image the machine, and records whether the set still has its identity.
+    fn after_swap_to_legacy(&mut self, node: usize) {
         // Re-imaging deletes only this library's files. A wiped legacy member is unsafe until it has caught
         // up, and then looks like this.
         if self.rng.chance(400) {
             let disk = &self.nodes[node].disk;
             // On a failing disk the files stay.
             for name in [IDENTITY_FILE, PROGRESS_FILE] {
-                drop(disk.remove(&directory.join(name)));
+                drop(disk.remove(&Path::new(DIRECTORY).join(name)));
             }
             disk.settle();
         }

@@ -83,9 +83,9 @@ pub(super) fn is_recommended(seed: u64) -> bool {
 
 impl Plan {
     /// Makes the service a `Replicated` with the defaults of a new service.
-    pub(super) fn with_recommendation(mut self, yes: bool) -> Plan {
+    pub(super) fn with_recommendation(mut self, is_recommended: bool) -> Plan {
         let rng = &mut Rng::new(self.seed, 21);
-        if yes {
+        if is_recommended {
             self.service.is_replicated = true;
             self.service.forwards = rng.pick(&[300, 1000]);
             self.service.is_timed = rng.chance(500);
@@ -118,33 +118,36 @@ impl Plan {
 
     /// The defaults that take the place of the plan's settings at one start of a node, if any do.
     pub(crate) fn defaults_of_start(&self, node: usize, rng: &mut Rng) -> Option<Defaults> {
-        let other = self.other_defaults.filter(|_| rng.chance(500));
+        let uses_other = self.other_defaults.is_some() && rng.chance(500);
+        let other = if uses_other { self.other_defaults } else { None };
         // A legacy primary sends no heartbeats that are frequent enough for the short election delay of a new
         // service.
-        if self.models.get(node) == Some(&true) {
-            other.or(self.defaults).map(|_| Defaults::Ported)
-        } else {
-            other
-        }
+        let is_legacy = self.models.get(node) == Some(&true);
+        let has_defaults = other.is_some() || self.defaults.is_some();
+        if is_legacy && has_defaults { Some(Defaults::Ported) } else { other }
     }
 
     /// The longest election delay of any member. With drawn settings, a longer retry interval or timeout
     /// counts instead.
     pub(crate) fn slowest_delay(&self) -> Duration {
         let own = &self.settings;
-        let steps = [
-            own.new_leader_grace_period,
-            own.initialize_retry_interval,
-            own.prepare_retry_interval,
-            own.vote_retry_interval,
-            own.receive_timeout,
-        ];
-        let legacy = self.defaults.filter(|_| self.models.contains(&true)).map(|_| Defaults::Ported);
-        let others = [self.other_defaults, legacy].into_iter().flatten();
-        let delays = others.map(|defaults| defaults.settings().election_delay);
-        delays
-            .chain(steps.into_iter().filter(|_| self.defaults.is_none()))
-            .fold(own.election_delay, Duration::max)
+        let mut slowest = own.election_delay;
+        if let Some(other) = self.other_defaults {
+            slowest = slowest.max(other.settings().election_delay);
+        }
+        if self.defaults.is_none() {
+            let waits = [
+                own.new_leader_grace_period,
+                own.initialize_retry_interval,
+                own.prepare_retry_interval,
+                own.vote_retry_interval,
+                own.receive_timeout,
+            ];
+            slowest = waits.into_iter().fold(slowest, Duration::max);
+        } else if self.has_legacy() {
+            slowest = slowest.max(Defaults::Ported.settings().election_delay);
+        }
+        slowest
     }
 
     /// The shortest election delay of any member.

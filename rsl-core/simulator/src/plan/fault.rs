@@ -221,7 +221,7 @@ pub(super) fn faults(
 }
 
 /// Draws a fault that damages the stored data of `node`, and its time.
-pub(super) fn harmful(rng: &mut Rng, node: usize, safety: Duration) -> (Duration, Fault) {
+pub(super) fn storage_damage(rng: &mut Rng, node: usize, safety: Duration) -> (Duration, Fault) {
     let at = rng.between(Duration::ZERO, safety);
     let down = rng.millis(10, 3_000);
     let fault = match rng.below(4) {
@@ -234,31 +234,36 @@ pub(super) fn harmful(rng: &mut Rng, node: usize, safety: Duration) -> (Duration
 /// May draw a liar among the first members: the node, the time from which it lies, and the wrong value. The
 /// other members must be a majority, and not legacy: a legacy replica believes every member, so it would not
 /// stay sound for long.
-pub(super) fn lie(
+pub(super) fn draw_liar(
     rng: &mut Rng,
     models: &[bool],
     frail: Option<usize>,
     safety: Duration,
 ) -> Option<(usize, Duration, Misreport)> {
-    let old: Vec<usize> = (0..models.len()).filter(|node| models[*node]).collect();
-    let node = frail.or(old.first().copied()).unwrap_or_else(|| rng.index(models.len()));
-    let sound = models.len() >= 3 && node < models.len() && old.iter().all(|old| *old == node);
-    let at = rng.between(Duration::ZERO, safety);
+    let legacy_nodes: Vec<usize> = (0..models.len()).filter(|node| models[*node]).collect();
+    let node = frail.or(legacy_nodes.first().copied()).unwrap_or_else(|| rng.index(models.len()));
+    let time = rng.between(Duration::ZERO, safety);
     let says = Misreport::draw(rng);
-    (rng.chance(200) && sound).then_some((node, at, says))
+    let is_drawn = rng.chance(200);
+
+    let is_founder_of_large_set = models.len() >= 3 && node < models.len();
+    let is_other_legacy = legacy_nodes.iter().any(|other| *other != node);
+    let can_be_outvoted = is_founder_of_large_set && !is_other_legacy;
+    (is_drawn && can_be_outvoted).then_some((node, time, says))
 }
 
 /// Draws occasional orderly stops and checkpoint copies, which operators and applications ask for.
-pub(super) fn errands(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
+pub(super) fn stops_and_copies(rng: &mut Rng, members: usize, safety: Duration) -> Vec<(Duration, Fault)> {
     let count = if rng.chance(400) { 1 + rng.below(8) } else { 0 };
-    let mut errand = || {
-        let at = rng.between(Duration::ZERO, safety);
+    let mut faults = Vec::new();
+    for _ in 0..count {
+        let time = rng.between(Duration::ZERO, safety);
         let node = rng.index(members);
         let source = rng.index(members);
-        let unloads = rng.chance(500);
-        (at, if unloads { Fault::Unload { node } } else { Fault::CopyState { node, source } })
-    };
-    (0..count).map(|_| errand()).collect()
+        let fault = if rng.chance(500) { Fault::Unload { node } } else { Fault::CopyState { node, source } };
+        faults.push((time, fault));
+    }
+    faults
 }
 
 /// A fault of a kind that every profile has.
@@ -297,8 +302,8 @@ pub(super) fn common(rng: &mut Rng, kind: u64, members: usize) -> Fault {
         13 => Fault::CloseGate { node, lasts },
         14 => Fault::Relinquish,
         15 => Fault::Promote { node },
-        18 => Fault::Reconfigure,
         17 => Fault::Drain { lasts },
+        COMMON_KINDS => Fault::Reconfigure,
         _ => {
             if rng.chance(600) {
                 Fault::SaveState

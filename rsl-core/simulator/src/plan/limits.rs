@@ -58,7 +58,9 @@ impl Plan {
                 Fault::Reset { a: node, b: rng.index(self.initial), late: rng.chance(500) }
             };
             let is_itself = matches!(fault, Fault::Reset { a, b, .. } if a == b);
-            self.faults.extend((at < self.safety && !is_itself).then_some((at, fault)));
+            if at < self.safety && !is_itself {
+                self.faults.push((at, fault));
+            }
             at += rng.between(pause / 2, pause);
         }
         self.faults.sort_by_key(|(at, _)| *at);

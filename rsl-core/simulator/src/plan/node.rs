@@ -31,7 +31,7 @@ impl Plan {
     pub(super) fn with_node(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 17);
         let delay = self.settings.election_delay;
-        let has_legacy = self.models.contains(&true);
+        let has_legacy = self.has_legacy();
         let found_with_pipelining = self.window.is_some() && rng.chance(500);
         // The setting `pipelining` must have no effect while a legacy replica is a member.
         let keeps_legacy = has_legacy && self.faults.iter().all(|(_, fault)| *fault != Fault::Reconfigure);

@@ -33,10 +33,11 @@ pub(crate) struct Service {
     pub(crate) dies_in_load: u64,
     /// The share of requests that go to any member, per thousand.
     pub(crate) forwards: u64,
-    /// The service offers a digest of its state. With the next two flags, it is upgraded during the run, and
-    /// stops if answers differ.
+    /// The service offers a digest of its state.
     pub(crate) has_digest: bool,
+    /// The service is upgraded during the run.
     pub(crate) has_versions: bool,
+    /// A member stops if its answers differ from those of the others.
     pub(crate) stops_for_answers: bool,
     pub(crate) digest_change: Option<DigestChange>,
     /// Whether the objects of the service's factory may share data. That decides where a checkpoint is
@@ -118,7 +119,8 @@ impl Plan {
                 ..Service::default()
             };
         }
-        for _ in 0..if self.service.stores_state { rng.pick(&[0, 4, 12]) } else { 0 } {
+        let store_faults = if self.service.stores_state { rng.pick(&[0, 4, 12]) } else { 0 };
+        for _ in 0..store_faults {
             let node = rng.index(self.models.len());
             let fault = match rng.below(4) {
                 0 => Fault::StoreFails { node, writes: rng.below(8) },
@@ -137,8 +139,9 @@ impl Plan {
     pub(super) fn with_defect(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 105);
         let service = &mut self.service;
-        let is_right = matches!(service.incident, None | Some(Incident::BadRelease(Flaw::Nothing)));
-        if !is_right || !service.has_digest || self.slips.is_some() || rng.chance(400) {
+        let is_correct = matches!(service.incident, None | Some(Incident::BadRelease(Flaw::Nothing)));
+        let may_get_defect = is_correct && service.has_digest && self.slips.is_none();
+        if !may_get_defect || rng.chance(400) {
             return self;
         }
         let defect = if service.stores_state && rng.chance(750) {
@@ -180,93 +183,125 @@ impl Plan {
     /// that lose data.
     pub(super) fn with_mistakes(mut self, profile: Profile) -> Plan {
         let rng = &mut Rng::new(self.seed, 30);
-        let service = &mut self.service;
-        let has_release = profile == Profile::Releases;
-        if has_release {
+        let release_rng = &mut Rng::new(self.seed, 74);
+        let needs_release = profile == Profile::Releases;
+        if needs_release {
             // A rollout takes several seconds for each member.
-            service.is_replicated = true;
+            self.service.is_replicated = true;
             self.safety *= rng.pick(&[1, 2, 4]);
         }
-        if !service.is_replicated && !service.stores_state {
+        if !self.service.is_replicated && !self.service.stores_state {
             return self;
         }
-        service.has_digest = rng.chance(600);
-        service.has_versions = rng.chance(500);
-        service.stops_for_answers = rng.chance(300);
-        let node = rng.index(self.initial);
-        let is_timed = service.is_timed || service.stores_state;
-        // First, perhaps an incident that the operator has to repair.
-        if self.initial > 1 && !self.models.contains(&true) && !has_release && rng.chance(300) {
-            let immune = rng.chance(300).then_some(node);
-            let kinds = [
-                Incident::Poison { immune },
-                Incident::Poison { immune },
-                Incident::BadBuild { node },
-                Incident::Stray { node },
-                Incident::NeedlessRepair,
-            ];
-            service.incident =
-                Some(if is_timed && rng.chance(150) { Incident::TimeAhead } else { rng.pick(&kinds) });
-            if service.incident == Some(Incident::Stray { node }) {
-                // Only digests reveal this difference permanently, and members at different versions do not
-                // compare digests.
-                service.has_digest = true;
-                service.has_versions = false;
-            }
-            self.faults.retain(|(_, fault)| fault.is_mild());
-            self.frail.clear();
+        self.service.has_digest = rng.chance(600);
+        self.service.has_versions = rng.chance(500);
+        self.service.stops_for_answers = rng.chance(300);
+        let faulty_node = rng.index(self.initial);
+
+        let may_have_incident = self.initial > 1 && !self.has_legacy() && !needs_release;
+        if may_have_incident && rng.chance(300) {
+            self.add_incident(faulty_node, rng);
         }
-        let dice = &mut Rng::new(self.seed, 74);
-        service.digest_change =
-            dice.chance(300).then(|| dice.pick(&[DigestChange::OfService, DigestChange::OfHelper]));
-        service.objects = dice.pick(&[Objects::MayShare, Objects::Separate]);
-        service.stream_memory = Rng::new(self.seed, 75).pick(&[0, 3_000, 1 << 20]);
+
+        if release_rng.chance(300) {
+            self.service.digest_change =
+                Some(release_rng.pick(&[DigestChange::OfService, DigestChange::OfHelper]));
+        } else {
+            self.service.digest_change = None;
+        }
+        self.service.objects = release_rng.pick(&[Objects::MayShare, Objects::Separate]);
+        self.service.stream_memory = Rng::new(self.seed, 75).pick(&[0, 3_000, 1 << 20]);
+
         // A change of the members may leave a sole voter, whose wrong clock or build would be a majority.
-        let keeps_members = self.faults.iter().all(|(_, fault)| !fault.changes_members());
-        // Without one, perhaps the rollout of a new build.
-        if service.incident.is_none() && !self.models.contains(&true) && (has_release || dice.chance(500)) {
-            // A store has no checkpoints to prove, and replays little. `with_defect` spoils its copies.
-            let in_memory =
-                [Flaw::Nothing, Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays];
-            let mut flaw = if service.stores_state { Flaw::Nothing } else { dice.pick(&in_memory) };
-            if flaw == Flaw::SavesWhatNobodyLoads && Rng::new(self.seed, 76).chance(500) {
-                flaw = Flaw::FailsToSave;
-            }
-            if self.initial > 1 && dice.chance(if service.stores_state { 600 } else { 300 }) {
-                flaw = Flaw::AppliesAtSeveral;
-                // The healing waits for the operator, who needs a set that can serve.
-                self.faults.retain(|(_, fault)| fault.is_mild());
-                self.frail.clear();
-            } else if self.initial > 1 && keeps_members && !service.stores_state && dice.chance(300) {
-                flaw = Flaw::Applies;
-            }
-            service.incident = Some(Incident::BadRelease(flaw));
-            if flaw != Flaw::Nothing {
-                // Only a digest shows a spoiled state.
-                service.has_digest |= !matches!(flaw, Flaw::SavesWhatNobodyLoads | Flaw::FailsToSave);
-                service.digest_change = None;
-            }
-            // No `Replicated` asks for a checkpoint during a replay.
-            service.has_versions = false;
-            service.saves_like_ported = false;
+        let changes_members = self.faults.iter().any(|(_, fault)| fault.changes_members());
+        let can_outvote_one = self.initial > 1 && !changes_members;
+        let may_have_release = self.service.incident.is_none() && !self.has_legacy();
+        if may_have_release && (needs_release || release_rng.chance(500)) {
+            let flaw = self.draw_flaw(can_outvote_one, release_rng);
+            self.add_release(flaw);
         }
-        // In either case, one member's clock may be wrong at times.
-        if self.initial > 1 && keeps_members && rng.chance(500) {
-            service.bad_clock = Some(node);
-            for _ in 0..4 {
-                let at = rng.between(Duration::ZERO, self.safety);
-                let lasts = rng.any_scale(self.safety);
-                self.faults.push((at, Fault::WrongClock { ahead: rng.chance(500), lasts }));
-                // While all members run, the right clocks outvote the wrong one.
-                if dice.chance(500) {
-                    let node = dice.index(self.initial);
-                    let down = dice.between(Duration::ZERO, lasts);
-                    let down = down.min(self.safety - at);
-                    self.faults.push((at, Fault::Crash { node, crash: Crash::Kill, fuse: None, down }));
-                }
-            }
-            self.faults.sort_by_key(|(at, _)| *at);
+        if can_outvote_one && rng.chance(500) {
+            self.add_wrong_clock(faulty_node, rng, release_rng);
         }
         self
+    }
+
+    /// Draws an incident that the operator has to repair. `node` is the member that differs from the others.
+    fn add_incident(&mut self, node: usize, rng: &mut Rng) {
+        let immune = rng.chance(300).then_some(node);
+        let kinds = [
+            Incident::Poison { immune },
+            Incident::Poison { immune },
+            Incident::BadBuild { node },
+            Incident::Stray { node },
+            Incident::NeedlessRepair,
+        ];
+        let is_timed = self.service.is_timed || self.service.stores_state;
+        let incident = if is_timed && rng.chance(150) { Incident::TimeAhead } else { rng.pick(&kinds) };
+        self.service.incident = Some(incident);
+        if matches!(incident, Incident::Stray { .. }) {
+            // Only digests reveal this difference permanently, and members at different versions do not
+            // compare digests.
+            self.service.has_digest = true;
+            self.service.has_versions = false;
+        }
+        self.keep_only_mild_faults();
+    }
+
+    /// The healing waits for the operator, who needs a set that can serve.
+    fn keep_only_mild_faults(&mut self) {
+        self.faults.retain(|(_, fault)| fault.is_mild());
+        self.frail.clear();
+    }
+
+    /// Draws what a new build gets wrong.
+    fn draw_flaw(&self, can_outvote_one: bool, rng: &mut Rng) -> Flaw {
+        let stores_state = self.service.stores_state;
+        // A store has no checkpoints to prove, and replays little. `with_defect` spoils its copies.
+        let in_memory = [Flaw::Nothing, Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays];
+        let flaw = if stores_state { Flaw::Nothing } else { rng.pick(&in_memory) };
+        if self.initial > 1 && rng.chance(if stores_state { 600 } else { 300 }) {
+            Flaw::AppliesAtSeveral
+        } else if can_outvote_one && !stores_state && rng.chance(300) {
+            Flaw::Applies
+        } else if flaw == Flaw::SavesWhatNobodyLoads && Rng::new(self.seed, 76).chance(500) {
+            Flaw::FailsToSave
+        } else {
+            flaw
+        }
+    }
+
+    /// Adds the rollout of a new build with this flaw.
+    fn add_release(&mut self, flaw: Flaw) {
+        if flaw == Flaw::AppliesAtSeveral {
+            self.keep_only_mild_faults();
+        }
+        let service = &mut self.service;
+        service.incident = Some(Incident::BadRelease(flaw));
+        if flaw != Flaw::Nothing {
+            // Only a digest shows a spoiled state.
+            service.has_digest |= !matches!(flaw, Flaw::SavesWhatNobodyLoads | Flaw::FailsToSave);
+            service.digest_change = None;
+        }
+        service.has_versions = false;
+        // No `Replicated` asks for a checkpoint during a replay.
+        service.saves_like_ported = false;
+    }
+
+    /// Makes the clock of `node` wrong at times.
+    fn add_wrong_clock(&mut self, node: usize, rng: &mut Rng, crash_rng: &mut Rng) {
+        self.service.bad_clock = Some(node);
+        for _ in 0..4 {
+            let time = rng.between(Duration::ZERO, self.safety);
+            let lasts = rng.any_scale(self.safety);
+            self.faults.push((time, Fault::WrongClock { ahead: rng.chance(500), lasts }));
+            // While all members run, the right clocks outvote the wrong one.
+            if crash_rng.chance(500) {
+                let node = crash_rng.index(self.initial);
+                let down = crash_rng.between(Duration::ZERO, lasts).min(self.safety - time);
+                self.faults.push((time, Fault::Crash { node, crash: Crash::Kill, fuse: None, down }));
+            }
+        }
+        self.faults.sort_by_key(|(time, _)| *time);
     }
 }

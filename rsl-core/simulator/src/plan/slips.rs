@@ -6,7 +6,7 @@ mod episodes;
 
 use std::time::Duration;
 
-use self::episodes::Author;
+use self::episodes::EpisodeBuilder;
 use super::{Defaults, Durations, Plan, Profile, Service, Weather};
 use crate::rng::Rng;
 use rsl_core_protocol::engine::{Limits, Settings};
@@ -248,7 +248,7 @@ impl Plan {
         }
         let founders = self.initial;
         let victim = rng.index(self.initial);
-        let mut author = Author {
+        let mut builder = EpisodeBuilder {
             rng,
             unit,
             founders,
@@ -259,11 +259,11 @@ impl Plan {
             faults: Vec::new(),
         };
         for kind in kinds {
-            author.episode(*kind);
+            builder.episode(*kind);
         }
-        let last = author.faults.iter().map(|(at, _)| *at).max().unwrap_or(unit * 8);
-        self.safety = self.safety.max(last + author.units(1, 12));
-        self.faults.append(&mut author.faults);
+        let last = builder.faults.iter().map(|(at, _)| *at).max().unwrap_or(unit * 8);
+        self.safety = self.safety.max(last + builder.units(1, 12));
+        self.faults.append(&mut builder.faults);
         self.faults.sort_by_key(|(at, _)| *at);
         self
     }

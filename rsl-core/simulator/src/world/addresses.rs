@@ -55,12 +55,12 @@ impl Addresses {
     /// The machine that `from` reaches at an address of either port. Of two with that address, it is the one
     /// that runs.
     pub(crate) fn find(&self, from: usize, address: SocketAddrV4) -> Option<usize> {
-        let is_there = |node: &usize| {
+        let has_address = |node: &usize| {
             let Entry { member, set, .. } = &self.entries[*node];
             (protocol_address(member) == address || learn_address(member) == address)
                 && (self.is_joined || *set == self.set_of(from))
         };
-        (0..self.entries.len()).filter(is_there).min_by_key(|node| !self.entries[*node].is_listening)
+        (0..self.entries.len()).filter(has_address).min_by_key(|node| !self.entries[*node].is_listening)
     }
 
     /// The machine that `from` reaches when it connects to this member.
@@ -75,7 +75,7 @@ impl Addresses {
 
     /// The one of `peers` that the machine `from` expects at the address of the machine `node`.
     pub(crate) fn peer_at<'a>(&self, from: usize, peers: &'a [Node], node: usize) -> Option<&'a Node> {
-        let is_near = self.is_joined || self.set_of(from) == self.set_of(node);
-        peers.iter().find(|peer| is_near && protocol_address(peer) == protocol_address(self.of(node)))
+        let is_reachable = self.is_joined || self.set_of(from) == self.set_of(node);
+        peers.iter().find(|peer| is_reachable && protocol_address(peer) == protocol_address(self.of(node)))
     }
 }

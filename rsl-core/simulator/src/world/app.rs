@@ -47,7 +47,7 @@ impl App {
         self.count += 1;
         self.last_seq = decree.0;
         self.last = request[..request.len().min(MAX_KEPT_BYTES)].to_vec();
-        if let Some(pad) = request.strip_prefix(PAD).and_then(|rest| rest.first_chunk::<8>()) {
+        if let Some(pad) = request.strip_prefix(PAD).and_then(|unread| unread.first_chunk::<8>()) {
             self.pad = u64::from_le_bytes(*pad);
         }
         request.starts_with(SAVE)
@@ -69,19 +69,20 @@ impl App {
     pub(crate) fn load(from: &mut dyn Read) -> Option<App> {
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes).ok()?;
-        let mut rest = bytes.strip_prefix(MAGIC)?;
+        let mut unread = bytes.strip_prefix(MAGIC)?;
         let mut number = || {
-            let (chunk, behind) = rest.split_first_chunk::<8>()?;
-            rest = behind;
+            let (chunk, tail) = unread.split_first_chunk::<8>()?;
+            unread = tail;
             Some(u64::from_le_bytes(*chunk))
         };
         let count = number()?;
         let hash = number()?;
         let last_seq = number()?;
         let pad = number()?;
-        let (length, rest) = rest.split_first_chunk::<4>()?;
-        let (last, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
-        let padded = rest.len() as u64 == pad && rest.iter().zip(0..).all(|(&byte, at)| byte == pad_byte(at));
+        let (length, unread) = unread.split_first_chunk::<4>()?;
+        let (last, unread) = unread.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let padded =
+            unread.len() as u64 == pad && unread.iter().zip(0..).all(|(&byte, at)| byte == pad_byte(at));
         padded.then(|| App { count, hash, last_seq, pad, last: last.to_vec() })
     }
 

@@ -18,60 +18,64 @@ use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::{CheckpointReader, StoredPosition};
 
+/// Takes the next work of a process, and checks that only one thread gets it [PROTO-136].
+fn next_work(node: usize, process: &mut Process, applies_on_loop: bool) -> Result<Due, Violation> {
+    let mut order = process.state.order.lock();
+    let has_work = order.has_work(&process.state);
+    // With `apply_on_loop`, the loop may borrow the step from the execution thread.
+    let lent_step = if applies_on_loop { order.lend(&process.state) } else { None };
+    process.is_lent = lent_step.is_some();
+    // The execution thread may wake at any time, even while the loop runs a step. It must then find nothing
+    // to do.
+    match (lent_step, order.next(&process.state)) {
+        (Some(step), Due::Nothing) => Ok(Due::Step(step)),
+        (None, Due::Nothing) => Ok(Due::Nothing),
+        (None, work) if has_work => Ok(work),
+        (_, work) => Err(Violation::new("PROTO-136", format!("node {node} has {work:?} out of turn"))),
+    }
+}
+
 impl World<'_> {
     /// Lets the execution thread begin its next step, and the callback thread do what it can.
     pub(crate) fn work(&mut self, end: End) -> Check {
-        let slow = self.nodes[end.node].conditions.slow_execution > self.now;
         let applies_on_loop = self.plan.node.applies_on_loop;
         loop {
             self.run_callbacks(end)?;
-            let Some(process) = self.process(end).filter(|process| process.work.is_none()) else {
+            let Some(process) = self.process(end) else { return Ok(()) };
+            if process.work.is_some() {
                 return Ok(());
-            };
-            let mut order = process.state.order.lock();
-            let has_work = order.has_work(&process.state);
-            // With `apply_on_loop`, the loop may borrow the step from the execution thread.
-            let lent = applies_on_loop.then(|| order.lend(&process.state)).flatten();
-            process.is_lent = lent.is_some();
-            // The execution thread may wake at any time, even while the loop runs a step. It must then find
-            // nothing to do.
-            let due = match (lent, order.next(&process.state)) {
-                (Some(step), Due::Nothing) => Due::Step(step),
-                (None, due) if has_work || matches!(due, Due::Nothing) => due,
-                (_, due) => {
-                    return Err(Violation::new(
-                        "PROTO-136",
-                        format!("node {} has {due:?} out of turn", end.node),
-                    ));
-                }
-            };
-            drop(order);
-            let step = match due {
-                Due::Step(step) => step,
+            }
+            match next_work(end.node, process, applies_on_loop)? {
                 Due::Notifications => continue,
-                Due::Nothing | Due::End => return Ok(()),
+                Due::Nothing | Due::End => {}
                 Due::CopyState => {
                     process.work = Some(Work::Copy(Default::default()));
                     self.after(Duration::ZERO, Event::Worked(end));
-                    return Ok(());
                 }
-            };
-            let saves = matches!(step, Step::Save(..));
-            let executes = matches!(step, Step::Execute { .. });
-            process.work = Some(Work::Step(step));
-            self.counts.saves_begun += u64::from(saves);
-            // Draw the step's duration. `worked` performs the step when that time has passed.
-            let cost = match (saves || executes, slow) {
-                (true, true) => self.rng.millis(20, 1_000),
-                (true, false) if saves => self.rng.millis(0, 100),
-                (true, false) => self.rng.between(Duration::ZERO, Duration::from_millis(2)),
-                (false, _) => Duration::ZERO,
-            };
-            let cost =
-                cost + self.delay_of_call() + if saves { self.pause_of_save() } else { Duration::ZERO };
-            self.after(cost, Event::Worked(end));
+                Due::Step(step) => self.begin_step(end, step),
+            }
             return Ok(());
         }
+    }
+
+    /// Draws the duration of a step. `worked` performs the step when that time has passed.
+    fn begin_step(&mut self, end: End, step: Step) {
+        let is_slow = self.nodes[end.node].conditions.slow_execution > self.now;
+        let mut duration = match step {
+            Step::Save(..) | Step::Execute { .. } if is_slow => self.rng.millis(20, 1_000),
+            Step::Save(..) => self.rng.millis(0, 100),
+            Step::Execute { .. } => self.rng.between(Duration::ZERO, Duration::from_millis(2)),
+            _ => Duration::ZERO,
+        };
+        duration += self.delay_of_call();
+        if matches!(step, Step::Save(..)) {
+            self.counts.saves_begun += 1;
+            duration += self.pause_of_save();
+        }
+        if let Some(process) = self.process(end) {
+            process.work = Some(Work::Step(step));
+        }
+        self.after(duration, Event::Worked(end));
     }
 
     /// Slow calls are a fault, so they end with the safety phase.
@@ -87,15 +91,15 @@ impl World<'_> {
     /// live state, and stops execution too if the two objects may share data [V7-59].
     fn pause_of_save(&mut self) -> Duration {
         let service = self.plan.service;
-        let takes = &self.plan.durations;
+        let durations = &self.plan.durations;
         let longest = if service.stores_state {
-            takes.save
+            durations.save
         } else if service.saves_aside {
-            takes.digest
+            durations.digest
         } else if service.objects == Objects::MayShare {
-            takes.digest + takes.save + takes.load + takes.digest
+            durations.digest + durations.save + durations.load + durations.digest
         } else {
-            takes.digest + takes.save
+            durations.digest + durations.save
         };
         self.rng.most_of(longest)
     }
@@ -109,15 +113,17 @@ impl World<'_> {
                 Some(CallbackTask::Notify(last)) if process.state.order.lock().is_delivered(last) => {}
                 Some(waiting @ CallbackTask::Notify(_)) => {
                     process.callbacks.push_front(waiting);
-                    let Some((due, reached)) = process.state.order.lock().take_due() else { break };
-                    process.machine.executor().deliver(due);
-                    let takes = self.delay_of_call();
+                    let Some((notifications, last_delivered)) = process.state.order.lock().take_due() else {
+                        break;
+                    };
+                    process.machine.executor().deliver(notifications);
+                    let duration = self.delay_of_call();
                     let Some(process) = self.process(end) else { break };
-                    if takes.is_zero() {
-                        process.state.order.lock().delivered(reached);
+                    if duration.is_zero() {
+                        process.state.order.lock().delivered(last_delivered);
                     } else {
                         process.callbacks.push_front(CallbackTask::Busy);
-                        self.after(takes, Event::Notified(end, reached));
+                        self.after(duration, Event::Notified(end, last_delivered));
                     }
                     self.check_calls(end)?;
                 }
@@ -143,8 +149,8 @@ impl World<'_> {
         let conditions = &self.nodes[end.node].conditions;
         let answer = match ask {
             Question::CanBecomePrimary => {
-                let may = conditions.unelectable <= self.now;
-                Answer::MayLead(may.then(|| Bytes::from(format!("cookie {}", end.incarnation))))
+                let is_willing = conditions.unelectable <= self.now;
+                Answer::MayLead(is_willing.then(|| Bytes::from(format!("cookie {}", end.incarnation))))
             }
             Question::AcceptMessage { .. } => Answer::Accept(conditions.gate_closed <= self.now),
         };
@@ -168,20 +174,21 @@ impl World<'_> {
 
     /// Updates the clocks and faults that a node's application and disk see during the next call.
     pub(crate) fn prepare_call(&self, node: usize) {
-        let known = &self.nodes[node];
-        known.disk.set_now(self.now.since(Instant(0)));
-        if let Some(process) = &known.process {
+        let machine = &self.nodes[node];
+        machine.disk.set_now(self.now.since(Instant(0)));
+        if let Some(process) = &machine.process {
             process.machine.now.set(process.clock.shows(self.now));
-            process.machine.refuses_saves.set(known.conditions.refuses_saves > self.now);
+            process.machine.refuses_saves.set(machine.conditions.refuses_saves > self.now);
         }
     }
 
     pub(crate) fn perform_step(&mut self, end: End, step: Step) -> Check {
-        if let Step::Save(request, head) = &step
-            && let (Some(next_vote), _) | (None, Some(NextVote::Known(next_vote))) =
-                (&request.next_vote, head)
-        {
-            self.checker.saving(end.node, next_vote)?;
+        if let Step::Save(request, head) = &step {
+            if let Some(next_vote) = &request.next_vote {
+                self.checker.saving(end.node, next_vote)?;
+            } else if let Some(NextVote::Known(next_vote)) = head {
+                self.checker.saving(end.node, next_vote)?;
+            }
         }
         self.prepare_call(end.node);
         let Some(process) = self.process(end) else { return Ok(()) };
@@ -199,9 +206,9 @@ impl World<'_> {
                 ));
             }
             let Durations { save, load, digest, .. } = self.plan.durations;
-            let takes = self.rng.any_scale(self.plan.settings.election_delay * 3);
-            let takes = takes.max(self.rng.most_of(save + load + digest));
-            self.after(takes, Event::SavedAside(end));
+            let duration = self.rng.any_scale(self.plan.settings.election_delay * 3);
+            let duration = duration.max(self.rng.most_of(save + load + digest));
+            self.after(duration, Event::SavedAside(end));
         }
         self.check_calls(end)
     }
@@ -210,13 +217,13 @@ impl World<'_> {
     /// afterwards.
     fn begin_digest(&mut self, end: End) -> Check {
         self.counts.digests += 1;
-        let takes = self.rng.most_of(self.plan.durations.digest);
-        self.after(takes, Event::Worked(end));
+        let duration = self.rng.most_of(self.plan.durations.digest);
+        self.after(duration, Event::Worked(end));
         let Some(process) = self.process(end) else { return Ok(()) };
-        let is_later = |call: &Call| matches!(call, Call::Posted(EngineEvent::Executed { .. }, _));
-        let (held, calls) = process.machine.take_calls().into_iter().partition(is_later);
+        let waits_for_digest = |call: &Call| matches!(call, Call::Posted(EngineEvent::Executed { .. }, _));
+        let (held, calls) = process.machine.take_calls().into_iter().partition(waits_for_digest);
         process.work = Some(Work::Digest(held));
-        self.check(end, calls)
+        self.follow_calls(end, calls)
     }
 
     pub(crate) fn end_digest(&mut self, end: End, held: Vec<Call>) -> Check {
@@ -224,7 +231,7 @@ impl World<'_> {
         let Some(process) = self.process(end) else { return Ok(()) };
         process.machine.end_digest();
         process.end_step();
-        self.check(end, held)
+        self.follow_calls(end, held)
     }
 
     pub(crate) fn saved_aside(&mut self, end: End) -> Check {
@@ -246,10 +253,10 @@ impl World<'_> {
     pub(crate) fn check_calls(&mut self, end: End) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let calls = process.machine.take_calls();
-        self.check(end, calls)
+        self.follow_calls(end, calls)
     }
 
-    fn check(&mut self, end: End, calls: Vec<Call>) -> Check {
+    fn follow_calls(&mut self, end: End, calls: Vec<Call>) -> Check {
         for call in calls {
             self.checker.called(end.node, &call)?;
             self.watch_call(end, &call)?;
@@ -288,17 +295,20 @@ impl World<'_> {
 
     /// Reports the answered requests of a vote to the checker.
     fn answered(&mut self, end: End, vote: &Vote, cookies: &[Cookie]) -> Check {
-        for (Cookie(token), request) in
-            cookies.iter().zip(vote.request_slices()).filter(|(cookie, _)| !cookie.is_none())
-        {
+        for (&cookie, request) in cookies.iter().zip(vote.request_slices()) {
+            if cookie.is_none() {
+                continue;
+            }
+            let Cookie(token) = cookie;
             if let Some(process) = self.process(end)
-                && let Some(last) =
-                    process.last_request.filter(|last| token > last && !process.forwarded.contains(token))
+                && let Some(last) = process.last_request
+                && token > last
+                && !process.forwarded.contains(&token)
             {
                 let text = format!("node {} executes token {token} after its last request {last}", end.node);
                 return Err(Violation::new("PROTO-99", text));
             }
-            self.checker.ended_well(end.node, *token, Some(request), vote.decree())?;
+            self.checker.ended_well(end.node, token, Some(request), vote.decree())?;
         }
         Ok(())
     }
@@ -335,27 +345,7 @@ impl World<'_> {
     /// Verifies a new checkpoint, or checks that an injected fault explains why the save has failed.
     fn saved(&mut self, end: End, outcome: SaveOutcome) -> Check {
         let node = end.node;
-        let known = &self.nodes[end.node];
-        let may_fail = self.disk_is_faulty(node) || known.store.has_died() || known.disk.has_damaged_file();
-        // The save may have been due before the application failed, or before a repair brought a later state.
-        let is_excused = |process: &Process| {
-            process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO
-        };
-        // A checkpoint that waits for an agreed digest is abandoned when the next one is due [V7-58].
-        let gives_way = |process: &Process| {
-            process.state.order.lock().stands_at_save() || process.node.difference().is_some()
-        };
-        let is_too_old = |process: &Process| {
-            process.state.failure().is_some_and(|why| why.starts_with("the set has version"))
-        };
-        let may_fail = may_fail
-            || (self.is_mixed_up() && known.process.as_ref().is_some_and(|process| process.state.differs()))
-            || (known.build.has_digest && known.process.as_ref().is_some_and(gives_way))
-            || known.build.flaw.is_some()
-            || self.has_digest_failed_proof(node)
-            || known.process.as_ref().is_some_and(is_too_old)
-            || ((self.course.is_open() || known.has_refused)
-                && known.process.as_ref().is_some_and(is_excused));
+        let may_fail = self.may_save_fail(node);
         self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));
         match outcome {
             SaveOutcome::Done { decree, .. } => {
@@ -367,6 +357,40 @@ impl World<'_> {
             }
             SaveOutcome::Failed | SaveOutcome::Refused => Ok(()),
         }
+    }
+
+    /// Whether an injected fault or a documented rule explains a failed save.
+    fn may_save_fail(&self, node: usize) -> bool {
+        let machine = &self.nodes[node];
+        let has_storage_fault =
+            self.disk_is_faulty(node) || machine.store.has_died() || machine.disk.has_damaged_file();
+        let has_planted_bug = machine.build.flaw.is_some() || self.has_digest_failed_proof(node);
+        if has_storage_fault || has_planted_bug {
+            return true;
+        }
+        let Some(process) = &machine.process else { return false };
+
+        let has_forked = self.is_mixed_up() && process.state.differs();
+        let is_build_too_old =
+            process.state.failure().is_some_and(|why| why.starts_with("the set has version"));
+        if has_forked || is_build_too_old {
+            return true;
+        }
+
+        // A checkpoint that waits for an agreed digest is abandoned when the next one is due, or when the
+        // states differ [V7-58].
+        if machine.build.has_digest {
+            let is_next_save_due = process.state.order.lock().stands_at_save();
+            if is_next_save_due || process.node.difference().is_some() {
+                return true;
+            }
+        }
+
+        // The save may have been due before the application failed, or before a repair brought a later state.
+        let may_need_repair = self.course.is_open() || machine.has_refused;
+        let is_obsolete =
+            process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO;
+        may_need_repair && is_obsolete
     }
 
     pub(crate) fn disk_is_faulty(&self, node: usize) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::network::End;
-use super::service::{WriteAttempt, with_payload, without_version};
+use super::service::{Admission, WriteAttempt, with_payload, without_version};
 use super::{Check, Event, Phase, World};
 use crate::checks::checker::Violation;
 use crate::faults::belonging::{SECOND_SET_REQUEST, State};
@@ -51,7 +51,7 @@ pub(crate) struct ReadFloor {
 }
 
 impl World<'_> {
-    /// The replicas that take requests, without a twin and a second set.
+    /// The primaries that accept requests. A twin and a second set are left out.
     pub(crate) fn open(&self) -> Vec<End> {
         let nodes = self.nodes[..self.plan.size()].iter().enumerate();
         nodes
@@ -74,42 +74,75 @@ impl World<'_> {
         let pause = self.rng.between(Duration::ZERO, self.plan.load * 2);
         let pause = if self.is_healed() { pause.max(Duration::from_millis(20)) } else { pause };
         self.after(pause, Event::Client);
-        if !self.is_healed()
-            && (!self.rng.chance(self.plan.writes) || self.do_clients_wait() || self.now < self.quiet_until)
-        {
+        if !self.do_clients_write() {
             return Ok(());
         }
         if self.load == Load::Paused || (self.load == Load::Light && !self.rng.chance(100)) {
             return Ok(());
         }
+
         self.write_at_strangers()?;
         let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
         let node = self.rng.index(self.plan.size());
-        // After the healing, the clients know who the members are.
-        let is_called = !self.is_healed()
-            || if self.is_mixed_up() {
-                self.account.members.contains(member(node))
-            } else {
-                self.checker.history.members().contains(&member(node))
-            };
-        let forwards = self.rng.chance(self.plan.service.forwards) && self.can_forward(node) && is_called;
+        let wants_forwarding = self.rng.chance(self.plan.service.forwards);
         if let Some(end) = self.end(node)
-            && forwards
+            && wants_forwarding
+            && self.can_forward(node)
+            && self.do_clients_call(node)
         {
-            let delay = self.plan.settings.election_delay;
-            let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
-            for _ in 0..count {
-                let Some(request) = self.request(end, Way::Anywhere(timeout))? else { break };
-                self.forward(end, request, timeout);
-            }
-            return Ok(());
+            return self.write_anywhere(end, count);
         }
-        let open = self.open();
+
         // Writes that are not forwarded go to a primary, and now and then to any node.
-        let stray = !self.is_healed() && self.rng.chance(20);
-        let target = if stray { self.end(node) } else { (!open.is_empty()).then(|| self.rng.pick(&open)) };
-        let Some(end) = target else { return Ok(()) };
-        if count > 1 && count.is_multiple_of(3) && !self.plan.node.skips_batching {
+        let primaries = self.open();
+        let target = if !self.is_healed() && self.rng.chance(20) {
+            self.end(node)
+        } else if primaries.is_empty() {
+            None
+        } else {
+            Some(self.rng.pick(&primaries))
+        };
+        match target {
+            Some(end) => self.write_directly(end, count),
+            None => Ok(()),
+        }
+    }
+
+    /// Draws whether this round has writes. After the healing, every round has.
+    fn do_clients_write(&mut self) -> bool {
+        if self.is_healed() {
+            return true;
+        }
+        let is_drawn = self.rng.chance(self.plan.writes);
+        let is_paused = self.now < self.quiet_until || self.do_clients_wait();
+        is_drawn && !is_paused
+    }
+
+    /// The clients call any node until the healing, and only the members afterwards.
+    fn do_clients_call(&self, node: usize) -> bool {
+        if !self.is_healed() {
+            true
+        } else if self.is_mixed_up() {
+            self.account.members.contains(member(node))
+        } else {
+            self.checker.history.members().contains(&member(node))
+        }
+    }
+
+    /// Submits `count` requests that the replica forwards to its primary.
+    fn write_anywhere(&mut self, end: End, count: u64) -> Check {
+        let delay = self.plan.settings.election_delay;
+        let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
+        for _ in 0..count {
+            let Some(request) = self.request(end, Way::Anywhere(timeout))? else { break };
+            self.forward(end, request, timeout);
+        }
+        Ok(())
+    }
+
+    /// Submits `count` requests that only a primary accepts. A third of the bursts use `write_many`.
+    fn write_directly(&mut self, end: End, count: u64) -> Check {
+        if count.is_multiple_of(3) && !self.plan.node.skips_batching {
             return self.submit_many(end, count);
         }
         for _ in 0..count {
@@ -162,9 +195,14 @@ impl World<'_> {
     fn payload(&mut self) -> Vec<u8> {
         self.requests += 1;
         // Long payloads are more frequent while some link passes only small packets.
-        let share =
-            if self.network.is_narrow(self.now) { 200 } else { 30 * u64::from(self.plan.long_requests) };
-        let longest = if self.rng.chance(share) { 20_000 } else { 200 };
+        let long_per_mille = if self.network.is_narrow(self.now) {
+            200
+        } else if self.plan.long_requests {
+            30
+        } else {
+            0
+        };
+        let longest = if self.rng.chance(long_per_mille) { 20_000 } else { 200 };
         let mut payload = format!("request {} ", self.requests).into_bytes();
         payload.resize(payload.len() + self.rng.index(longest), b'x');
         payload
@@ -172,23 +210,18 @@ impl World<'_> {
 
     /// Wraps a payload as `Replicated` would. A service with callbacks gets it unchanged.
     fn envelope(&mut self, end: End, mut payload: Vec<u8>, way: Way) -> Result<Option<Bytes>, Violation> {
-        let process = self.nodes[end.node].process.as_ref();
-        let Some((service, process)) =
-            process.and_then(|process| Some((process.machine.service()?, process)))
-        else {
-            return Ok(Some(payload.into()));
-        };
+        let Some(process) = &self.nodes[end.node].process else { return Ok(Some(payload.into())) };
+        let Some(service) = process.machine.service() else { return Ok(Some(payload.into())) };
         let population = &mut self.checker.population;
         let local = process.clock.shows(self.now);
-        let Some(time) = population.admit(service, (end.node, self.now, local), &mut payload)? else {
-            return Ok(None);
-        };
-        let at =
+        let admission = population.admit(service, (end.node, self.now, local), &mut payload)?;
+        let Admission::Admitted(time) = admission else { return Ok(None) };
+        let attempt =
             WriteAttempt { service, time, now: self.now, member: Some((end.node, local)), payload: &payload };
         match way {
-            Way::Plain => Ok(population.plain(at)),
-            Way::MaybeOnce => population.write(at, process.state.is_primary_as_told()),
-            Way::Anywhere(timeout) => population.forward(at, self.requests, timeout),
+            Way::Plain => Ok(population.plain(attempt)),
+            Way::MaybeOnce => population.write(attempt, process.state.is_primary_as_told()),
+            Way::Anywhere(timeout) => population.forward(attempt, self.requests, timeout),
         }
         .map(Some)
     }
@@ -283,8 +316,8 @@ impl World<'_> {
             // It was a request of the library itself.
             return Ok(());
         }
-        if let Some(left) = self.checker.population.failed(token, Failure::of_abort(why), self.now)? {
-            self.after(RETRY_DELAY, Event::Retry(end, token, left));
+        if let Some(timeout) = self.checker.population.failed(token, Failure::of_abort(why), self.now)? {
+            self.after(RETRY_DELAY, Event::Retry(end, token, timeout));
         }
         self.checker.aborted(end.node, token)
     }
@@ -330,7 +363,8 @@ impl World<'_> {
     /// must match the history. The client may also begin a consistent read [PROTO-180] [PROTO-183].
     fn read(&mut self) -> Check {
         let node = self.rng.index(self.nodes.len());
-        let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) else { return Ok(()) };
+        let Some(end) = self.end(node) else { return Ok(()) };
+        let Some(process) = &self.nodes[node].process else { return Ok(()) };
         let local = process.clock.shows(self.now);
         if process.state.progress.is_readable(Decree::ZERO, false) && process.state.failure().is_none() {
             let (decree, digest) = process.machine.view().ok_or_else(|| {
@@ -355,9 +389,9 @@ impl World<'_> {
     pub(crate) fn begin_read(&mut self, end: End) {
         self.consistent_reads += 1;
         let read = ReadToken(self.consistent_reads);
-        let seen = self.read_floor();
+        let floor = self.read_floor();
         if let Some(process) = self.process(end) {
-            process.reads.insert(read, seen);
+            process.reads.insert(read, floor);
         }
         self.give(end, EngineEvent::Read(read));
     }
@@ -367,12 +401,12 @@ impl World<'_> {
         let is_mixed_up = self.is_mixed_up();
         let Some(process) = self.process(end) else { return Ok(()) };
         let later = process.reads.split_off(&ReadToken(last + 1));
-        for seen in std::mem::replace(&mut process.reads, later).into_values() {
-            if decree < seen.decree && !is_mixed_up {
-                let text = format!("node {}: a read at {decree}, when {} was known", end.node, seen.decree);
+        for floor in std::mem::replace(&mut process.reads, later).into_values() {
+            if decree < floor.decree && !is_mixed_up {
+                let text = format!("node {}: a read at {decree}, when {} was known", end.node, floor.decree);
                 return Err(Violation::new("consistent reads", text));
             }
-            process.indexed_reads.push_back((decree, seen));
+            process.indexed_reads.push_back((decree, floor));
         }
         self.answer_reads(end)
     }
@@ -380,11 +414,12 @@ impl World<'_> {
     /// Answers the consistent reads whose read index the node reports as executed.
     pub(crate) fn answer_reads(&mut self, end: End) -> Check {
         while let Some(process) = self.process(end)
-            && let Some((_, seen)) =
-                process.indexed_reads.pop_front_if(|(at, _)| process.state.progress.is_readable(*at, true))
+            && let Some((_, floor)) = process
+                .indexed_reads
+                .pop_front_if(|(index, _)| process.state.progress.is_readable(*index, true))
         {
             self.counts.consistent += 1;
-            self.check_read(end.node, seen)?;
+            self.check_read(end.node, floor)?;
         }
         Ok(())
     }
@@ -394,11 +429,13 @@ impl World<'_> {
         let Some(process) = process.filter(|process| process.state.failure().is_none()) else {
             return Ok(());
         };
-        let seen = floor.decree;
+        let executed = floor.decree;
         let checked = match process.machine.view() {
             Some(view) if self.is_mixed_up() => return self.check_read_after_slip(node, view, floor.state),
-            Some((decree, digest)) if decree >= seen => self.checker.history.is_state_after(decree, digest),
-            view => Err(format!("it sees {view:?}, when {seen} was known")),
+            Some((decree, digest)) if decree >= executed => {
+                self.checker.history.is_state_after(decree, digest)
+            }
+            view => Err(format!("it sees {view:?}, when {executed} was known")),
         };
         checked.map_err(|text| Violation::new("consistent reads", format!("a read at node {node}: {text}")))
     }

@@ -96,9 +96,12 @@ impl World<'_> {
         state.order.lock().engine_gone(&state);
         state.order.lock().stop(&state);
         while !self.dies(end) {
-            let due = state.order.lock().next(&state);
-            match due {
-                Due::Step(step) => self.perform_step(end, step).and_then(|()| self.finish_work(end))?,
+            let work = state.order.lock().next(&state);
+            match work {
+                Due::Step(step) => {
+                    self.perform_step(end, step)?;
+                    self.finish_work(end)?;
+                }
                 Due::Notifications => {}
                 Due::CopyState | Due::Nothing => {
                     return Err(Violation::new("PROTO-168", format!("the end of node {} waits", end.node)));
@@ -109,7 +112,8 @@ impl World<'_> {
                     if let Some(process) = self.process(end) {
                         process.machine.executor().deliver(last);
                     }
-                    return self.check_calls(end).and_then(|()| self.checker.ended(end.node));
+                    self.check_calls(end)?;
+                    return self.checker.ended(end.node);
                 }
             }
         }
@@ -126,32 +130,32 @@ impl World<'_> {
     pub(crate) fn keep_down(&mut self, node: usize, crash: Crash, down: Duration) {
         let Some(end) = self.end(node) else { return };
         self.checker.history.ended(member(node));
-        let known = &mut self.nodes[node];
-        let Some(mut process) = known.process.take() else { return };
+        let machine = &mut self.nodes[node];
+        let Some(mut process) = machine.process.take() else { return };
         if self.rng.chance(700) {
             // Run the write or save that is under way, on a disk that fails after a few more changes.
             if process.write.is_some() {
-                known.disk.arm(self.rng.below(6));
+                machine.disk.arm(self.rng.below(6));
                 let _ = process.log.flush();
             } else if let Some(Work::Step(save @ Step::Save(..))) = process.work.take() {
-                known.disk.arm(self.rng.below(12));
+                machine.disk.arm(self.rng.below(12));
                 process.machine.executor().perform(save, &*process.files, process.machine.now.get());
             } else if let Some(save) = process.snapshot.take() {
-                known.disk.arm(self.rng.below(12));
+                machine.disk.arm(self.rng.below(12));
                 process.machine.executor().save_snapshot(*save, &*process.files);
             }
         }
         // Even a kill can lose unsynced writes, because a store may buffer them in its process.
         if crash == Crash::Power || self.rng.chance(500) {
-            known.store.crash(&mut self.rng);
+            machine.store.crash(&mut self.rng);
         }
         drop(process);
-        if known.conditions.broken.take().is_some() {
-            known.disk.set_broken(false);
+        if machine.conditions.broken.take().is_some() {
+            machine.disk.set_broken(false);
         }
-        known.disk.crash(crash, &mut self.rng);
+        machine.disk.crash(crash, &mut self.rng);
         if crash == Crash::Power {
-            known.written = Written::default();
+            machine.written = Written::default();
         }
         self.network.ended(end);
         self.end_contacts(node);
@@ -172,7 +176,8 @@ impl World<'_> {
     /// likely to fail again.
     pub(crate) fn start_after(&mut self, node: usize, down: Duration) {
         self.after(down, Event::Start(node));
-        if node < self.plan.size() && !self.plan.faults.is_empty() && self.rng.chance(self.plan.follow_ups) {
+        let has_planned_faults = node < self.plan.size() && !self.plan.faults.is_empty();
+        if has_planned_faults && self.rng.chance(self.plan.follow_ups) {
             let pause = self.rng.any_scale(down * 2);
             let fault = self.rng.index(self.plan.faults.len());
             self.after(pause, Event::Fault(fault, Some(node)));

@@ -32,9 +32,11 @@ impl SimLog {
 
     /// Makes the appended records durable.
     pub(crate) fn flush(&mut self) -> Result<(), LogWriteError> {
-        let Some((used, key)) = &self.journal else { return self.log.flush() };
-        self.log.flush_into(&mut used.journal.lock(), *key)?;
-        used.commit().map_err(|error| LogWriteError { path: PathBuf::new(), reason: error.to_string() })?;
+        let Some((journal, key)) = &self.journal else { return self.log.flush() };
+        self.log.flush_into(&mut journal.journal.lock(), *key)?;
+        journal
+            .commit()
+            .map_err(|error| LogWriteError { path: PathBuf::new(), reason: error.to_string() })?;
         self.log.journaled();
         Ok(())
     }
@@ -42,9 +44,9 @@ impl SimLog {
     /// Closes the log in an orderly stop.
     pub(crate) fn close(&mut self, directory: &Directory) -> io::Result<()> {
         self.log.close()?;
-        let Some((used, key)) = &self.journal else { return Ok(()) };
+        let Some((journal, key)) = &self.journal else { return Ok(()) };
         directory.leave_journal()?;
-        used.end_run(*key);
+        journal.end_run(*key);
         Ok(())
     }
 }
@@ -110,6 +112,12 @@ impl Releaser for LateReleaser {
     }
 
     fn finish(&mut self) -> Option<SpareJournal> {
-        self.full.take()?.release().map_err(|(_, error)| self.failure = Some(error)).ok()
+        match self.full.take()?.release() {
+            Ok(spare) => Some(spare),
+            Err((_, error)) => {
+                self.failure = Some(error);
+                None
+            }
+        }
     }
 }

@@ -123,8 +123,8 @@ impl Machine {
 
     /// Ends the digest that the application is taking, if there is one.
     pub(crate) fn end_digest(&self) {
-        if let Some((service, due)) = self.service().zip(self.digest.take()) {
-            service.take_digest(due, self.now.get());
+        if let Some((service, digest)) = self.service().zip(self.digest.take()) {
+            service.take_digest(digest, self.now.get());
         }
     }
 
@@ -168,10 +168,10 @@ impl Machine {
         let mut executed = service.execute(vote, *self.state.set_identity.lock(), self.now.get());
         assert!(!self.is_digesting(), "a digest ends before the next decree begins");
         self.digest.replace(executed.due_digest.take());
-        if let Some(takes) = self.start_digest.get()
+        if let Some(duration) = self.start_digest.get()
             && self.is_digesting()
         {
-            self.now.set(self.now.get() + takes);
+            self.now.set(self.now.get() + duration);
             self.end_digest();
         }
         let unanswered = cookies.split_off(executed.outcomes.len());
@@ -205,16 +205,19 @@ impl Host for Machine {
         self.restored_from.set(self.state.progress.executed());
         let is_loaded = match &self.application {
             Application::Ported(app) => {
-                let loaded = saved.map_or(Some(App::default()), |(_, reader)| App::load(reader));
-                loaded.map(|loaded| app.replace(loaded)).is_some()
+                let loaded = match saved {
+                    Some((_, reader)) => App::load(reader),
+                    None => Some(App::default()),
+                };
+                let Some(loaded) = loaded else { return false };
+                app.replace(loaded);
+                true
             }
             Application::Replicated(service) => {
                 let saved = saved.map(|(decree, reader)| (reader as &mut dyn Read, decree));
                 let loaded = service.load(saved, *self.state.set_identity.lock(), self.now.get());
-                if let Some(error) = loaded
-                    .as_ref()
-                    .err()
-                    .filter(|error| service.failed_load_is_fatal(error, decree.is_some()))
+                if let Err(error) = &loaded
+                    && service.failed_load_is_fatal(error, decree.is_some())
                 {
                     self.executor().fail(error.to_string());
                 }
@@ -232,8 +235,11 @@ impl Host for Machine {
         match &self.application {
             Application::Ported(app) => {
                 self.note(Call::Answered(vote.clone(), cookies, None));
-                vote.request_slices()
-                    .fold(false, |save, request| app.borrow_mut().execute(vote.decree(), request) | save)
+                let mut wants_checkpoint = false;
+                for request in vote.request_slices() {
+                    wants_checkpoint |= app.borrow_mut().execute(vote.decree(), request);
+                }
+                wants_checkpoint
             }
             Application::Replicated(service) => self.execute_replicated(service, vote, cookies),
         }

@@ -94,7 +94,7 @@ impl World<'_> {
     /// The machine that a replica reaches when it connects to one of its peers.
     pub(crate) fn machine_of(&self, end: End, peer: MemberId) -> Option<usize> {
         let peers = &self.nodes[end.node].process.as_ref()?.peers;
-        self.network.addresses.find_member(end.node, peers.iter().find(|known| known.id == peer)?)
+        self.network.addresses.find_member(end.node, peers.iter().find(|other| other.id == peer)?)
     }
 
     /// Tells a replica that its connection to a machine is closed.
@@ -147,9 +147,9 @@ impl World<'_> {
         };
         let packet = encode_packet(&bytes).map_err(|error| Violation::new("WIRE-45", error.to_string()))?;
         // The packet's checksum stands for its contents in the trace.
-        let mut sum = [0; 8];
-        sum.copy_from_slice(&packet[12..20]);
-        self.trace.note(self.now, &[6, end.node as u64, u64::from_le_bytes(sum)], || {
+        let mut checksum = [0; 8];
+        checksum.copy_from_slice(&packet[12..20]);
+        self.trace.note(self.now, &[6, end.node as u64, u64::from_le_bytes(checksum)], || {
             let id = message.kind();
             let header = message.header();
             let position = header.position();
@@ -161,16 +161,12 @@ impl World<'_> {
                     process.unflushed.push(connection);
                 }
                 let sent = self.network.reply(self.now, &mut self.rng, end, connection, packet);
-                self.carry(sent);
+                self.schedule_deliveries(sent);
             }
             Destination::Peer(peer) => self.send_to(end, peer, packet),
             Destination::AllPeers => {
-                let peers = self
-                    .process(end)
-                    .iter()
-                    .flat_map(|process| &process.peers)
-                    .map(|peer| peer.id)
-                    .collect::<Vec<_>>();
+                let Some(process) = self.process(end) else { return Ok(()) };
+                let peers: Vec<MemberId> = process.peers.iter().map(|peer| peer.id).collect();
                 for peer in peers {
                     self.send_to(end, peer, packet.clone());
                 }
@@ -181,9 +177,13 @@ impl World<'_> {
 
     /// The message as it is really sent: a liar's has a wrong value, or is dropped.
     fn misreported(&mut self, end: End, message: &Message) -> Option<Message> {
-        let says = self.misreport.filter(|(node, _)| *node == end.node).map(|(_, says)| says);
-        let Some((says, process)) = says.zip(self.process(end)) else { return Some(message.clone()) };
-        says.apply(message, &process.node.status(), process.begins)
+        if let Some((liar, misreport)) = self.misreport
+            && liar == end.node
+            && let Some(process) = self.process(end)
+        {
+            return misreport.apply(message, &process.node.status(), process.begins);
+        }
+        Some(message.clone())
     }
 
     /// Begins a connection with the greeting, as the packet service does. Returns false if the greeting is
@@ -203,7 +203,7 @@ impl World<'_> {
         });
         let sent = self.network.send(self.now, &mut self.rng, end, to, Some(acceptor), packet);
         self.network.note_greeting(&sent);
-        self.carry(sent);
+        self.schedule_deliveries(sent);
         let is_greeted = self.network.is_greeted(end, acceptor);
         if is_greeted {
             self.note_contact(end, acceptor);
@@ -219,7 +219,7 @@ impl World<'_> {
         } else if self.connect(end, to) {
             let acceptor = self.end(to);
             let sent = self.network.send(now, &mut self.rng, end, to, acceptor, packet);
-            self.carry(sent);
+            self.schedule_deliveries(sent);
         }
         if let Some(process) = self.process(end) {
             let local = process.clock.shows(now);
@@ -228,7 +228,7 @@ impl World<'_> {
     }
 
     /// Schedules the arrival of packets. While a long one travels, both ends are told that bytes are moving.
-    fn carry(&mut self, deliveries: Vec<(Instant, Delivery)>) {
+    fn schedule_deliveries(&mut self, deliveries: Vec<(Instant, Delivery)>) {
         for (at, delivery) in deliveries {
             if let Some((from, to)) = self.network.ends_of_long(&delivery) {
                 let mut moves_at = at - self.plan.long_packet_takes;
@@ -266,8 +266,9 @@ impl World<'_> {
             let message = Message::decode_packet_payload(&bytes).map_err(|error| {
                 Violation::new("WIRE-62", format!("a message of node {}: {error}", arrival.from.node))
             })?;
-            if !delivery.forward && !message.kind().traits().is_answer && !self.is_legacy(arrival.to.node) {
-                // The packet service takes only answers on a connection that it has opened.
+            // The packet service takes only answers on a connection that it has opened.
+            let takes_only_answers = !delivery.forward && !self.is_legacy(arrival.to.node);
+            if takes_only_answers && !message.kind().traits().is_answer {
                 continue;
             }
             self.counts.messages += 1;
@@ -290,9 +291,9 @@ impl World<'_> {
             {
                 process.announced.insert(peer);
             }
-            self.process(arrival.to)
-                .into_iter()
-                .for_each(|process| _ = process.connections.insert(connection.0));
+            if let Some(process) = self.process(arrival.to) {
+                process.connections.insert(connection.0);
+            }
             self.arrive(arrival.to, NodeEvent::Packet(from, message, announcement.map(Box::new)));
         }
         Ok(())

@@ -46,18 +46,26 @@ struct Connection {
     /// Nothing is sent any more.
     closed: bool,
     /// Bytes in flight still arrive although the connection is closed.
-    late: bool,
+    delivers_after_close: bool,
     /// The connection stays open and accepts bytes, but never delivers them.
     mute: bool,
     /// The greeting of its opener is on its way.
     is_greeted: bool,
     /// For each direction, when the last bytes sent will arrive. Later bytes must not overtake them.
-    last: [Instant; 2],
-    /// Like `last`, for the duplicates that arrive out of order.
-    last_echo: [Instant; 2],
+    last_arrival: [Instant; 2],
+    /// Like `last_arrival`, for the duplicates that arrive out of order.
+    last_echo_arrival: [Instant; 2],
     decoders: [PacketDecoder; 2],
 }
 
+impl Connection {
+    /// The sender and the receiver of bytes in this direction.
+    const fn ends(&self, forward: bool) -> (End, End) {
+        if forward { (self.opener, self.acceptor) } else { (self.acceptor, self.opener) }
+    }
+}
+
+/// A partition in one direction.
 #[derive(Debug)]
 struct Block {
     from: usize,
@@ -153,21 +161,26 @@ impl Network {
     /// Whether packets between a run and a node are sure to arrive soon, in both directions.
     pub(crate) fn is_reliable(&self, from: End, to: usize, now: Instant) -> bool {
         let Weather { lost, damaged, late, .. } = self.weather;
-        let connection = self.outbound.get(&(from, to)).and_then(|id| self.connections.get(id));
-        lost + damaged + late == 0
-            && self.long_packet_takes.is_zero()
-            && now >= self.storm_until
-            && self.passes(from.node, to, now)
-            && self.passes(to, from.node, now)
-            && !connection.is_some_and(|connection| connection.mute && !connection.closed)
+        let has_random_faults = lost + damaged + late > 0 || now < self.storm_until;
+        if has_random_faults || !self.long_packet_takes.is_zero() {
+            return false;
+        }
+        let is_muted = self.open_connection(from, to).is_some_and(|connection| connection.mute);
+        !is_muted && self.passes(from.node, to, now) && self.passes(to, from.node, now)
+    }
+
+    /// The connection that a run has opened to a node, unless it is closed.
+    fn open_connection(&self, from: End, to: usize) -> Option<&Connection> {
+        let id = self.outbound.get(&(from, to))?;
+        self.connections.get(id).filter(|connection| !connection.closed)
     }
 
     /// The sender and the receiver, if the packet is a long one.
     pub(crate) fn ends_of_long(&self, delivery: &Delivery) -> Option<(End, End)> {
-        let is_long = delivery.bytes.len() >= LONG_PACKET && !delivery.is_echo;
-        let Connection { opener, acceptor, .. } =
-            *self.connections.get(&delivery.connection).filter(|_| is_long)?;
-        Some(if delivery.forward { (opener, acceptor) } else { (acceptor, opener) })
+        if delivery.is_echo || delivery.bytes.len() < LONG_PACKET {
+            return None;
+        }
+        Some(self.connections.get(&delivery.connection)?.ends(delivery.forward))
     }
 
     /// Whether the bytes of a long packet are moving at this time.
@@ -178,16 +191,13 @@ impl Network {
     }
 
     pub(crate) fn is_connected(&self, from: End, to: usize) -> bool {
-        self.outbound
-            .get(&(from, to))
-            .and_then(|id| self.connections.get(id))
-            .is_some_and(|connection| !connection.closed)
+        self.open_connection(from, to).is_some()
     }
 
     /// Whether `from` has an open connection to the run `to`, and has sent its greeting on it.
     pub(crate) fn is_greeted(&self, from: End, to: End) -> bool {
-        let known = self.outbound.get(&(from, to.node)).and_then(|id| self.connections.get(id));
-        known.is_some_and(|known| !known.closed && known.acceptor == to && (known.is_greeted || known.mute))
+        let Some(connection) = self.open_connection(from, to.node) else { return false };
+        connection.acceptor == to && (connection.is_greeted || connection.mute)
     }
 
     /// Notes a greeting that [`send`](Self::send) has put on its way.
@@ -208,10 +218,12 @@ impl Network {
         bytes: Bytes,
     ) -> Vec<(Instant, Delivery)> {
         let Some(acceptor) = acceptor else { return Vec::new() };
-        let known = self.outbound.get(&(from, to)).copied().filter(|id| {
-            self.connections.get(id).is_some_and(|known| !known.closed && known.acceptor == acceptor)
+        let existing = self.outbound.get(&(from, to)).copied().filter(|id| {
+            self.connections
+                .get(id)
+                .is_some_and(|connection| !connection.closed && connection.acceptor == acceptor)
         });
-        let id = known.unwrap_or_else(|| self.open(from, acceptor, now));
+        let id = existing.unwrap_or_else(|| self.open(from, acceptor, now));
         self.transmit(now, rng, id, true, bytes)
     }
 
@@ -222,11 +234,11 @@ impl Network {
             opener,
             acceptor,
             closed: false,
-            late: false,
+            delivers_after_close: false,
             mute: false,
             is_greeted: false,
-            last: [now; 2],
-            last_echo: [now; 2],
+            last_arrival: [now; 2],
+            last_echo_arrival: [now; 2],
             decoders,
         };
         self.connections.insert(self.opened, connection);
@@ -250,9 +262,11 @@ impl Network {
         connection: u64,
         bytes: Bytes,
     ) -> Vec<(Instant, Delivery)> {
-        let Some(known) = self.connections.get(&connection) else { return Vec::new() };
-        let forward = known.opener == from;
-        assert!(forward || known.acceptor == from, "a replica answers on its own connections");
+        let Some(&Connection { opener, acceptor, .. }) = self.connections.get(&connection) else {
+            return Vec::new();
+        };
+        let forward = opener == from;
+        assert!(forward || acceptor == from, "a replica answers on its own connections");
         self.transmit(now, rng, connection, forward, bytes)
     }
 
@@ -265,14 +279,12 @@ impl Network {
         forward: bool,
         bytes: Bytes,
     ) -> Vec<(Instant, Delivery)> {
-        let Some(connection) = self.connections.get(&id).filter(|known| !known.closed && !known.mute) else {
+        let Some(connection) =
+            self.connections.get(&id).filter(|connection| !connection.closed && !connection.mute)
+        else {
             return Vec::new();
         };
-        let (from, to) = if forward {
-            (connection.opener.node, connection.acceptor.node)
-        } else {
-            (connection.acceptor.node, connection.opener.node)
-        };
+        let (from, to) = connection.ends(forward);
         let mut weather = self.weather;
         let mut starts = now;
         if now < self.storm_until {
@@ -280,7 +292,7 @@ impl Network {
             weather.doubled += 150;
             weather.late += 200;
         }
-        match self.blocked(from, to, now, bytes.len()).map(|block| (block.stop, block.until)) {
+        match self.blocked(from.node, to.node, now, bytes.len()).map(|block| (block.stop, block.until)) {
             Some((Stop::Lose, _)) => return Vec::new(),
             Some((Stop::Hold, until)) => starts = until,
             Some((Stop::Large, _)) => {
@@ -301,18 +313,18 @@ impl Network {
         let copies = if rng.chance(weather.doubled) { 2 } else { 1 };
         let Some(connection) = self.connections.get_mut(&id) else { return deliveries };
         for (at, _) in &deliveries {
-            let last = &mut connection.last_echo[usize::from(forward)];
-            *last = (*at).max(*last);
+            let last_arrival = &mut connection.last_echo_arrival[usize::from(forward)];
+            *last_arrival = (*at).max(*last_arrival);
         }
-        let last = &mut connection.last[usize::from(forward)];
+        let last_arrival = &mut connection.last_arrival[usize::from(forward)];
         for _ in 0..copies {
             let mut delay = weather.delay + rng.between(Duration::ZERO, weather.jitter);
             if rng.chance(weather.late) {
                 delay = rng.between(delay, delay * 100);
             }
             let takes = if bytes.len() >= LONG_PACKET { self.long_packet_takes } else { Duration::ZERO };
-            let at = (starts + delay).max(*last + Duration::from_micros(1)) + takes;
-            *last = at;
+            let at = (starts + delay).max(*last_arrival + Duration::from_micros(1)) + takes;
+            *last_arrival = at;
             deliveries.push((at, Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: false }));
         }
         deliveries
@@ -329,14 +341,10 @@ impl Network {
             return self.echo(delivery, run_of);
         }
         let connection = self.connections.get_mut(&delivery.connection)?;
-        if connection.mute || (connection.closed && !connection.late) {
+        if connection.mute || (connection.closed && !connection.delivers_after_close) {
             return None;
         }
-        let (from, to) = if delivery.forward {
-            (connection.opener, connection.acceptor)
-        } else {
-            (connection.acceptor, connection.opener)
-        };
+        let (from, to) = connection.ends(delivery.forward);
         if run_of(to.node) != Some(to) {
             self.close(delivery.connection, false);
             return None;
@@ -367,11 +375,10 @@ impl Network {
     /// Delivers a duplicate. A duplicate of an answer reaches only the process that opened the connection.
     /// Any other may also reach a later process of the node, on a new connection whose answers nobody reads.
     fn echo(&mut self, delivery: &Delivery, run_of: impl Fn(usize) -> Option<End>) -> Option<Arrival> {
-        let Connection { opener, acceptor, .. } = *self.connections.get(&delivery.connection)?;
-        let (from, meant) = if delivery.forward { (opener, acceptor) } else { (acceptor, opener) };
-        let to = run_of(meant.node).filter(|to| delivery.forward || *to == meant)?;
+        let (from, addressee) = self.connections.get(&delivery.connection)?.ends(delivery.forward);
+        let to = run_of(addressee.node).filter(|to| delivery.forward || *to == addressee)?;
         let mut connection = delivery.connection;
-        if to != meant {
+        if to != addressee {
             connection = self.add(from, to, Instant(0));
             self.close(connection, false);
         }
@@ -380,20 +387,22 @@ impl Network {
         Some(Arrival { from, to, connection, messages: decoder.poll().ok()?.into_iter().collect() })
     }
 
-    /// Closes a connection, and queues the news for both ends. With `late`, bytes in flight still arrive.
-    pub(crate) fn close(&mut self, id: u64, late: bool) {
+    /// Closes a connection, and queues a notice for both ends.
+    pub(crate) fn close(&mut self, id: u64, delivers_after_close: bool) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let link = (connection.opener, connection.acceptor.node);
         if !connection.closed && self.outbound.get(&link) == Some(&id) {
             self.broken.push(link);
         }
         if !connection.closed {
-            let quiet_at = |way: usize| connection.last[way].max(connection.last_echo[way]);
+            let quiet_at = |direction: usize| {
+                connection.last_arrival[direction].max(connection.last_echo_arrival[direction])
+            };
             self.closed
                 .extend([(quiet_at(0), connection.opener, id), (quiet_at(1), connection.acceptor, id)]);
         }
         connection.closed = true;
-        connection.late = late;
+        connection.delivers_after_close = delivers_after_close;
     }
 
     /// Takes one end of a closed connection, and the time at which it notices that.
@@ -402,9 +411,9 @@ impl Network {
     }
 
     /// Closes a connection that this run has accepted. One that it has opened stays open [HARD-23].
-    pub(crate) fn disconnect(&mut self, acceptor: End, id: u64, late: bool) {
+    pub(crate) fn disconnect(&mut self, acceptor: End, id: u64, delivers_after_close: bool) {
         if self.connections.get(&id).is_some_and(|connection| connection.acceptor == acceptor) {
-            self.close(id, late);
+            self.close(id, delivers_after_close);
         }
     }
 
@@ -415,24 +424,25 @@ impl Network {
     }
 
     /// Gives up the connection of a run to a node. What is in flight may still arrive.
-    pub(crate) fn hang_up(&mut self, from: End, to: usize, late: bool) {
+    pub(crate) fn hang_up(&mut self, from: End, to: usize, delivers_after_close: bool) {
         if let Some(id) = self.outbound.get(&(from, to)).copied() {
-            self.close(id, late);
+            self.close(id, delivers_after_close);
         }
     }
 
-    /// The open connections whose two ends satisfy `meet`, in either order.
-    fn between(&self, meet: impl Fn(End, End) -> bool) -> Vec<u64> {
-        let meets =
-            |known: &Connection| meet(known.opener, known.acceptor) || meet(known.acceptor, known.opener);
+    /// The open connections whose two ends satisfy `is_pair`, in either order.
+    fn between(&self, is_pair: impl Fn(End, End) -> bool) -> Vec<u64> {
+        let has_pair = |connection: &Connection| {
+            is_pair(connection.opener, connection.acceptor) || is_pair(connection.acceptor, connection.opener)
+        };
         let open = self.outbound.values().copied();
-        open.filter(|id| !self.connections[id].closed && meets(&self.connections[id])).collect()
+        open.filter(|id| !self.connections[id].closed && has_pair(&self.connections[id])).collect()
     }
 
     /// Breaks all connections between two nodes.
-    pub(crate) fn reset(&mut self, a: usize, b: usize, late: bool) {
+    pub(crate) fn reset(&mut self, a: usize, b: usize, delivers_after_close: bool) {
         for id in self.between(|one, other| (one.node, other.node) == (a, b)) {
-            self.close(id, late);
+            self.close(id, delivers_after_close);
         }
     }
 

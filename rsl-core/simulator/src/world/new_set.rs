@@ -32,43 +32,32 @@ pub(crate) struct Source {
     digest: Option<[u64; 4]>,
 }
 
-fn fails(text: impl std::fmt::Display) -> Violation {
+fn violation(text: impl std::fmt::Display) -> Violation {
     Violation::new("new set", text.to_string())
 }
 
 impl World<'_> {
-    /// Makes a set of `size` members from the nodes in `left`, and runs it.
-    pub(crate) fn make_new_set(&mut self, left: &[usize], size: usize, tool: Tool) -> Check {
-        let left = if tool == Tool::Convert { &left[..left.len().min(1)] } else { left };
+    /// Makes a set of `size` members from the nodes in `surviving`, and runs it.
+    pub(crate) fn make_new_set(&mut self, surviving: &[usize], size: usize, tool: Tool) -> Check {
+        let surviving = if tool == Tool::Convert { &surviving[..surviving.len().min(1)] } else { surviving };
         let mut station = Workstation::new(self.rng.bits());
         let members = member_set(FIRST_NEW_NODE..FIRST_NEW_NODE + size);
         let made = match tool {
-            Tool::Restore => {
-                // The logs of one node may not reach back to the backup of another, so the operator tries a
-                // few.
-                let attempts = if station.rng.chance(750) { 3 } else { 0 };
-                let with_logs = (0..attempts).find_map(|_| {
-                    let made = self.make_from_logs(&mut station, &members).transpose();
-                    if made.is_none() {
-                        station = Workstation::new(station.rng.bits());
-                    }
-                    made
-                });
-                with_logs.map_or_else(
-                    || self.make_from_backup(&mut station, left, &members),
-                    |made| made.map(Some),
-                )
+            Tool::Restore => self.make_by_restore(&mut station, surviving, &members),
+            Tool::Recover | Tool::Convert => {
+                self.make_from_directories(&mut station, surviving, &members, tool)
             }
-            Tool::Recover | Tool::Convert => self.make_from_directories(&mut station, left, &members, tool),
         };
         let source = match made {
             Ok(Some(source)) => source,
             Ok(None) => return Ok(()),
-            Err(NoSet::Refused(_)) if left.iter().any(|node| self.may_be_refused(*node)) => return Ok(()),
+            Err(NoSet::Refused(_)) if surviving.iter().any(|node| self.may_be_refused(*node)) => {
+                return Ok(());
+            }
             // Checkpoints below version 3 have no place for members: the tool asks for a conversion first.
             Err(NoSet::Refused(_)) if self.plan.lowest < ProtocolVersion::V3 => return Ok(()),
             Err(NoSet::Refused(why)) => {
-                return Err(fails(format!("{tool:?} refuses sound directories: {why}")));
+                return Err(violation(format!("{tool:?} refuses sound directories: {why}")));
             }
             Err(NoSet::Violation(violation)) => return Err(violation),
         };
@@ -83,10 +72,31 @@ impl World<'_> {
         result
     }
 
+    /// Restores a backup, mostly with the logs after it.
+    fn make_by_restore(
+        &self,
+        station: &mut Workstation,
+        surviving: &[usize],
+        members: &MemberSet,
+    ) -> Result<Option<Source>, NoSet> {
+        // The logs of one node may not reach back to the backup of another, so the operator tries a few.
+        let attempts = if station.rng.chance(750) { 3 } else { 0 };
+        for _ in 0..attempts {
+            if let Some(source) = self.make_from_logs(station, members)? {
+                return Ok(Some(source));
+            }
+            *station = Workstation::new(station.rng.bits());
+        }
+        self.make_from_backup(station, surviving, members)
+    }
+
     /// The machine of a restored member may still have an old store, which the start must refuse or replace.
     fn store_of_new_member(&mut self, source: Option<usize>) -> Store {
-        let left = self.rng.chance(500).then(|| self.rng.index(self.nodes.len()));
-        source.or(left).map_or_else(Store::default, |node| self.nodes[node].store.duplicate())
+        let earlier_user = self.rng.chance(500).then(|| self.rng.index(self.nodes.len()));
+        match source.or(earlier_user) {
+            Some(node) => self.nodes[node].store.duplicate(),
+            None => Store::default(),
+        }
     }
 
     /// Runs the new set, and checks its state and its identity. In a set of three, a member that gets a
@@ -98,7 +108,9 @@ impl World<'_> {
         if let Some(digest) = source.digest {
             let mut states = set.processes().map(|process| process.machine.view());
             if let Some(other) = states.find(|state| state.is_none_or(|(_, found)| found != digest)) {
-                return Err(fails(format!("a member has the state {other:?}, and the cut gives {digest:?}")));
+                return Err(violation(format!(
+                    "a member has the state {other:?}, and the cut gives {digest:?}"
+                )));
             }
             self.counts.cuts += 1;
         }
@@ -106,7 +118,7 @@ impl World<'_> {
         if self.set_identity.is_some()
             && set.processes().any(|process| identity_of(process) == self.set_identity)
         {
-            return Err(fails("it has the identity of the old set"));
+            return Err(violation("it has the identity of the old set"));
         }
         if let Some(request) = self.checker.last_acknowledged()
             && set.nodes.len() > 2
@@ -125,21 +137,20 @@ impl World<'_> {
         self.nodes[node].has_suffered || self.nodes[node].disk.is_wounded()
     }
 
-    /// Makes a new set from the directories of the nodes in `left`. `None` if none of them has executed a
-    /// decree.
+    /// Makes a new set from the surviving directories. `None` if none of them has executed a decree.
     fn make_from_directories(
         &self,
         station: &mut Workstation,
-        left: &[usize],
+        surviving: &[usize],
         members: &MemberSet,
         tool: Tool,
     ) -> Result<Option<Source>, NoSet> {
         let mut survivors = Vec::new();
-        for &node in left {
+        for &node in surviving {
             match station.fetch(node, &self.nodes[node].disk) {
                 Err(NoSet::Refused(_)) if self.may_be_refused(node) => {}
                 Err(NoSet::Refused(why)) => {
-                    return Err(NoSet::Violation(fails(format!(
+                    return Err(NoSet::Violation(violation(format!(
                         "the directory of node {node} is refused: {why}"
                     ))));
                 }
@@ -154,33 +165,38 @@ impl World<'_> {
         }
         let best = choose_survivor(&*station.disk, &survivors).map_err(refused)?;
         let make = if tool == Tool::Convert { Workstation::convert } else { Workstation::recover };
-        let node = left.iter().copied().find(|node| best.path().starts_with(Workstation::copy_of(*node)));
+        let node =
+            surviving.iter().copied().find(|node| best.path().starts_with(Workstation::copy_of(*node)));
         make(station, best, &members.nodes).map(|()| Some(Source { proved, node, digest: None }))
     }
 
-    /// Makes a new set from a backup of a node in `left`. `None` if none of them runs and has a state to
+    /// Makes a new set from a backup of a node in `surviving`. `None` if none of them runs and has a state to
     /// give.
     pub(crate) fn make_from_backup(
         &self,
         station: &mut Workstation,
-        left: &[usize],
+        surviving: &[usize],
         members: &MemberSet,
     ) -> Result<Option<Source>, NoSet> {
-        let back_up = |&node: &usize| {
-            let process = self.nodes[node].process.as_ref()?;
-            if !self.plan.service.stores_state {
-                let decree = process.files.current_checkpoint().filter(|decree| *decree > Decree::ZERO)?;
-                return Some(station.back_up_checkpoint(
-                    &self.nodes[node].disk.get(&process.files.checkpoint_path(decree))?,
-                ));
-            }
-            self.prepare_call(node);
-            let mut sent = Vec::new();
-            process.machine.executor().serve_state(rsl_core_node::Recipient::Backup, &mut sent).ok()?;
-            let (Answer::State(decree, number, members), state) = split_answer(sent)? else { return None };
-            Some(station.back_up_state((decree, number, members), &state))
-        };
-        let Some(proved) = left.iter().find_map(back_up).transpose()? else { return Ok(None) };
-        station.restore(&members.nodes).map(|()| Some(Source { proved, node: None, digest: None }))
+        let backup = surviving.iter().find_map(|node| self.back_up(station, *node));
+        let Some(backup) = backup else { return Ok(None) };
+        let proved = backup?;
+        station.restore(&members.nodes)?;
+        Ok(Some(Source { proved, node: None, digest: None }))
+    }
+
+    /// Runs `rsl backup` at a node, and returns the backup's decree. `None` if the node has no state to give.
+    fn back_up(&self, station: &mut Workstation, node: usize) -> Option<Result<Decree, NoSet>> {
+        let process = self.process_at(node)?;
+        if !self.plan.service.stores_state {
+            let decree = process.files.current_checkpoint().filter(|decree| *decree > Decree::ZERO)?;
+            let checkpoint = self.nodes[node].disk.get(&process.files.checkpoint_path(decree))?;
+            return Some(station.back_up_checkpoint(&checkpoint));
+        }
+        self.prepare_call(node);
+        let mut sent = Vec::new();
+        process.machine.executor().serve_state(rsl_core_node::Recipient::Backup, &mut sent).ok()?;
+        let (Answer::State(decree, number, members), state) = split_answer(sent)? else { return None };
+        Some(station.back_up_state((decree, number, members), &state))
     }
 }

@@ -21,7 +21,9 @@ use crate::checks::soundness::{Soundness, nodes_of};
 use crate::plan::{member, member_set, node_at, node_of};
 use rsl_core_node::{Cookie, NodeEvent};
 use rsl_core_protocol::engine::{ConnectionId, Direction, Engine, Event as EngineEvent, Origin, Probe};
-use rsl_core_protocol::types::{Ballot, Decree, Instant, MemberId, MemberSet};
+use rsl_core_protocol::types::{
+    Ballot, Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion,
+};
 use rsl_core_protocol::wire::{Announcement, Message, Named, StatusResponse};
 use rsl_core_storage::tools::vouch;
 
@@ -36,13 +38,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) struct Change {
     primary: End,
     pub(crate) proposal: rsl_core_node::Change,
-    /// The nodes that were asked, and those that were down.
+    /// The added nodes that the primary has asked for their status.
     asked: Vec<usize>,
+    /// The nodes that were down at that time.
     down: Vec<usize>,
     /// The number of the configuration that the change would begin.
     configuration: u32,
     /// The answers of the added members.
-    answers: Vec<(End, (StatusResponse, Option<Announcement>))>,
+    answers: Vec<NewcomerAnswer>,
     /// The answers that the primary has reviewed, and the time since which it has waited for the
     /// introductions.
     reviewed: Option<(Vec<Probe>, Instant)>,
@@ -54,7 +57,20 @@ pub(crate) struct Change {
     is_done: bool,
     /// The nodes that have answered and, without a restart in between, got this primary's introduction or
     /// invitation.
-    told: BTreeSet<usize>,
+    admitted: BTreeSet<usize>,
+}
+
+#[derive(Debug)]
+struct NewcomerAnswer {
+    from: End,
+    status: StatusResponse,
+    announcement: Option<Announcement>,
+}
+
+/// Whether a member confirms its introduction, which it does by repeating the number of its run.
+fn confirms_introduction(message: &Message) -> bool {
+    let Named::InquiryResponse(answer) = Named::from(message.clone()) else { return false };
+    answer.doubt.is_some_and(|doubt| doubt.run == answer.number)
 }
 
 /// The sender and configuration of each invitation among a turn's inputs that names the invited run.
@@ -84,7 +100,7 @@ impl World<'_> {
         let status = process.node.status();
         let executed = process.state.configuration.lock().clone();
         // Legacy members take no checkpoint for a new member by themselves [PROTO-152].
-        if self.plan.models.contains(&true) && status.log_range.checkpointed_decree == Decree::ZERO {
+        if self.plan.has_legacy() && status.log_range.checkpointed_decree == Decree::ZERO {
             self.submit_special(SAVE, &[]);
             return;
         }
@@ -95,14 +111,25 @@ impl World<'_> {
         }
         self.put_to_use(&members);
         let mut members = self.with_roles(&members);
-        let links = self.links(primary);
         for node in &mut members.nodes {
-            node.ip = executed.members.get(node.id).map_or(node.ip, |known| known.ip);
+            node.ip = executed.members.get(node.id).map_or(node.ip, |present| present.ip);
         }
         // Most changes take several steps instead, which `wishes.rs` simulates.
         if !self.is_legacy(primary.node) && self.rng.chance(600) {
             return self.wish_for(&executed.members, &members);
         }
+        self.begin_change(primary, &executed, members, status.version);
+    }
+
+    /// Begins a change in a single step: the primary asks the added members for their status.
+    fn begin_change(
+        &mut self,
+        primary: End,
+        executed: &Configuration,
+        members: MemberSet,
+        version: ProtocolVersion,
+    ) {
+        let links = self.links(primary);
         let check = if self.plan.checks_changes {
             self.rng.pick(&[rsl_core_node::Check::Majority, rsl_core_node::Check::Newcomers])
         } else {
@@ -116,31 +143,24 @@ impl World<'_> {
         let asked = proposal.to_ask(member(primary.node), connected).into_iter();
         let asked: Vec<usize> = asked.filter_map(|node| node_of(node.id)).collect();
         let down = (0..self.nodes.len()).filter(|node| self.end(*node).is_none()).collect();
+        let index = self.changes.len();
         for &node in &asked {
-            self.ask_member(
-                self.changes.len(),
-                primary,
-                node,
-                Engine::question_for_newcomers(status.version),
-            );
+            self.ask_member(index, primary, node, Engine::question_for_newcomers(version));
         }
-        let patience = self.rng.any_scale(Duration::from_secs(1)) + Duration::from_millis(1);
-        self.after(patience, Event::Change(self.changes.len()));
-        let configuration = status.configuration + 1;
-        let answers = Vec::new();
-        let told = BTreeSet::new();
+        let answer_timeout = self.rng.any_scale(Duration::from_secs(1)) + Duration::from_millis(1);
+        self.after(answer_timeout, Event::Change(index));
         self.changes.push(Change {
             primary,
             proposal,
             asked,
             down,
-            configuration,
-            answers,
+            configuration: executed.number + 1,
+            answers: Vec::new(),
             reviewed: None,
             has_introduced: false,
             token: None,
             is_done: false,
-            told,
+            admitted: BTreeSet::new(),
         });
     }
 
@@ -173,9 +193,9 @@ impl World<'_> {
     fn with_roles(&mut self, nodes: &[usize]) -> MemberSet {
         let mut members = MemberSet::clone(&member_set(nodes.iter().copied()));
         if self.plan.non_voting > 0 {
-            let certain = self.rng.index(nodes.len());
+            let always_voting = self.rng.index(nodes.len());
             for (place, node) in members.nodes.iter_mut().enumerate() {
-                *node = node.voting(place == certain || !self.rng.chance(self.plan.non_voting));
+                *node = node.voting(place == always_voting || !self.rng.chance(self.plan.non_voting));
             }
         }
         members
@@ -183,10 +203,10 @@ impl World<'_> {
 
     fn one_step_from(&mut self, present: &[usize]) -> Vec<usize> {
         // The members other than the liar must remain a majority.
-        let least = if self.plan.liar.is_some() { 3 } else { 1 };
+        let min_members = if self.plan.liar.is_some() { 3 } else { 1 };
         let others: Vec<usize> = (0..self.plan.size()).filter(|node| !present.contains(node)).collect();
         let mut members = present.to_vec();
-        if self.rng.chance(500) && members.len() > least {
+        if self.rng.chance(500) && members.len() > min_members {
             members.remove(self.rng.index(members.len()));
         }
         if self.rng.chance(600) && !others.is_empty() {
@@ -210,19 +230,19 @@ impl World<'_> {
         };
         // The primary cannot tell which machine answers at the address.
         let asked = node_at(learn_address(self.network.addresses.of(from.node)));
-        if let (Message::StatusResponse(answer), change @ Change { token: None, .. }) =
-            (message, &mut self.changes[index])
+        let change = &mut self.changes[index];
+        if let Message::StatusResponse(status) = message
+            && change.token.is_none()
         {
-            // A member confirms its introduction by repeating the number of its run.
-            if matches!(Named::from(message.clone()), Named::InquiryResponse(answer) if answer.doubt.is_some_and(|doubt| doubt.run == answer.number))
-            {
-                change.told.insert(asked);
+            if confirms_introduction(message) {
+                change.admitted.insert(asked);
             }
             // Answers after the review are ignored: they may come from a restarted process, which the primary
             // does not know.
-            change.answers.extend(
-                change.reviewed.is_none().then_some((End { node: asked, ..from }, (*answer, announcement))),
-            );
+            if change.reviewed.is_none() {
+                let from = End { node: asked, ..from };
+                change.answers.push(NewcomerAnswer { from, status: *status, announcement });
+            }
         }
         true
     }
@@ -230,47 +250,66 @@ impl World<'_> {
     /// Takes the next step of a change, as the driver does: the review of the answers, the introductions, the
     /// proposal.
     pub(crate) fn continue_change(&mut self, index: usize) -> Check {
-        let Change { primary, answers, asked, reviewed, has_introduced, told, .. } = &self.changes[index];
-        let primary = *primary;
-        // First step: review the answers.
-        let Some((probes, since)) = reviewed.clone() else {
-            let answer =
-                |node: usize| answers.iter().find(|(end, _)| end.node == node).map(|(_, answer)| *answer);
-            let probes: Vec<Probe> = asked.iter().map(|node| (member(*node), answer(*node))).collect();
-            if self.review(index, probes.clone()) {
-                self.changes[index].reviewed = Some((probes, self.now));
-                self.after(POLL_INTERVAL, Event::Change(index));
-            }
-            return Ok(());
-        };
-        // Last step: review again without the members that have missed their introduction, and propose.
-        if *has_introduced {
-            let told: Vec<MemberId> = told.iter().copied().map(member).collect();
-            let without = self.changes[index].proposal.without_untold(&probes, &told);
-            let may_submit = without.is_none_or(|probes| self.review(index, probes));
-            return if may_submit { self.submit_change(index) } else { Ok(()) };
+        let change = &self.changes[index];
+        match change.reviewed.clone() {
+            None => self.review_answers(index),
+            Some((_, reviewed_at)) if !change.has_introduced => self.send_introductions(index, reviewed_at),
+            Some((probes, _)) => return self.propose_change(index, &probes),
         }
-        // Second step: wait until the primary has the introductions, and send them.
-        let found = self.process(primary).map_or(Some(Vec::new()), |process| process.node.introductions());
-        let Some(introductions) =
-            found.or_else(|| (self.now.since(since) >= INTRODUCTION_TIMEOUT).then(Vec::new))
-        else {
-            self.after(POLL_INTERVAL, Event::Change(index));
-            return Ok(());
+        Ok(())
+    }
+
+    fn review_answers(&mut self, index: usize) {
+        let Change { answers, asked, .. } = &self.changes[index];
+        let answer_of = |node: usize| {
+            let answer = answers.iter().find(|answer| answer.from.node == node)?;
+            Some((answer.status, answer.announcement))
         };
+        let probes: Vec<Probe> = asked.iter().map(|node| (member(*node), answer_of(*node))).collect();
+        if self.review(index, probes.clone()) {
+            self.changes[index].reviewed = Some((probes, self.now));
+            self.after(POLL_INTERVAL, Event::Change(index));
+        }
+    }
+
+    /// Sends the introductions once the primary has them. The change continues without them if the primary
+    /// has ended, or takes too long.
+    fn send_introductions(&mut self, index: usize, reviewed_at: Instant) {
+        let primary = self.changes[index].primary;
+        let is_overdue = self.now.since(reviewed_at) >= INTRODUCTION_TIMEOUT;
+        let mut introductions = Vec::new();
+        if let Some(process) = self.process(primary) {
+            match process.node.introductions() {
+                Some(ready) => introductions = ready,
+                None if is_overdue => {}
+                None => return self.after(POLL_INTERVAL, Event::Change(index)),
+            }
+        }
+
         let pause = if introductions.is_empty() {
             Duration::ZERO
         } else {
             self.rng.any_scale(INTRODUCTION_TIMEOUT) + POLL_INTERVAL
         };
-        for (node, message) in
-            introductions.into_iter().filter_map(|(id, message)| Some((node_of(id)?, message)))
-        {
-            self.ask_member(index, primary, node, message);
+        for (id, message) in introductions {
+            if let Some(node) = node_of(id) {
+                self.ask_member(index, primary, node, message);
+            }
         }
         self.after(pause, Event::Change(index));
         self.changes[index].has_introduced = true;
-        Ok(())
+    }
+
+    /// Reviews the change again without the members that have missed their introduction, and submits it.
+    fn propose_change(&mut self, index: usize, probes: &[Probe]) -> Check {
+        let change = &self.changes[index];
+        let admitted: Vec<MemberId> = change.admitted.iter().copied().map(member).collect();
+        if let Some(remaining) = change.proposal.without_untold(probes, &admitted)
+            && !self.review(index, remaining)
+        {
+            return Ok(());
+        }
+        self.submit_change(index)
     }
 
     /// Whether the primary accepts the change, given these answers.
@@ -316,38 +355,39 @@ impl World<'_> {
     /// Records that a replica has handled these invitations, and so has marked its directory.
     pub(crate) fn note_invitations(&mut self, to: End, invitations: &[(usize, u32)]) {
         for &(from, configuration) in invitations {
-            let from = self.end(from);
-            let is_meant =
-                |change: &&mut Change| (Some(change.primary), change.configuration) == (from, configuration);
-            for change in self.changes.iter_mut().filter(is_meant) {
-                change.told.extend(change.answers.iter().any(|(run, _)| *run == to).then_some(to.node));
+            let Some(sender) = self.end(from) else { continue };
+            for change in &mut self.changes {
+                let is_for_change = change.primary == sender && change.configuration == configuration;
+                if is_for_change && change.answers.iter().any(|answer| answer.from == to) {
+                    change.admitted.insert(to.node);
+                }
             }
         }
     }
 
     /// Whether a completed change added this node, and introduced or invited its directory.
     fn is_introduced(&self, node: usize) -> bool {
-        self.changes.iter().any(|change| change.is_done && change.told.contains(&node))
+        self.changes.iter().any(|change| change.is_done && change.admitted.contains(&node))
     }
 
     /// The operator vouches for a waiting directory if it has never voted. That is always safe, because it
     /// has lost nothing.
     pub(crate) fn vouch(&mut self, node: usize) {
-        let known = &self.nodes[node];
-        let waits = known
+        let machine = &self.nodes[node];
+        let waits = machine
             .process
             .as_ref()
-            .is_some_and(|run| run.must_relearn() && !run.files.directory().is_vouched());
-        if known.soundness == Soundness::New && waits {
+            .is_some_and(|process| process.must_relearn() && !process.files.directory().is_vouched());
+        if machine.soundness == Soundness::New && waits {
             if self.is_healed() {
                 self.excuse(Excuse::UnadmittedMajority, "liveness");
             }
-            self.give_word(node);
+            self.run_vouch(node);
         }
     }
 
     /// Runs `rsl vouch` on a node's directory.
-    fn give_word(&mut self, node: usize) {
+    fn run_vouch(&mut self, node: usize) {
         // On a failing disk the operator tries again later.
         if vouch(&self.nodes[node].disk, Path::new(DIRECTORY)).is_ok() {
             self.trace.note(self.now, &[26, node as u64], || format!("the operator vouches for node {node}"));
@@ -357,40 +397,47 @@ impl World<'_> {
         }
     }
 
-    /// Vouches for new directories that were not introduced, but only where the manual says that they wait
-    /// for it. That is when no sound majority runs, and in addition a member cannot answer, the sound members
-    /// are too few, or a change is undecided.
+    /// Runs `rsl vouch` wherever the manual says that a member waits for it.
     pub(crate) fn vouch_where_needed(&mut self) {
-        let has_promised = |run: &Process| run.node.promised() > Ballot::EMPTY;
-        let is_begun = self
-            .nodes
-            .iter()
-            .any(|node| node.soundness != Soundness::New || node.process.as_ref().is_some_and(has_promised));
-        let may_vote =
-            |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
-        // A sound majority admits new directories without an operator.
-        let has_majority = self.has_majority(|node| self.is_sound(node) && !self.absent.contains(&node));
-        if is_begun
-            && !has_majority
-            && !(self.all_answer() && !self.returns_need_a_majority() && self.meets_every_majority(may_vote))
-        {
-            let unknown: Vec<usize> =
+        if self.do_new_directories_wait() {
+            let not_introduced: Vec<usize> =
                 (0..self.nodes.len()).filter(|node| !self.is_introduced(*node)).collect();
-            for node in unknown {
+            for node in not_introduced {
                 self.vouch(node);
             }
         }
-        // "In a set of three, both other members must run and have the identity. Otherwise an operator ends
-        // the wait."
+        self.vouch_for_missing_identities();
+    }
+
+    /// Whether the set has a history, and cannot admit new directories without an operator.
+    fn do_new_directories_wait(&self) -> bool {
+        let has_voted = self.nodes.iter().any(|node| node.soundness != Soundness::New);
+        let has_promised = self.processes().any(|process| process.node.promised() > Ballot::EMPTY);
+        if !has_voted && !has_promised {
+            return false;
+        }
+        if self.has_majority(|node| self.is_sound(node) && !self.absent.contains(&node)) {
+            return false;
+        }
+        let may_vote =
+            |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
+        !self.can_admit_without_majority(may_vote)
+    }
+
+    /// The manual says: "In a set of three, both other members must run and have the identity. Otherwise an
+    /// operator ends the wait." The operator does so when half of the time for progress is gone.
+    fn vouch_for_missing_identities(&mut self) {
         let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
-        if (self.identity_is_lost || !self.absent.is_empty()) && self.now + self.plan.patience() / 2 > until {
-            for node in 0..self.nodes.len() {
-                let waits =
-                    self.nodes[node].process.as_ref().is_some_and(|run| !run.files.directory().is_vouched());
-                if waits && self.is_intact(node) && !self.knows_identity(node) {
-                    self.excuse(Excuse::UnknownIdentity, "liveness");
-                    self.give_word(node);
-                }
+        let may_be_unobtainable = self.identity_is_lost || !self.absent.is_empty();
+        let is_half_time = self.now + self.plan.patience() / 2 > until;
+        if !may_be_unobtainable || !is_half_time {
+            return;
+        }
+        for node in 0..self.nodes.len() {
+            let waits = self.process_at(node).is_some_and(|process| !process.files.directory().is_vouched());
+            if waits && self.is_intact(node) && !self.knows_identity(node) {
+                self.excuse(Excuse::UnknownIdentity, "liveness");
+                self.run_vouch(node);
             }
         }
     }

@@ -16,7 +16,7 @@ use rsl_core_node::files::check_directory;
 use rsl_core_node::{Action, NodeEvent, Observation};
 use rsl_core_protocol::engine::{AppendSeq, ConnectionId, Destination, Event as EngineEvent, Report, Role};
 use rsl_core_protocol::format::Record;
-use rsl_core_protocol::types::Position;
+use rsl_core_protocol::types::{MemberId, Position};
 use rsl_core_protocol::wire::Message;
 
 /// Work on the files that runs beside the loop.
@@ -90,21 +90,23 @@ impl World<'_> {
         let arrived = process.sockets.len();
         let count = mailbox.len() + arrived;
         // If fetched records are the only input, note what the node must learn from them.
-        let lesson = if arrived == 0 { self.lesson(end, &mailbox) } else { None };
-        mailbox.into_iter().try_for_each(|event| self.handle(end, event))?;
+        let expected_progress = if arrived == 0 { self.expected_progress(end, &mailbox) } else { None };
+        for event in mailbox {
+            self.handle(end, event)?;
+        }
         let Some(process) = self.process(end).filter(|process| process.node.takes_messages()) else {
             return Ok(());
         };
         // The turn consumes its input, so keep what the checks need of it.
-        let before = process.node.role();
+        let role_before = process.node.role();
         let invitations = invitations(&process.sockets);
         let placements = placements(&process.sockets);
-        let uses = self.nodes[node].disk.uses();
+        let disk_accesses_before = self.nodes[node].disk.uses();
         let actions = self.run_node(end)?;
-        if self.nodes[node].disk.uses() != uses {
+        if self.nodes[node].disk.uses() != disk_accesses_before {
             return Err(Violation::new("HARD-399", format!("the loop of node {node} waits for a file")));
         }
-        let after = self.process(end).map_or(before, |process| process.node.role());
+        let role_after = self.process(end).map_or(role_before, |process| process.node.role());
         self.check_tables(end)?;
         // These checks assume that no mistake of an operator has forked the history.
         if !self.is_mixed_up() {
@@ -112,26 +114,32 @@ impl World<'_> {
             self.check_service(node)?;
             self.check_forwards(end, placements, &actions)?;
         }
-        if before != after {
+        if role_before != role_after {
             self.interrupt(node);
         }
-        lesson.map_or(Ok(()), |lesson| self.check_learned(end, &lesson, &actions))?;
+        if let Some(expected_progress) = expected_progress {
+            self.check_learned(end, &expected_progress, &actions)?;
+        }
         self.counts.turns += 1;
-        self.trace.note(now, &[3, node as u64, count as u64, after as u64, actions.len() as u64], || {
-            let role =
-                if before == after { format!("{after:?}") } else { format!("{before:?} -> {after:?}") };
+        let numbers = [3, node as u64, count as u64, role_after as u64, actions.len() as u64];
+        self.trace.note(now, &numbers, || {
+            let role = if role_before == role_after {
+                format!("{role_after:?}")
+            } else {
+                format!("{role_before:?} -> {role_after:?}")
+            };
             format!("node {node} turn: {count} events, {role}, {} actions", actions.len())
         });
         // As the sole member, a legacy replica can propose a change and leave its configuration in the same
         // turn.
-        self.check_records(node, &actions, before == Role::Primary || after == Role::Primary)?;
+        self.check_records(node, &actions, role_before == Role::Primary || role_after == Role::Primary)?;
         self.perform(end, actions)?;
         if self.process(end).is_some() {
             self.update_seen(node);
             self.watch_slips(node)?;
             self.note_soundness(node);
             self.note_invitations(end, &invitations);
-            self.rest(end);
+            self.schedule_next_turn(end);
         }
         Ok(())
     }
@@ -176,12 +184,15 @@ impl World<'_> {
     /// a read at any moment.
     fn check_leases(&self) -> Check {
         let running = || {
-            self.nodes.iter().enumerate().filter_map(|(node, known)| Some((node, known.process.as_ref()?)))
+            self.nodes
+                .iter()
+                .enumerate()
+                .filter_map(|(node, machine)| Some((node, machine.process.as_ref()?)))
         };
-        let holds = |process: &Process| {
+        let holds_lease = |process: &Process| {
             process.state.progress.lease().is_some_and(|until| process.clock.shows(self.now) < until)
         };
-        for (node, holder) in running().filter(|(_, process)| holds(process)) {
+        for (node, holder) in running().filter(|(_, process)| holds_lease(process)) {
             let passed = holder.node.passed();
             if let Some((other, _)) = running().find(|(_, other)| other.node.passed() > passed) {
                 let text =
@@ -193,22 +204,28 @@ impl World<'_> {
     }
 
     /// Shows the checker the records of a turn, before its messages.
-    fn check_records(&mut self, node: usize, actions: &[Action], leads: bool) -> Check {
-        let is_sent = |position: Position| {
-            actions.iter().any(|action| matches!(action, Action::Send(Destination::AllPeers, Message::Vote(vote)) if vote.position() == position))
+    fn check_records(&mut self, node: usize, actions: &[Action], is_primary: bool) -> Check {
+        let is_broadcast = |position: Position| {
+            actions.iter().any(|action| match action {
+                Action::Send(Destination::AllPeers, Message::Vote(vote)) => vote.position() == position,
+                _ => false,
+            })
         };
         let id = self.id_of(node);
         for action in actions {
             let Action::Write { batch, .. } = action else { continue };
             let first = batch.through.unwrap_or_default().0 + 1 - batch.records.len() as u64;
             for (seq, (record, _)) in (first..).zip(&batch.records) {
-                // Whether the node proposes this vote itself.
-                let own = matches!(record, Record::Vote(vote) if vote.ballot().member == id && (leads || is_sent(vote.position())));
+                let mut is_own_proposal = false;
                 if let Record::Vote(vote) = record {
+                    let has_own_ballot = vote.ballot().member == id;
+                    is_own_proposal = has_own_ballot && (is_primary || is_broadcast(vote.position()));
                     self.account_for_vote(node, vote);
-                    own.then(|| self.check_step(node, vote)).transpose()?;
+                    if is_own_proposal {
+                        self.check_step(node, vote)?;
+                    }
                 }
-                self.checker.appended(node, AppendSeq(seq), record, own)?;
+                self.checker.appended(node, AppendSeq(seq), record, is_own_proposal)?;
             }
         }
         Ok(())
@@ -274,13 +291,13 @@ impl World<'_> {
                 self.checker.returned(&writes);
                 if process.machine.service().is_some() {
                     // `Replicated` handles these aborts at once, without the callback thread.
-                    return writes
-                        .into_iter()
-                        .try_for_each(|(write, fate)| self.aborted(end, write.token.0, fate.into()));
+                    for (write, fate) in writes {
+                        self.aborted(end, write.token.0, fate.into())?;
+                    }
+                    return Ok(());
                 }
-                process
-                    .callbacks
-                    .extend(process.state.order.lock().give_back(writes).map(CallbackTask::Notify));
+                let last = process.state.order.lock().give_back(writes);
+                process.callbacks.extend(last.map(CallbackTask::Notify));
                 self.work(end)?;
             }
             Action::Ask(question, ask) => {
@@ -319,7 +336,7 @@ impl World<'_> {
                 let check = check_directory(&process.files, &process.state);
                 self.decay.note_directory_check(end);
                 self.handle(end, NodeEvent::DirectoryChecked(Some(check)))?;
-                self.rest(end);
+                self.schedule_next_turn(end);
             }
             FileTask::CleanUp => process.files.clean_up(),
             FileTask::Scrub if process.files.scrub(&|| true) => {
@@ -339,13 +356,7 @@ impl World<'_> {
     fn observe(&mut self, node: usize, observation: &Observation) -> Check {
         match observation {
             Observation::Report(report) => self.report(node, report),
-            Observation::Stranger(member)
-                if (self.is_mixed_up() && self.plan.slips.is_some())
-                    || self.is_restored(node)
-                    || node_of(*member).is_some_and(|other| self.was_restored(other)) =>
-            {
-                Ok(())
-            }
+            Observation::Stranger(member) if self.may_be_strangers(node, *member) => Ok(()),
             Observation::Stranger(member) => {
                 Err(Violation::new("V7-27", format!("node {node} takes {member} for a stranger")))
             }
@@ -358,6 +369,13 @@ impl World<'_> {
             | Observation::Queued(_)
             | Observation::Voted(_) => Ok(()),
         }
+    }
+
+    /// Whether an operator's mistake may have put a node and a member into different sets.
+    fn may_be_strangers(&self, node: usize, member: MemberId) -> bool {
+        let has_had_slip = self.is_mixed_up() && self.plan.slips.is_some();
+        let was_member_restored = node_of(member).is_some_and(|other| self.was_restored(other));
+        has_had_slip || self.is_restored(node) || was_member_restored
     }
 
     /// Checks a report of the engine. Without a liar or a slip, only reports about slowness and lost
@@ -394,12 +412,13 @@ impl World<'_> {
     }
 
     /// Schedules the next turn.
-    pub(crate) fn rest(&mut self, end: End) {
+    pub(crate) fn schedule_next_turn(&mut self, end: End) {
         let now = self.now;
         let Some(process) = self.process(end) else { return };
         let local = process.clock.shows(now);
         let next = process.node.deadline().map(|at| if at <= local { now } else { process.clock.when(at) });
-        if next.is_none_or(|next| next > now) || process.blocked_until > now {
+        let waits = next.is_none_or(|next| next > now);
+        if waits || process.blocked_until > now {
             process.spins = 0;
         }
         if let Some(next) = next {

@@ -208,6 +208,21 @@ impl Process {
         }
     }
 
+    /// Whether the replica reports itself ready at the true time `now`.
+    pub(crate) fn is_ready(&self, now: Instant) -> bool {
+        self.node.unready(self.clock.shows(now)).is_none()
+    }
+
+    /// Whether the replica has stopped, because its state differs from the others' or contradicts the log.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.state.differs() || self.state.progress.is_refuted()
+    }
+
+    /// Whether a planted bug has corrupted the state of the service.
+    pub(crate) fn has_spoiled_state(&self) -> bool {
+        self.machine.service().is_some_and(|service| service.is_spoiled())
+    }
+
     /// Whether the replica knows that its directory is in doubt, so that it may not vote.
     pub(crate) fn must_relearn(&self) -> bool {
         self.node.engine().is_some_and(Engine::must_relearn)

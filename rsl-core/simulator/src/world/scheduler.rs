@@ -395,10 +395,10 @@ impl<'a> World<'a> {
         self.phase != Phase::Safety
     }
 
-    /// The present run of a node.
+    /// The present run of a node: its process from one start to the next stop. `None` while the node is down.
     pub(crate) fn end(&self, node: usize) -> Option<End> {
-        let known = &self.nodes[node];
-        known.process.as_ref().map(|_| End { node, incarnation: known.incarnation })
+        let machine = &self.nodes[node];
+        machine.process.is_some().then_some(End { node, incarnation: machine.incarnation })
     }
 
     /// The running replicas.
@@ -406,33 +406,46 @@ impl<'a> World<'a> {
         self.nodes.iter().flat_map(|node| &node.process)
     }
 
+    /// The process of a node, or `None` while the node is down.
+    pub(crate) fn process_at(&self, node: usize) -> Option<&Process> {
+        self.nodes[node].process.as_ref()
+    }
+
+    /// The process of a run, or `None` if that run has ended.
     pub(crate) fn process(&mut self, end: End) -> Option<&mut Process> {
         let node = &mut self.nodes[end.node];
         if node.incarnation == end.incarnation { node.process.as_mut() } else { None }
     }
 
-    /// The time at which the nodes selected by `counts` have finished their pending work, and all packets in
-    /// flight have arrived.
-    pub(crate) fn calm_at(&self, counts: impl Fn(usize) -> bool) -> Instant {
+    /// The time at which the selected nodes have finished their pending work, and all packets in flight have
+    /// arrived.
+    pub(crate) fn calm_at(&self, is_selected: impl Fn(usize) -> bool) -> Instant {
         let is_pending = |event: &Event| match event {
             Event::Flushed(end)
             | Event::Worked(end)
             | Event::Notified(end, _)
             | Event::Answer(end, ..)
             | Event::SavedAside(end)
-            | Event::Piece(end, ..) => counts(end.node) && self.end(end.node) == Some(*end),
+            | Event::Piece(end, ..) => is_selected(end.node) && self.end(end.node) == Some(*end),
             Event::Deliver(delivery) => !delivery.is_echo,
             _ => false,
         };
-        let last = self.events.iter().rev().find(|(_, event)| is_pending(event)).map(|((at, _), _)| *at);
-        let running =
-            (0..self.nodes.len()).filter(|node| counts(*node)).flat_map(|node| &self.nodes[node].process);
-        running.map(|process| process.frozen_until).chain(last).fold(self.now, Instant::max)
+        let mut latest = self.now;
+        if let Some(((time, _), _)) = self.events.iter().rev().find(|(_, event)| is_pending(event)) {
+            latest = latest.max(*time);
+        }
+        for node in (0..self.nodes.len()).filter(|node| is_selected(*node)) {
+            if let Some(process) = self.process_at(node) {
+                latest = latest.max(process.frozen_until);
+            }
+        }
+        latest
     }
 
     /// Ends a freeze or a hang: the node's events that were postponed beyond `horizon` happen at once.
     pub(crate) fn thaw(&mut self, node: usize, horizon: Instant) {
-        let (Some(end), now) = (self.end(node), self.now) else { return };
+        let Some(end) = self.end(node) else { return };
+        let now = self.now;
         for (key, event) in self.events.split_off(&(horizon, 0)) {
             match *event {
                 Event::Worked(of)
@@ -459,7 +472,7 @@ impl<'a> World<'a> {
 
     /// The time until which a frozen process, a hung disk or a hung application postpones this event.
     fn held_until(&mut self, event: &Event) -> Option<Instant> {
-        let (end, hangs) = match *event {
+        let (end, hangs_until) = match *event {
             Event::Worked(end) => (end, self.nodes[end.node].conditions.hung_execution),
             Event::Flushed(end) | Event::SavedAside(end) | Event::FileTask(end, _) => {
                 (end, self.nodes[end.node].conditions.hung_disk)
@@ -470,7 +483,7 @@ impl<'a> World<'a> {
             | Event::Procedure(end, ..) => (end, Instant(0)),
             _ => return None,
         };
-        Some(self.process(end)?.frozen_until.max(hangs))
+        Some(self.process(end)?.frozen_until.max(hangs_until))
     }
 
     /// Gives an event to a running replica, and schedules a turn.
@@ -500,7 +513,7 @@ impl<'a> World<'a> {
         let at = at.max(self.now);
         let Some(process) = self.process(end) else { return };
         let at = at.max(process.blocked_until);
-        if process.wake_at.is_none_or(|known| at < known) {
+        if process.wake_at.is_none_or(|scheduled| at < scheduled) {
             process.wake_at = Some(at);
             self.at(at, Event::Turn(end));
         }

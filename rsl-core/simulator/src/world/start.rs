@@ -98,63 +98,17 @@ pub(crate) struct Start<'a> {
 impl Start<'_> {
     /// Restores the replica, and compares what it has found with what was durable before.
     pub(crate) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
-        let is_mixed_up = checker.is_mixed_up();
-        // A hole looks like damage, which only other members can repair. The log before the hole holds at
-        // least the configuration in which this member has last voted.
-        let last_voted_in = checker.voted_in(self.node);
-        let may_be_alone = checker
-            .history
-            .configurations()
-            .any(|(number, _, members)| number >= last_voted_in && nodes_of(members) == [self.node]);
-        let repairs_holes = self.plan.repairs && !may_be_alone;
-        // A failed start is a violation, unless an injected fault or an operator's mistake explains it.
-        let failed = |error: &dyn std::fmt::Display| {
-            if self.faulty || self.disk.is_off() || self.store.has_died() {
-                return NoStart::Disk;
-            }
-            let text = format!("node {} does not start: {error}", self.node);
-            if is_mixed_up
-                || (self.disk.is_wounded() && !(self.disk.has_only_holes() && repairs_holes))
-                || self.refused_loads > 0
-                || self.soundness == Soundness::Lost
-            {
-                return NoStart::Refused(text);
-            }
-            NoStart::Violation(Violation::new("XFER-44", text))
-        };
         let found = if self.is_legacy { self.as_legacy(rng, checker)? } else { None };
         let found = match found {
             Some(found) => Ok(found),
             None => self.attempt(None, rng, checker)?,
         };
-        let Found { mut started, machine, clock, mailbox } = match found {
-            _ if self.disk.is_off() => return Err(NoStart::Disk),
-            Ok(found) => found,
-            Err(StartError::Mismatch(_)) if self.has_suffered || self.soundness != Soundness::Sound => {
-                return Err(NoStart::Store);
-            }
-            Err(StartError::Mismatch(mismatch)) => {
-                return Err(Violation::new("stored state", format!("node {}: {mismatch}", self.node)).into());
-            }
-            Err(StartError::NoSource) if self.has_lost_store => return Err(NoStart::NoSource),
-            Err(StartError::Application(why)) if self.build.may_end_with(&why) => {
-                return Err(NoStart::Service(why));
-            }
-            // Once the set's version has risen, a member deletes the last checkpoint of the earlier build.
-            Err(error)
-                if self.build.version < checker.population.set_version()
-                    && error.to_string().contains("a newer build, of version") =>
-            {
-                let version = checker.population.set_version();
-                return Err(NoStart::Service(format!("the set has version {version} by now: {error}")));
-            }
-            Err(error)
-                if self.has_lost_way_back && error.to_string().contains("a newer build, of version") =>
-            {
-                return Err(NoStart::NoWayBack);
-            }
-            Err(error) => return Err(failed(&error)),
-        };
+        if self.disk.is_off() {
+            return Err(NoStart::Disk);
+        }
+        let Found { mut started, machine, clock, mailbox } =
+            found.map_err(|error| self.explain_error(error, checker))?;
+
         let now = clock.shows(self.now);
         let mut actions = Vec::new();
         let other_core = if self.is_legacy { OtherCore::of::<LegacyModel>() } else { None };
@@ -176,6 +130,54 @@ impl Start<'_> {
             ..Process::new(node, machine, started.files, SimLog::new(started.log, started.journal), clock)
         };
         Ok((process, actions))
+    }
+
+    /// Finds the injected fault or the mistake that explains a failed start. Without one it is a violation.
+    fn explain_error(&self, error: StartError, checker: &Checker) -> NoStart {
+        let may_lack_data = self.has_suffered || self.soundness != Soundness::Sound;
+        match error {
+            StartError::Mismatch(_) if may_lack_data => return NoStart::Store,
+            StartError::Mismatch(mismatch) => {
+                return Violation::new("stored state", format!("node {}: {mismatch}", self.node)).into();
+            }
+            StartError::NoSource if self.has_lost_store => return NoStart::NoSource,
+            StartError::Application(why) if self.build.may_end_with(&why) => return NoStart::Service(why),
+            _ => {}
+        }
+
+        if error.to_string().contains("a newer build, of version") {
+            // Once the set's version has risen, a member deletes the last checkpoint of the earlier build.
+            let version = checker.population.set_version();
+            if self.build.version < version {
+                return NoStart::Service(format!("the set has version {version} by now: {error}"));
+            }
+            if self.has_lost_way_back {
+                return NoStart::NoWayBack;
+            }
+        }
+        if self.faulty || self.store.has_died() {
+            return NoStart::Disk;
+        }
+
+        let text = format!("node {} does not start: {error}", self.node);
+        let has_bad_files = self.soundness == Soundness::Lost || self.has_unrepairable_damage(checker);
+        if has_bad_files || self.refused_loads > 0 || checker.is_mixed_up() {
+            return NoStart::Refused(text);
+        }
+        Violation::new("XFER-44", text).into()
+    }
+
+    /// Whether the disk has damage that may keep the replica from starting.
+    fn has_unrepairable_damage(&self, checker: &Checker) -> bool {
+        // A hole looks like damage, which only other members can repair. The log before the hole holds at
+        // least the configuration in which this member has last voted.
+        let last_voted_in = checker.voted_in(self.node);
+        let may_be_alone = checker
+            .history
+            .configurations()
+            .any(|(number, _, members)| number >= last_voted_in && nodes_of(members) == [self.node]);
+        let is_repairable = self.disk.has_only_holes() && self.plan.repairs && !may_be_alone;
+        self.disk.is_wounded() && !is_repairable
     }
 
     fn settings(&self, rng: &mut Rng) -> NodeSettings {
@@ -250,15 +252,17 @@ impl Start<'_> {
         machine.refuses_saves.set(self.refuses_saves);
         machine.refused_loads.set(self.refused_loads);
         machine.start_digest.set(Some(rng.most_of(plan.durations.digest)));
-        let before = (self.refused_loads > 0 && !self.has_suffered).then(|| self.needed_files());
+        let must_keep_files = self.refused_loads > 0 && !self.has_suffered;
+        let needed_files = must_keep_files.then(|| self.needed_files());
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
         let started =
             start.run(|path| SimJournal::open(&disk, path, plan, id), &mut target, &mut || rng.bits());
-        if let Some(before) = before
-            && machine.refused_loads.get() < self.refused_loads
+        let has_refused_load = machine.refused_loads.get() < self.refused_loads;
+        if let Some(needed_files) = needed_files
+            && has_refused_load
             && !self.is_legacy
         {
-            self.check_untouched(&before)?;
+            self.check_untouched(&needed_files)?;
         }
         machine.refused_loads.set(0);
         machine.start_digest.set(None);
@@ -332,31 +336,39 @@ impl Start<'_> {
 
     /// The logs and the checkpoints, each with the number of its file.
     fn history_files(&self) -> Vec<(PathBuf, usize)> {
-        let state = self.disk.state();
-        let is_history = |path: &Path| path.extension().is_some_and(|end| end == "log" || end == "codex");
-        let files =
-            state.names.iter().filter(|(path, _)| is_history(path) && !path.ends_with(LEGACY_GUARD_FILE));
-        files.map(|(path, file)| (path.clone(), *file)).collect()
+        let mut files = Vec::new();
+        for (path, file) in &self.disk.state().names {
+            let is_history = is_log(path) || is_checkpoint(path);
+            if is_history && !path.ends_with(LEGACY_GUARD_FILE) {
+                files.push((path.clone(), *file));
+            }
+        }
+        files
     }
 
     /// The logs and checkpoints that a start must keep. On a nearly full disk, it may delete those before the
     /// last two checkpoints.
     fn needed_files(&self) -> Vec<(PathBuf, usize)> {
-        let decree = |path: &Path| path.file_stem().and_then(|stem| stem.to_str()?.parse::<u64>().ok());
         let mut files = self.history_files();
-        let checkpoints = files.iter().filter(|(path, _)| path.extension().is_some_and(|end| end == "codex"));
-        let mut checkpoints: Vec<u64> = checkpoints.filter_map(|(path, _)| decree(path)).collect();
-        checkpoints.sort_unstable();
-        if rsl_core_storage::Disk::free_space(self.disk, Path::new(DIRECTORY))
-            .is_ok_and(|free| free < u64::MAX)
-        {
-            let first = checkpoints.iter().rev().nth(1).copied();
-            let is_log = |path: &Path| path.extension().is_some_and(|end| end == "log");
-            // If a log begins right after that checkpoint, the checkpoint covers all earlier logs.
-            let next = first.map(|first| first + 1);
-            let has_next = files.iter().any(|(path, _)| is_log(path) && decree(path) == next);
-            files.retain(|(path, _)| decree(path) >= if has_next && is_log(path) { next } else { first });
+        let is_space_limited =
+            Disk::free_space(self.disk, Path::new(DIRECTORY)).is_ok_and(|free| free < u64::MAX);
+        if !is_space_limited {
+            return files;
         }
+        let paths = || files.iter().map(|(path, _)| path.as_path());
+        let mut checkpoints: Vec<u64> =
+            paths().filter(|path| is_checkpoint(path)).filter_map(decree_in_name).collect();
+        checkpoints.sort_unstable();
+        let [.., first_checkpoint, _] = checkpoints[..] else { return files };
+
+        // If a log begins right after that checkpoint, the checkpoint covers all earlier logs.
+        let next = first_checkpoint + 1;
+        let has_next_log = paths().any(|path| is_log(path) && decree_in_name(path) == Some(next));
+        let first_log = if has_next_log { next } else { first_checkpoint };
+        files.retain(|(path, _)| {
+            let first = if is_log(path) { first_log } else { first_checkpoint };
+            decree_in_name(path).is_some_and(|decree| decree >= first)
+        });
         files
     }
 
@@ -407,11 +419,8 @@ impl Start<'_> {
             return Err(Violation::new("HARD-374", text));
         }
         let notices_loss = |note: &&Note| matches!(note, Note::LogsMissing { .. } | Note::Shortfall { .. });
-        if let Some(note) = started.notes.iter().find(notices_loss)
-            && self.soundness == Soundness::Sound
-            && !self.has_suffered
-            && !self.is_twin
-        {
+        let has_lost_nothing = self.soundness == Soundness::Sound && !self.has_suffered && !self.is_twin;
+        if has_lost_nothing && let Some(note) = started.notes.iter().find(notices_loss) {
             return Err(Violation::new("HARD-398", format!("node {} has lost nothing: {note}", self.node)));
         }
         checker.recovered(
@@ -423,6 +432,18 @@ impl Start<'_> {
             recovered.relearn,
         )
     }
+}
+
+fn is_log(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
+}
+
+fn is_checkpoint(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "codex")
+}
+
+fn decree_in_name(path: &Path) -> Option<u64> {
+    path.file_stem()?.to_str()?.parse().ok()
 }
 
 /// Whether a part of the history is missing, but not all of it.

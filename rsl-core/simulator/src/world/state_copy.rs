@@ -25,8 +25,8 @@ pub(crate) struct StateCopy {
     connections: Vec<Connection>,
     /// All that a source has sent.
     received: Option<Vec<u8>>,
-    /// The time that the load of the received state takes has passed.
-    is_loaded: bool,
+    /// The simulated duration of the load has passed.
+    has_waited_for_load: bool,
     /// The position of a complete copy that waits for the log, and the time since which it waits. The
     /// simulator cannot keep the copy's file between two events, so it writes the file again.
     position: Option<(CopyPosition, Instant)>,
@@ -52,87 +52,110 @@ enum Fault {
     Hang,
 }
 
+enum LoadAttempt {
+    Loaded,
+    RetryAfter(Duration),
+    ProcessGone,
+}
+
 impl World<'_> {
     /// Advances a copy by one poll. The copy receives a state, waits until the log has caught up with it,
     /// lets the time of a load pass, and then loads it.
     pub(crate) fn continue_copy(&mut self, end: End, mut copy: StateCopy) -> Check {
         if copy.received.is_none() {
             self.poll_attempts(end, &mut copy);
-            copy.is_loaded = false;
+            copy.has_waited_for_load = false;
         }
         self.prepare_call(end.node);
-        let node = end.node;
-        let is_healed = self.is_healed();
-        let known = &mut self.nodes[node];
-        let Some(process) = &mut known.process else { return Ok(()) };
-        let executor = process.machine.executor();
-        let step =
-            copy.position.map(|(position, since)| position.next_step(&process.state, self.now.since(since)));
-        if step == Some(CopyStep::Discard) {
-            copy.received = None;
-            copy.position = None;
-        }
-        let mut pause = POLL_INTERVAL;
-        if let Some(bytes) = copy.received.take_if(|_| step != Some(CopyStep::Wait)) {
-            let received = executor.receive_state(&mut &bytes[..], &Watch::default(), &process.files);
-            copy.position = received.as_ref().ok().map(|(_, position)| (*position, self.now));
-            self.trace.note(self.now, &[27, node as u64], || {
-                format!("node {node} copies a state: {:?}", received.as_ref().map(|(_, position)| position))
-            });
-            let is_loaded = received.is_ok_and(|(mut file, position)| {
-                if let Some(attempts) = &mut copy.attempts {
-                    attempts.give_up();
-                }
-                // Keep the bytes for a later poll while the log lags, and once more for the time of the load.
-                if position.next_step(&process.state, Duration::ZERO) != CopyStep::Load {
-                    copy.received = Some(bytes);
-                    return false;
-                } else if !std::mem::replace(&mut copy.is_loaded, true) {
-                    copy.received = Some(bytes);
-                    pause = self.rng.most_of(self.plan.durations.load);
-                    return false;
-                } else if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
-                    known.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
-                }
-                executor.load_state(&mut file, position);
-                true
-            });
-            if is_loaded {
+        match self.try_to_load(end.node, &mut copy) {
+            LoadAttempt::ProcessGone => Ok(()),
+            LoadAttempt::Loaded => {
                 self.counts.copied += 1;
-                return self.check_calls(end);
+                self.check_calls(end)
+            }
+            LoadAttempt::RetryAfter(pause) => {
+                if let Some(process) = self.process(end) {
+                    process.work = Some(Work::Copy(copy));
+                }
+                self.after(pause, Event::Worked(end));
+                Ok(())
             }
         }
-        if let Some(process) = self.process(end) {
-            process.work = Some(Work::Copy(copy));
+    }
+
+    /// Loads the received state, if there is one and its waits are over.
+    fn try_to_load(&mut self, node: usize, copy: &mut StateCopy) -> LoadAttempt {
+        const NEXT_POLL: LoadAttempt = LoadAttempt::RetryAfter(POLL_INTERVAL);
+        let is_healed = self.is_healed();
+        let machine = &self.nodes[node];
+        let Some(process) = &machine.process else { return LoadAttempt::ProcessGone };
+        if let Some((position, since)) = copy.position {
+            let step = position.next_step(&process.state, self.now.since(since));
+            if step == CopyStep::Discard {
+                copy.received = None;
+                copy.position = None;
+            }
+            if step == CopyStep::Discard || step == CopyStep::Wait {
+                return NEXT_POLL;
+            }
         }
-        self.after(pause, Event::Worked(end));
-        Ok(())
+        let Some(bytes) = copy.received.take() else { return NEXT_POLL };
+
+        let executor = process.machine.executor();
+        let received = executor.receive_state(&mut &bytes[..], &Watch::default(), &process.files);
+        copy.position = received.as_ref().ok().map(|(_, position)| (*position, self.now));
+        self.trace.note(self.now, &[27, node as u64], || {
+            format!("node {node} copies a state: {:?}", received.as_ref().map(|(_, position)| position))
+        });
+        let Ok((mut file, position)) = received else { return NEXT_POLL };
+        if let Some(attempts) = &mut copy.attempts {
+            attempts.give_up();
+        }
+
+        // Keep the bytes for a later poll while the log lags, and once more for the time of the load.
+        if position.next_step(&process.state, Duration::ZERO) != CopyStep::Load {
+            copy.received = Some(bytes);
+            return NEXT_POLL;
+        }
+        if !copy.has_waited_for_load {
+            copy.has_waited_for_load = true;
+            copy.received = Some(bytes);
+            return LoadAttempt::RetryAfter(self.rng.most_of(self.plan.durations.load));
+        }
+
+        if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
+            machine.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
+        }
+        executor.load_state(&mut file, position);
+        LoadAttempt::Loaded
     }
 
     /// Lets the sources send until one has finished its answer. If none has, the node may begin another
     /// attempt.
     fn poll_attempts(&mut self, end: End, copy: &mut StateCopy) {
         copy.connections.retain(|connection| !connection.watch.has_ended());
-        copy.received = copy
-            .connections
-            .iter_mut()
-            .find_map(|connection| self.let_source_send(end, connection).inspect(|_| connection.watch.end()));
+        for connection in &mut copy.connections {
+            copy.received = self.let_source_send(end, connection);
+            if copy.received.is_some() {
+                connection.watch.end();
+                return;
+            }
+        }
+
         let links = self.links(end);
         let now = self.now;
         let Some(process) = self.nodes[end.node].process.as_mut() else {
             return;
         };
-        if copy.received.is_some() {
-            return;
-        }
         let machine_at = |address| self.network.addresses.find(end.node, address);
         let attempts = copy.attempts.get_or_insert_with(|| Attempts::new(process.node.receive_timeout()));
         let sources = || process.node.state_sources(links).into_iter().filter_map(machine_at).collect();
         let Some((source, watch)) = attempts.poll(process.clock.shows(now), sources) else { return };
-        let fault = (!self.is_healed() && self.rng.chance(2 * STALLS_PER_MILLE)).then(|| {
-            let after = self.rng.pick(&[Duration::ZERO, POLL_INTERVAL * 2, POLL_INTERVAL * 5]);
-            (self.rng.pick(&[Fault::Silence, Fault::Hang]), now + after)
-        });
+        let mut fault = None;
+        if !self.is_healed() && self.rng.chance(2 * STALLS_PER_MILLE) {
+            let delay = self.rng.pick(&[Duration::ZERO, POLL_INTERVAL * 2, POLL_INTERVAL * 5]);
+            fault = Some((self.rng.pick(&[Fault::Silence, Fault::Hang]), now + delay));
+        }
         self.trace.note(now, &[42, end.node as u64, source as u64], || {
             format!("node {} asks {source} for its state, with the fault {fault:?}", end.node)
         });
@@ -147,9 +170,10 @@ impl World<'_> {
         let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
         // A hang ends with the safety phase, unless the source stays broken. A repair has only one source,
         // and the healing waits for it.
-        let is_sound = self.is_healed() || self.is_healing_overdue();
-        let stays = fault == Some(Fault::Hang) && (!is_sound || self.outside.contains(&source));
-        let hangs = stays || self.nodes[source].conditions.hung_execution > self.now;
+        let have_faults_ended = self.is_healed() || self.is_healing_overdue();
+        let is_source_repaired = have_faults_ended && !self.outside.contains(&source);
+        let snapshot_hangs = fault == Some(Fault::Hang) && !is_source_repaired;
+        let hangs = snapshot_hangs || self.nodes[source].conditions.hung_execution > self.now;
         if is_silent || hangs {
             let timeout = self.process(end)?.node.receive_timeout();
             self.note_silence(source, timeout);
@@ -171,7 +195,7 @@ impl World<'_> {
             return None;
         }
         // A refusal arrives at once, and a state takes some time.
-        let Some((_, left)) = sending else {
+        let Some((_, time_left)) = sending else {
             let bytes = self.state_of(Some(source), end, watch)?;
             match split_answer(bytes.clone()) {
                 Some((Answer::State(..) | Answer::RolledBackState(..), _)) => {}
@@ -186,8 +210,8 @@ impl World<'_> {
             return None;
         };
         watch.count(BYTES_PER_POLL);
-        *left = left.saturating_sub(POLL_INTERVAL);
-        sending.take_if(|(_, left)| left.is_zero()).map(|(bytes, _)| bytes)
+        *time_left = time_left.saturating_sub(POLL_INTERVAL);
+        sending.take_if(|(_, time_left)| time_left.is_zero()).map(|(bytes, _)| bytes)
     }
 
     /// The answer of `source` to the request of `end`. With `None`, a member of another set answers at the
@@ -213,8 +237,8 @@ impl World<'_> {
         let _ = server.serve_state(recipient, &mut bytes);
         if !self.is_healed() && self.rng.chance(100) {
             // A cut near the end leaves the state whole, and removes only the ballot that follows it.
-            let most = self.rng.pick(&[bytes.len(), bytes.len().min(100)]);
-            bytes.truncate(bytes.len() - self.rng.index(most + 1));
+            let longest_cut = self.rng.pick(&[bytes.len(), bytes.len().min(100)]);
+            bytes.truncate(bytes.len() - self.rng.index(longest_cut + 1));
         }
         Some(bytes)
     }
@@ -222,7 +246,10 @@ impl World<'_> {
 
 /// Splits what a source has sent into its answer and the state that follows.
 pub(crate) fn split_answer(mut bytes: Vec<u8>) -> Option<(Answer, Vec<u8>)> {
-    let rest =
-        bytes.split_off(size(bytes.first_chunk()?, MAX_ANSWER).ok().filter(|size| *size <= bytes.len())?);
-    Some((Answer::decode(&bytes.into()).ok()?, rest))
+    let answer_len = size(bytes.first_chunk()?, MAX_ANSWER).ok()?;
+    if answer_len > bytes.len() {
+        return None;
+    }
+    let state = bytes.split_off(answer_len);
+    Some((Answer::decode(&bytes.into()).ok()?, state))
 }

@@ -208,22 +208,22 @@ impl Workstation {
         self.disk.create_dir(&path.with_file_name("")).map_err(violated)?;
         // An undisturbed run shows what a complete backup looks like.
         attempt(self, sent)?;
-        let whole = self.files.get(path);
+        let complete_backup = self.files.get(path);
         self.files.put(path, EARLIER_BACKUP);
         self.files.settle();
-        let broken = &sent[..self.rng.index(sent.len())];
+        let truncated = &sent[..self.rng.index(sent.len())];
         // A cut may remove only the ballot after the state. The backup then succeeds, and must be complete.
-        if attempt(self, broken).is_ok() && self.files.get(path) != whole {
+        if attempt(self, truncated).is_ok() && self.files.get(path) != complete_backup {
             return Err(violated("a part of a state is taken for a backup"));
         }
         let decree = self.run(|station| {
             let found = station.files.get(path);
-            if found != whole && found.as_deref() != Some(EARLIER_BACKUP) {
+            if found != complete_backup && found.as_deref() != Some(EARLIER_BACKUP) {
                 return Err(violated("a failed backup has destroyed the earlier one"));
             }
             attempt(station, sent)
         })?;
-        if self.files.get(path) == whole {
+        if self.files.get(path) == complete_backup {
             Ok(decree)
         } else {
             Err(violated("a power failure takes a finished backup"))
@@ -234,15 +234,17 @@ impl Workstation {
         let backup = Path::new(BACKUP_PATH);
         let header = CheckpointReader::open(&*self.disk, backup).map_err(violated)?.header().clone();
         let members = tools::restored_members(&header, nodes.to_vec());
-        nodes.iter().map(directory_of).try_for_each(|own| {
+        for member_dir in nodes.iter().map(directory_of) {
+            let checkpoint = member_dir.join(FileName::Checkpoint(header.executed).to_string());
             self.run(|station| {
                 // A directory that has its checkpoint counts as complete. If it is not, its start will fail.
-                if station.files.get(&own.join(FileName::Checkpoint(header.executed).to_string())).is_some() {
+                if station.files.get(&checkpoint).is_some() {
                     return Ok(());
                 }
-                tools::restore_directory(&station.disk, backup, &own, members.clone()).map_err(refused)
-            })
-        })
+                tools::restore_directory(&station.disk, backup, &member_dir, members.clone()).map_err(refused)
+            })?;
+        }
+        Ok(())
     }
 
     /// Restores the backup and the logs in `dir`, with a separate run of the tool for each member.
@@ -254,16 +256,21 @@ impl Workstation {
         nodes: &[Node],
     ) -> Result<(), NoSet> {
         for node in nodes {
-            let own = &directory_of(node);
+            let member_dir = &directory_of(node);
             self.run(|Workstation { files, disk, rng }| {
                 let point = RestorePoint::find(disk, Path::new(BACKUP_PATH), dir, until, timekeeping)
                     .map_err(refused)?;
-                if files.get(&own.join(FileName::Checkpoint(point.backup_decree()).to_string())).is_some() {
+                if files
+                    .get(&member_dir.join(FileName::Checkpoint(point.backup_decree()).to_string()))
+                    .is_some()
+                {
                     return Ok(());
                 }
-                let has_identity = read_lineage(&**disk, own).is_ok_and(|lineage| lineage.is_some());
+                let has_identity = read_lineage(&**disk, member_dir).is_ok_and(|lineage| lineage.is_some());
                 if has_identity
-                    && tools::plan_start(disk, own, Some(Arc::default()), 0, &mut is_usable).outcome.is_ok()
+                    && tools::plan_start(disk, member_dir, Some(Arc::default()), 0, &mut is_usable)
+                        .outcome
+                        .is_ok()
                 {
                     return Err(violated("an interrupted restore starts under the identity of the new set"));
                 }
@@ -271,7 +278,7 @@ impl Workstation {
                     .expect("it is not zero");
                 let members = &point.members(nodes.to_vec());
                 point
-                    .make(own, NewMember { id: node.id, members, token: "", directory, now: 0 })
+                    .make(member_dir, NewMember { id: node.id, members, token: "", directory, now: 0 })
                     .map(drop)
                     .map_err(refused)
             })?;

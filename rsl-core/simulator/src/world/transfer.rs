@@ -61,8 +61,8 @@ pub(crate) struct Piece {
     index: usize,
 }
 
-/// Records from an intact log which prove that a decree is chosen.
-pub(crate) struct Lesson {
+/// What a learner must learn from a fetch: records of an intact log prove that `chosen` is chosen.
+pub(crate) struct ExpectedProgress {
     fetch: FetchId,
     chosen: Decree,
     /// The learner's newest vote before these records arrived.
@@ -144,15 +144,13 @@ impl World<'_> {
     }
 
     /// What a learner must learn from the inputs of a turn, if they consist only of fetched records.
-    pub(crate) fn lesson(&self, end: End, events: &[NodeEvent]) -> Option<Lesson> {
-        let ([NodeEvent::Engine(EngineEvent::Fetched { fetch, records })]
-        | [
-            NodeEvent::Engine(EngineEvent::Fetched { fetch, records }),
-            NodeEvent::Engine(EngineEvent::FetchEnded { .. }),
-        ]) = events
-        else {
+    pub(crate) fn expected_progress(&self, end: End, events: &[NodeEvent]) -> Option<ExpectedProgress> {
+        let [NodeEvent::Engine(EngineEvent::Fetched { fetch, records }), later_events @ ..] = events else {
             return None;
         };
+        if !matches!(later_events, [] | [NodeEvent::Engine(EngineEvent::FetchEnded { .. })]) {
+            return None;
+        }
         let process = self.nodes[end.node].process.as_ref()?;
         let status = process.node.status();
         let chosen = records.iter().filter_map(|record| match record {
@@ -161,39 +159,47 @@ impl World<'_> {
             }
             Record::Vote(_) | Record::Prepare(_) | Record::Decision(_) => None,
         });
-        let source = &self.nodes[process.last_source];
-        // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
-        let served = source.process.as_ref()?.node.status().log_range;
-        let checkpoint = served.checkpointed_decree;
-        // With a state on disk, a learner also tries a log that begins among its undecided votes. That log
-        // fits only if those were chosen.
-        let is_attempt = self.plan.service.stores_state && served.min_decree_in_log > status.passed.next();
-        // A source that lies, may have forked, or is damaged proves nothing.
-        let is_intact = self.plan.liar.is_none() && !self.is_mixed_up() && !source.disk.is_wounded();
-        // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache
-        // has that vote too.
         let chosen = chosen.max()?;
-        if !is_intact
-            || is_attempt
-            || status.accepted.decree <= checkpoint
-            || !self.checker.history.is_linked_at(status.accepted)
-        {
+
+        // A source that lies, may have forked, or is damaged proves nothing.
+        let source = &self.nodes[process.last_source];
+        if self.plan.liar.is_some() || self.is_mixed_up() || source.disk.is_wounded() {
             return None;
         }
-        Some(Lesson { fetch: *fetch, chosen, accepted: status.accepted })
+        // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
+        let served = source.process.as_ref()?.node.status().log_range;
+        if status.accepted.decree <= served.checkpointed_decree {
+            return None;
+        }
+        // With a state on disk, a learner also tries a log that begins among its undecided votes. That log
+        // fits only if those were chosen.
+        if self.plan.service.stores_state && served.min_decree_in_log > status.passed.next() {
+            return None;
+        }
+        // Without linked votes, a transfer may also end correctly at the learner's newest vote, if its cache
+        // has that vote too.
+        if !self.checker.history.is_linked_at(status.accepted) {
+            return None;
+        }
+        Some(ExpectedProgress { fetch: *fetch, chosen, accepted: status.accepted })
     }
 
     /// Checks that a learner accepts what an intact log holds after its checkpoint, because no other source
     /// may be left [V7-18].
-    pub(crate) fn check_learned(&mut self, end: End, lesson: &Lesson, actions: &[Action]) -> Check {
+    pub(crate) fn check_learned(
+        &mut self,
+        end: End,
+        expected: &ExpectedProgress,
+        actions: &[Action],
+    ) -> Check {
         let gives_up = actions
             .iter()
-            .any(|action| matches!(action, Action::CancelFetch(fetch) if *fetch == lesson.fetch));
+            .any(|action| matches!(action, Action::CancelFetch(fetch) if *fetch == expected.fetch));
         let Some(process) = self.process(end) else { return Ok(()) };
         if !gives_up {
             return Ok(());
         }
-        let Lesson { chosen, accepted, .. } = lesson;
+        let ExpectedProgress { chosen, accepted, .. } = expected;
         let source = process.last_source;
         if process.node.status().accepted == *accepted && accepted.decree < *chosen {
             let text = format!("node {} at {accepted} cannot learn {chosen} from node {source}", end.node);
@@ -259,10 +265,16 @@ impl World<'_> {
         {
             self.note_sent_checkpoint(server, header.decree);
         }
-        // Draw the faults: the stream may end early, or stall at one piece.
+        self.send_in_pieces(end, fetch, server, &request, &bytes);
+        Ok(())
+    }
+
+    /// Schedules the pieces of an answer. Before the healing, the stream may end early or stall at one piece.
+    fn send_in_pieces(&mut self, end: End, fetch: FetchId, server: End, request: &Message, bytes: &Bytes) {
         let breaks = !self.is_healed() && self.rng.chance(100);
         let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
-        if let (Message::FetchCheckpoint(header), Some(serving)) = (&request, self.process(server))
+        if let Message::FetchCheckpoint(header) = request
+            && let Some(serving) = self.process(server)
             && sent < bytes.len()
         {
             serving.files.note_sending(header.decree, Sending::Broken);
@@ -274,19 +286,18 @@ impl World<'_> {
             transfer.server = Some(server);
             transfer.lost_piece = lost_piece;
         }
-        let slow = if self.is_healed() { 5 } else { self.rng.pick(&[5, 5, 50, 500]) };
+        let max_pause_millis = if self.is_healed() { 5 } else { self.rng.pick(&[5, 5, 50, 500]) };
         let is_copy = matches!(request, Message::FetchCheckpoint(_)) && !bytes.is_empty();
         let mut at = if is_copy { self.now + self.plan.copy_takes } else { self.now };
         let mut from = 0;
         for index in 0..pieces {
-            at = at + self.rng.millis(0, slow) + Duration::from_micros(1);
+            at = at + self.rng.millis(0, max_pause_millis) + Duration::from_micros(1);
             let last = index + 1 == pieces;
             let to = if last { sent } else { from + self.rng.index(sent - from + 1) };
             let piece = Piece { bytes: bytes.slice(from..to), last, index };
             from = to;
             self.at(at, Event::Piece(end, fetch, piece));
         }
-        Ok(())
     }
 
     /// Whether nothing of `source` reaches `node` now, not even the refusal of a connection.
@@ -304,19 +315,23 @@ impl World<'_> {
         }
     }
 
-    /// While the source is silent, retries the event `again`, and returns true. The receive timeout ends the
+    /// While the source is silent, schedules `retry`, and returns true. The receive timeout ends the
     /// transfer [XFER-53].
-    fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, again: Event) -> bool {
+    fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, retry: Event) -> bool {
         let now = self.now;
         let Some(process) = self.process(end) else { return true };
-        let shown = process.clock.shows(now);
+        let local_time = process.clock.shows(now);
         let timeout = process.node.receive_timeout();
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return true };
-        transfer.silent_since = is_silent.then(|| transfer.silent_since.unwrap_or(shown));
-        let (Some(since), source) = (transfer.silent_since, transfer.source) else { return false };
+        if !is_silent {
+            transfer.silent_since = None;
+            return false;
+        }
+        let since = *transfer.silent_since.get_or_insert(local_time);
+        let source = transfer.source;
         self.note_silence(source, timeout);
-        if shown.since(since) < timeout {
-            self.after(POLL_INTERVAL, again);
+        if local_time.since(since) < timeout {
+            self.after(POLL_INTERVAL, retry);
         } else {
             self.trace.note(now, &[41, end.node as u64], || {
                 format!("node {} hears nothing from {source}", end.node)
@@ -331,10 +346,10 @@ impl World<'_> {
     pub(crate) fn piece(&mut self, end: End, fetch: FetchId, piece: &Piece) -> Check {
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
-        let again = Event::Piece(end, fetch, piece.clone());
+        let retry = Event::Piece(end, fetch, piece.clone());
         if piece.index > transfer.pieces {
             // An earlier piece was postponed, and a stream keeps its order.
-            self.after(POLL_INTERVAL, again);
+            self.after(POLL_INTERVAL, retry);
             return Ok(());
         }
         let source = transfer.source;
@@ -342,7 +357,7 @@ impl World<'_> {
         let is_lost = transfer.lost_piece == Some(piece.index);
         let is_silent =
             is_lost || self.is_silent(source, end.node) || self.nodes[source].conditions.hung_disk > self.now;
-        if self.waits_for_source(end, fetch, is_silent, again) {
+        if self.waits_for_source(end, fetch, is_silent, retry) {
             return Ok(());
         } else if self.end(source) != server {
             self.transfer_fails(end, fetch);
@@ -375,18 +390,18 @@ impl World<'_> {
                 }
                 Ok(())
             }
-            FetchKind::Checkpoint { .. } if piece.last => self.copy(end, fetch),
+            FetchKind::Checkpoint { .. } if piece.last => self.store_checkpoint(end, fetch),
             FetchKind::Checkpoint { .. } => Ok(()),
         }
     }
 
     /// Stores a copied checkpoint after its last piece has arrived. The bytes may be incomplete.
-    fn copy(&mut self, end: End, fetch: FetchId) -> Check {
+    fn store_checkpoint(&mut self, end: End, fetch: FetchId) -> Check {
         let faulty = self.disk_is_faulty(end.node);
         self.nodes[end.node].disk.set_now(self.now.since(Instant(0)));
         let Some(process) = self.process(end) else { return Ok(()) };
         let Some(transfer) = process.transfers.remove(&fetch) else { return Ok(()) };
-        let outcome = match copy(process, fetch, &transfer) {
+        let outcome = match write_checkpoint(process, fetch, &transfer) {
             Ok(CheckpointInfo { decree, size }) => {
                 self.counts.copied += 1;
                 self.verify_checkpoint(end, decree)?;
@@ -399,13 +414,13 @@ impl World<'_> {
         };
         self.trace
             .note(self.now, &[12, end.node as u64], || format!("node {} copies: {outcome:?}", end.node));
-        self.copied(end, fetch, outcome);
+        self.end_fetch(end, fetch, outcome);
         Ok(())
     }
 
     /// Reports the outcome to the engine. A copy for the application instead installs its checkpoint, if it
     /// succeeded [XFER-27].
-    fn copied(&mut self, end: End, fetch: FetchId, outcome: FetchOutcome) {
+    fn end_fetch(&mut self, end: End, fetch: FetchId, outcome: FetchOutcome) {
         if fetch != APPLICATION_FETCH {
             self.give(end, EngineEvent::FetchEnded { fetch, outcome });
         } else if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
@@ -421,11 +436,15 @@ impl World<'_> {
             FetchKind::Votes => FetchOutcome::VotesEnded { empty: false },
             FetchKind::Checkpoint { .. } => FetchOutcome::CheckpointFailed,
         };
-        self.copied(end, fetch, outcome);
+        self.end_fetch(end, fetch, outcome);
     }
 }
 
-fn copy(process: &mut Process, fetch: FetchId, transfer: &Transfer) -> Result<CheckpointInfo, PublishError> {
+fn write_checkpoint(
+    process: &mut Process,
+    fetch: FetchId,
+    transfer: &Transfer,
+) -> Result<CheckpointInfo, PublishError> {
     let FetchKind::Checkpoint { decree, size, promised } = transfer.kind else {
         return Err(PublishError::Io(std::io::Error::other("no checkpoint was asked for")));
     };

@@ -22,7 +22,7 @@ use crate::checks::soundness::voters_of;
 use crate::plan::{member, node_of};
 use rsl_core_node::{Change, Wish, WishState};
 use rsl_core_protocol::engine::{ConnectionId, Engine, Probe};
-use rsl_core_protocol::types::{Configuration, Decree, MemberSet, Node};
+use rsl_core_protocol::types::{Configuration, Decree, MemberId, MemberSet, Node};
 use rsl_core_protocol::wire::admin::Edit;
 use rsl_core_protocol::wire::{Announcement, Message, StatusResponse, Vote};
 
@@ -34,17 +34,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// One attempt of an operator at one member.
 #[derive(Debug)]
 struct Call {
-    at: End,
+    contacted: End,
     edit: Edit,
     is_repeated: bool,
-    /// The newest configuration that was decided when the first attempt began.
-    newest: u32,
+    /// The oldest configuration on which a success may rest: the newest one when the first attempt began.
+    oldest_allowed: u32,
     /// Names the members to ask for their status, and judges their answers.
     questions: Change,
-    /// Each answer, with the machine that has given it and whether the question went to an old address.
-    answers: Vec<(usize, bool, (StatusResponse, Option<Announcement>))>,
+    answers: Vec<StatusAnswer>,
     /// What the node reports, once it has the wish.
     states: Option<mpsc::Receiver<WishState>>,
+}
+
+/// Which address of a member a question goes to. Only a moved member has an old one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Address {
+    New = 0,
+    Old = 1,
+}
+
+#[derive(Debug)]
+struct StatusAnswer {
+    machine: usize,
+    asked_at: Address,
+    status: StatusResponse,
+    announcement: Option<Announcement>,
 }
 
 #[derive(Debug, Default)]
@@ -58,13 +72,13 @@ impl Operators {
     /// A restore of all machines takes the set back to an earlier configuration, also for the open calls.
     pub(crate) fn note_restore(&mut self) {
         for call in &mut self.calls {
-            call.newest = 0;
+            call.oldest_allowed = 0;
         }
     }
 }
 
 /// Whether the edit's result holds in this list. A cancellation has no list of its own.
-fn holds(members: &MemberSet, edit: &Edit) -> bool {
+fn has_result_of(members: &MemberSet, edit: &Edit) -> bool {
     let has = |node: &Node| members.nodes.contains(node);
     match edit {
         Edit::Add(node) => has(node),
@@ -82,8 +96,8 @@ impl World<'_> {
     /// Asks for the wanted members, as a whole list or as the one edit that leads to them.
     pub(crate) fn wish_for(&mut self, present: &MemberSet, wanted: &MemberSet) {
         let added: Vec<&Node> = wanted.nodes.iter().filter(|node| !present.contains(node.id)).collect();
-        let left: Vec<&Node> = present.nodes.iter().filter(|node| !wanted.contains(node.id)).collect();
-        let edit = match (&added[..], &left[..]) {
+        let removed: Vec<&Node> = present.nodes.iter().filter(|node| !wanted.contains(node.id)).collect();
+        let edit = match (&added[..], &removed[..]) {
             ([node], []) if self.rng.chance(500) => Edit::Add(Node::clone(node)),
             ([], [node]) if self.rng.chance(500) => Edit::Remove(node.id),
             _ => Edit::Set(wanted.nodes.clone()),
@@ -96,7 +110,8 @@ impl World<'_> {
         }
         // A second operator takes the change back, or changes the member that it adds. Beside a liar that
         // could cost the honest majority.
-        for _ in 0..if self.plan.liar.is_none() { self.rng.pick(&[0, 0, 1, 2]) } else { 0 } {
+        let rival_edits = if self.plan.liar.is_none() { self.rng.pick(&[0, 0, 1, 2]) } else { 0 };
+        for _ in 0..rival_edits {
             let mut edits = vec![Edit::Cancel, Edit::Cancel, Edit::Set(present.nodes.clone())];
             for node in &added {
                 edits.extend([
@@ -141,37 +156,38 @@ impl World<'_> {
         if running.is_empty() || self.is_healed() {
             return;
         }
-        let at = self.rng.pick(&running);
+        let contacted = self.rng.pick(&running);
         let now = self.now;
         let index = self.operators.calls.len();
-        self.trace
-            .note(now, &[44, at.node as u64], || format!("node {} gets the wish {index}: {edit:?}", at.node));
-        let Some(process) = self.process(at) else { return };
+        self.trace.note(now, &[44, contacted.node as u64], || {
+            format!("node {} gets the wish {index}: {edit:?}", contacted.node)
+        });
+        let Some(process) = self.process(contacted) else { return };
         let question = Engine::question_for_newcomers(process.state.progress.version());
         let Ok(questions) = process.node.questions_for(process.clock.shows(now), &edit, false) else {
             return;
         };
-        let new = questions.members.nodes.iter().map(|node| (0, node));
-        let old = questions.left_behind().map(|node| (1, node));
-        for (is_old, node) in new.chain(old) {
-            let connection = ConnectionId(FIRST_CONNECTION + 2 * index as u64 + is_old);
-            self.ask_at(connection, at, learn_address(node), question.clone());
+        let new = questions.members.nodes.iter().map(|node| (Address::New, node));
+        let old = questions.left_behind().map(|node| (Address::Old, node));
+        for (address, node) in new.chain(old) {
+            let connection = ConnectionId(FIRST_CONNECTION + 2 * index as u64 + address as u64);
+            self.ask_at(connection, contacted, learn_address(node), question.clone());
         }
         let decided = self.configuration_floor();
-        let newest = repeats.map_or(decided, |earlier| self.operators.calls[earlier].newest);
-        let patience =
+        let oldest_allowed = repeats.map_or(decided, |earlier| self.operators.calls[earlier].oldest_allowed);
+        let answer_timeout =
             if questions.members.nodes.is_empty() { Duration::ZERO } else { self.rng.millis(50, 1000) };
         let is_repeated = repeats.is_some();
         self.operators.calls.push(Call {
-            at,
+            contacted,
             edit,
             is_repeated,
-            newest,
+            oldest_allowed,
             questions,
             answers: Vec::new(),
             states: None,
         });
-        self.after(patience, Event::Call(index));
+        self.after(answer_timeout, Event::Call(index));
     }
 
     /// Intercepts a message that answers a question of a call. Returns whether it was one.
@@ -187,12 +203,10 @@ impl World<'_> {
         else {
             return false;
         };
-        if let Message::StatusResponse(answer) = message {
-            self.operators.calls[number / 2].answers.push((
-                from.node,
-                number % 2 == 1,
-                (*answer, announcement),
-            ));
+        if let Message::StatusResponse(status) = message {
+            let asked_at = if number % 2 == 1 { Address::Old } else { Address::New };
+            let answer = StatusAnswer { machine: from.node, asked_at, status: *status, announcement };
+            self.operators.calls[number / 2].answers.push(answer);
         }
         true
     }
@@ -209,9 +223,11 @@ impl World<'_> {
                 Err(mpsc::TryRecvError::Disconnected) => is_open = false,
             }
         }
-        self.trace.explain(|| {
-            last.iter().filter(|_| !is_open).map(|state| format!("wish {index} ends: {state:?}")).collect()
-        });
+        if let Some(state) = &last
+            && !is_open
+        {
+            self.trace.explain(|| vec![format!("wish {index} ends: {state:?}")]);
+        }
         match last {
             Some(WishState::Recorded(_) | WishState::Done) => return self.check_success(index),
             Some(WishState::Refused(_) | WishState::Invalid(_)) => {}
@@ -227,38 +243,32 @@ impl World<'_> {
 
     /// Reviews the answers of the added and moved members, and hands the wish to the node if they pass.
     fn submit_wish(&mut self, index: usize) -> Check {
-        let Call { at, edit, is_repeated, questions, answers, .. } = &self.operators.calls[index];
-        let answer = |node: &Node, is_old: bool| {
-            let is_from =
-                |machine: usize| learn_address(self.network.addresses.of(machine)) == learn_address(node);
-            answers.iter().find(|(machine, old, _)| *old == is_old && is_from(*machine))
+        let call = &self.operators.calls[index];
+        let probe = |node: &Node, address| {
+            let answer = self.answer_of(call, node, address);
+            (node.id, answer.map(|answer| (answer.status, answer.announcement)))
         };
-        let probe = |node: &Node, is_old| (node.id, answer(node, is_old).map(|(.., answer)| *answer));
-        let probes: Vec<Probe> = questions.members.nodes.iter().map(|node| probe(node, false)).collect();
-        let at_old: Vec<Probe> = questions.left_behind().map(|node| probe(node, true)).collect();
-        let machine_of = |old: &Node| Some((old.id, answer(questions.members.get(old.id)?, false)?.0));
-        let moved_voters: Vec<_> =
-            questions.left_behind().filter(|old| old.is_voting()).filter_map(machine_of).collect();
-        // The review must refuse to move a voter to a machine that has its id, but an empty directory.
-        let impostor = moved_voters
-            .into_iter()
-            .find(|(id, machine)| *id != member(*machine) && self.is_empty_twin(*machine));
-        let at = *at;
-        let edit = edit.clone();
-        let is_repeated = *is_repeated;
-        let questions = questions.clone();
+        let questions = call.questions.clone();
+        let probes: Vec<Probe> =
+            questions.members.nodes.iter().map(|node| probe(node, Address::New)).collect();
+        let at_old: Vec<Probe> = questions.left_behind().map(|node| probe(node, Address::Old)).collect();
+        let impostor = self.find_impostor(call);
+        let contacted = call.contacted;
+        let edit = call.edit.clone();
+        let is_repeated = call.is_repeated;
         let now = self.now;
+
         // The caller gives up after this many progress reports, or never.
-        let mut looks = if self.rng.chance(300) { self.rng.below(100) } else { u64::MAX };
+        let mut reports_left = if self.rng.chance(300) { self.rng.below(100) } else { u64::MAX };
         let (sender, states) = mpsc::channel();
         let watch = Box::new(move |state: &WishState| {
-            looks = looks.saturating_sub(1);
+            reports_left = reports_left.saturating_sub(1);
             // A call of the library keeps waiting after the check of its answer.
             let _ = sender.send(state.clone());
-            looks > 0
+            reports_left > 0
         });
-        self.wake_soon(at);
-        let Some(process) = self.process(at) else { return Ok(()) };
+        self.wake_soon(contacted);
+        let Some(process) = self.process(contacted) else { return Ok(()) };
         let node = &mut process.node;
         let state = &process.state;
         let reviewed = questions
@@ -283,31 +293,54 @@ impl World<'_> {
         Ok(())
     }
 
+    /// The answer that a call has got from the address in `node`.
+    fn answer_of<'c>(&self, call: &'c Call, node: &Node, asked_at: Address) -> Option<&'c StatusAnswer> {
+        call.answers.iter().find(|answer| {
+            let sender = self.network.addresses.of(answer.machine);
+            answer.asked_at == asked_at && learn_address(sender) == learn_address(node)
+        })
+    }
+
+    /// Finds a voter that the call would move to a machine with its id, but an empty directory. The review
+    /// must refuse that.
+    fn find_impostor(&self, call: &Call) -> Option<(MemberId, usize)> {
+        for voter in call.questions.left_behind().filter(|node| node.is_voting()) {
+            let Some(moved) = call.questions.members.get(voter.id) else { continue };
+            let Some(answer) = self.answer_of(call, moved, Address::New) else { continue };
+            if voter.id != member(answer.machine) && self.is_empty_twin(answer.machine) {
+                return Some((voter.id, answer.machine));
+            }
+        }
+        None
+    }
+
     /// Checks that the set has wanted the result of a successful call at some moment since the call began.
     fn check_success(&mut self, index: usize) -> Check {
         // Versions before 4 do not carry every port.
         if !self.plan.lowest.has_string_ids() {
             return Ok(());
         }
-        let Call { at, edit, newest, .. } = &self.operators.calls[index];
-        let all = self.decided_configurations();
-        let has_it = |(number, members): &(u32, &MemberSet)| {
-            holds(members.wish(*number).as_ref().unwrap_or(members), edit)
-        };
+        let Call { contacted, edit, oldest_allowed, .. } = &self.operators.calls[index];
+        let decided = self.decided_configurations();
         // A call also succeeds by cancelling a change, so that the next configuration returns to the earlier
         // members. An edit that already holds for the earlier voters may do that too.
-        let is_cancelled = |(number, members): &(u32, &MemberSet)| {
-            let Some(before) = members.before_wish(*number) else { return false };
+        let is_cancelled = |number: u32, members: &MemberSet| {
+            let Some(before) = members.before_wish(number) else { return false };
             let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
-            (*edit == Edit::Cancel || holds(&voters, edit))
-                && all.iter().any(|next| next.0 == number + 1 && has_list(*next, &before))
+            let may_cancel = *edit == Edit::Cancel || has_result_of(&voters, edit);
+            let go_back = Edit::Set(before.nodes.clone());
+            let mut successors = decided.iter().filter(|(next, _)| *next == number + 1);
+            may_cancel && successors.any(|&(next, members)| has_or_wants_result(next, members, &go_back))
         };
-        let last = all.iter().filter(|own| has_it(own) || is_cancelled(own)).map(|(number, _)| *number).max();
-        let text = format!("no configuration since {newest} has wish {index}: {edit:?}");
+        let fulfilling = decided.iter().filter(|&&(number, members)| {
+            has_or_wants_result(number, members, edit) || is_cancelled(number, members)
+        });
+        let last = fulfilling.map(|(number, _)| *number).max();
+        let text = format!("no configuration since {oldest_allowed} has wish {index}: {edit:?}");
         let violation = Violation::new("false success", text);
         match last {
-            Some(number) if number >= *newest => Ok(()),
-            Some(_) => self.judge_outdated_answer(at.node, violation),
+            Some(number) if number >= *oldest_allowed => Ok(()),
+            Some(_) => self.judge_outdated_answer(contacted.node, violation),
             None => Err(violation),
         }
     }
@@ -319,23 +352,24 @@ impl World<'_> {
         };
         let Configuration { number, members: present, .. } = process.state.configuration.lock().clone();
         let is_direct = self.changes.iter().any(|change| change.proposal.members == **next);
-        if !self.operators.proposed.insert((number, vote.decree())) || is_direct {
+        let is_first_proposal = self.operators.proposed.insert((number, vote.decree()));
+        if is_direct || !is_first_proposal {
             return Ok(());
         }
         if present.wish(number).is_some() {
             self.check_promotions(&present, next)?;
         }
-        let broken = |rule| Err(Violation::new(rule, format!("node {primary} proposes {next:?}")));
+        let violation = |rule| Err(Violation::new(rule, format!("node {primary} proposes {next:?}")));
         let keeps_vote = next.get(vote.ballot().member).is_some_and(Node::is_voting);
         // A legacy member cannot be handed the leadership.
-        if !keeps_vote && !self.plan.models.contains(&true) {
-            return broken("left without a handover");
+        if !keeps_vote && !self.plan.has_legacy() {
+            return violation("left without a handover");
         }
         if next
             .before_wish(number + 1)
             .is_some_and(|before| next.voters().count() > before.voters().count() + 1)
         {
-            return broken("two early votes");
+            return violation("two early votes");
         }
         Ok(())
     }
@@ -373,9 +407,9 @@ impl World<'_> {
     }
 }
 
-/// Whether a configuration has these members, or is on its way to them.
-fn has_list((number, members): (u32, &MemberSet), list: &MemberSet) -> bool {
-    holds(members.wish(number).as_ref().unwrap_or(members), &Edit::Set(list.nodes.clone()))
+/// Whether the edit's result holds in the list that a configuration is changing to, or else in its own.
+fn has_or_wants_result(number: u32, members: &MemberSet, edit: &Edit) -> bool {
+    has_result_of(members.wish(number).as_ref().unwrap_or(members), edit)
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::disk::Crash;
 use super::network::End;
+use super::process::Process;
 use super::{Check, Event, World};
 use crate::checks::checker::Violation;
-use crate::checks::written::Written as Account;
 use rsl_core_node::{Appended, Batch, NodeEvent, Written};
 use rsl_core_protocol::format::Progress;
 use rsl_core_protocol::types::{Decree, Instant};
@@ -26,6 +26,24 @@ pub(crate) struct Write {
     turn: Option<(Instant, Decree)>,
 }
 
+/// Counts the log files that these batches begin. The legacy library begins the same empty log file again
+/// when a checkpoint is due by time. The simulated member just stays in that file [HARD-373].
+fn count_new_logs(process: &Process, batches: &mut [Batch]) -> u64 {
+    let mut count = 0;
+    let mut last_begun = None;
+    for (_, new_log) in batches.iter_mut().flat_map(|batch| &mut batch.records) {
+        let Some(name) = *new_log else { continue };
+        let current = last_begun.or_else(|| Some(process.files.index().files().pop()?.name));
+        last_begun = Some(name);
+        if process.node.is_legacy() && current == Some(name) {
+            *new_log = None;
+        } else {
+            count += 1;
+        }
+    }
+    count
+}
+
 impl World<'_> {
     /// Queues the batch of a turn, and begins a write if none is under way. That write blocks the member's
     /// loop, unless the plan or an urgent turn gives it to the second thread.
@@ -37,14 +55,14 @@ impl World<'_> {
             process.last_turn = process.chosen_as_voter().map(|chosen| (now, chosen));
         }
         process.batches.push(batch);
-        if let Some(takes) = self.begin_write(end)?
+        if let Some(duration) = self.begin_write(end)?
             && !is_aside
             && let Some(process) = self.process(end)
         {
             // The legacy library waits for its disk however long that takes. This library lets another thread
             // continue the turns.
             process.blocked_until =
-                now + if process.node.is_legacy() { takes } else { takes.min(MAX_LOOP_STALL) };
+                now + if process.node.is_legacy() { duration } else { duration.min(MAX_LOOP_STALL) };
             if let Some(planned) = process.wake_at.take() {
                 self.wake(end, planned);
             }
@@ -63,21 +81,9 @@ impl World<'_> {
             return Ok(None);
         };
         let mut batches = std::mem::take(&mut process.batches);
-        // Count the log files that this write begins.
-        let mut logs = 0;
-        let mut newest = None;
-        for (_, new_log) in
-            batches.iter_mut().flat_map(|batch| &mut batch.records).filter(|(_, name)| name.is_some())
-        {
-            // The legacy library begins the same empty log file again when a checkpoint is due by
-            // time. The simulated member just stays in that file [HARD-373].
-            let before = std::mem::replace(&mut newest, *new_log)
-                .or_else(|| Some(process.files.index().files().pop()?.name));
-            new_log.take_if(|name| process.node.is_legacy() && Some(*name) == before);
-            logs += u64::from(new_log.is_some());
-        }
+        let new_logs = count_new_logs(process, &mut batches);
         let bytes = batches.iter().map(Batch::bytes).sum();
-        let lack = process.space.before_append(&process.files, process.clock.shows(now), bytes);
+        let low_space_event = process.space.before_append(&process.files, process.clock.shows(now), bytes);
         let progress = batches.iter().rev().find_map(|batch| batch.progress);
         let has_metadata = batches.iter().any(|batch| !batch.metadata_writes.is_empty());
         let batches = match Appended::new(&process.files, process.log.writer(), batches) {
@@ -86,11 +92,11 @@ impl World<'_> {
             Err(error) => return Err(Violation::new("STOR-12", format!("node {node}: {error}"))),
         };
         process.write = Some(Write { batches, begun: now, progress, turn: process.last_turn.take() });
-        if let Some(event) = lack {
+        if let Some(event) = low_space_event {
             self.give(end, event);
         }
-        self.counts.logs += logs;
-        let takes = if slow_for.is_zero() {
+        self.counts.logs += new_logs;
+        let duration = if slow_for.is_zero() {
             let usual = self.plan.sync_of(node);
             self.rng.between(usual / 2, usual * 2) + Duration::from_micros(10)
         } else if self.rng.chance(200) {
@@ -99,8 +105,8 @@ impl World<'_> {
         } else {
             self.rng.millis(50, 1_500)
         };
-        self.after(takes, Event::Flushed(end));
-        Ok(Some(takes))
+        self.after(duration, Event::Flushed(end));
+        Ok(Some(duration))
     }
 
     /// The write reaches the disk, and the node is told.
@@ -111,7 +117,7 @@ impl World<'_> {
         if let Some(result) = self.end_write(end)? {
             self.handle(end, NodeEvent::Written(result))?;
             self.begin_write(end)?;
-            self.rest(end);
+            self.schedule_next_turn(end);
         }
         Ok(())
     }
@@ -122,28 +128,33 @@ impl World<'_> {
         end: End,
     ) -> Result<Option<Result<Written, LogWriteError>>, Violation> {
         let is_faulty = self.disk_is_faulty(end.node);
-        let known = &mut self.nodes[end.node];
-        known.disk.set_now(self.now.since(Instant(0)));
-        let Some(process) = &mut known.process else { return Ok(None) };
+        let machine = &mut self.nodes[end.node];
+        machine.disk.set_now(self.now.since(Instant(0)));
+        let Some(process) = &mut machine.process else { return Ok(None) };
         let Some(Write { batches, begun, progress, turn }) = process.write.take() else { return Ok(None) };
         let through = batches.through();
-        if let Some(Err(error)) = through.map(|_| process.log.flush()) {
+        if through.is_some()
+            && let Err(error) = process.log.flush()
+        {
             process.batches.clear();
             return Ok(Some(Err(error)));
         }
         let written = batches.finish(&process.files, self.now.since(begun));
-        known.durable_log = process.files.index().files().last().map(|log| log.name);
+        machine.durable_log = process.files.index().files().last().map(|log| log.name);
         // Tell the checker what `progress.dat` must show from now on.
-        match turn {
-            // A faulty disk has kept `progress.dat` from being written, so the file need not show anything
-            // until a later write succeeds.
-            _ if is_faulty && progress.is_some() && process.files.directory().progress().ok() != progress => {
-                known.written = Account::default();
-            }
-            Some(turn) if progress.is_some() || known.written.shows_log() => known.written.push(turn),
-            Some(_) | None => {}
+        let has_progress_write_failed =
+            is_faulty && progress.is_some() && process.files.directory().progress().ok() != progress;
+        if has_progress_write_failed {
+            // The file need not show anything until a later write succeeds.
+            machine.written = Default::default();
+        } else if let Some(turn) = turn
+            && (progress.is_some() || machine.written.shows_log())
+        {
+            machine.written.push(turn);
         }
-        through.map_or(Ok(()), |through| self.checker.flushed(end.node, through))?;
+        if let Some(through) = through {
+            self.checker.flushed(end.node, through)?;
+        }
         Ok(Some(Ok(written)))
     }
 
@@ -160,8 +171,10 @@ impl World<'_> {
         node: usize,
         why: &dyn std::fmt::Debug,
     ) -> Result<Duration, Violation> {
-        let known = &self.nodes[node];
-        if !self.disk_is_faulty(node) && !known.disk.has_damaged_file() && !known.slips.has_deleted_files() {
+        let machine = &self.nodes[node];
+        let has_cause =
+            self.disk_is_faulty(node) || machine.disk.has_damaged_file() || machine.slips.has_deleted_files();
+        if !has_cause {
             return Err(Violation::new("STOR-19", format!("node {node} cannot use its log: {why:?}")));
         }
         // The data of the failed sync stays in the page cache, where the next process finds it until the

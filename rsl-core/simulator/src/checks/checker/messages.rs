@@ -42,18 +42,19 @@ impl Checker {
         }
         // A non-voting member must not propose, promise or acknowledge.
         if self.history.is_non_voting(member(node), message.header().configuration) {
-            let counts = matches!(
+            let is_part_of_voting = matches!(
                 message,
                 Message::Vote(_)
                     | Message::VoteAccepted(_)
                     | Message::Prepare(_)
                     | Message::PrepareAccepted(_)
             );
-            let text = || format!("node {node} sends {:?}", message.kind());
             // A member may be swapped back to legacy before its directory says that it is non-voting. The
             // others must then ignore it.
-            let is_wrong = counts && !self.is_legacy(node);
-            return if is_wrong { Err(Violation::new("non-voting", text())) } else { Ok(()) };
+            if is_part_of_voting && !self.is_legacy(node) {
+                return Err(Violation::new("non-voting", format!("node {node} sends {:?}", message.kind())));
+            }
+            return Ok(());
         }
         match message {
             Message::Vote(vote) => self.sent_vote(node, vote),
@@ -97,9 +98,9 @@ impl Checker {
     /// Checks that a status response is true when it is sent.
     fn sent_status(&self, node: usize, response: &StatusResponse) -> Check {
         // A consistent read counts the answers of these roles.
-        if [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32).contains(&response.state)
-        {
-            self.speaks_for(node, response.header.decree)?;
+        let counted_roles = [Role::Primary, Role::Secondary, Role::Preparing];
+        if counted_roles.iter().any(|role| *role as u32 == response.state) {
+            self.check_log_end(node, response.header.decree)?;
         }
         // This special age claims that the newest vote is chosen [V7-29].
         if response.last_received_ago == i64::MIN {
@@ -127,8 +128,9 @@ impl Checker {
         if !facts.durable.contains(&(key.decree, key.ballot)) {
             return Err(Violation::new("PROTO-16", format!("node {node} acknowledges {key:?}, not durable")));
         }
-        if key.ballot < facts.spoken {
-            let text = format!("node {node} acknowledges {key:?} after a promise for {}", facts.spoken);
+        if key.ballot < facts.announced_ballot {
+            let text =
+                format!("node {node} acknowledges {key:?} after a promise for {}", facts.announced_ballot);
             return Err(Violation::new("PROTO-17", text));
         }
         self.acked(node, key)
@@ -139,36 +141,35 @@ impl Checker {
     fn sent_promise(&mut self, node: usize, promise: &PrepareAccepted) -> Check {
         let asked = promise.header.position();
         let reported = promise.vote.position();
-        self.speaks_for(node, reported.decree)?;
+        self.check_log_end(node, reported.decree)?;
         let facts = &mut self.facts[node];
-        if asked.ballot < facts.spoken {
-            let text = format!("node {node} promises {} after {}", asked.ballot, facts.spoken);
+        if asked.ballot < facts.announced_ballot {
+            let text = format!("node {node} promises {} after {}", asked.ballot, facts.announced_ballot);
             return Err(Violation::new("PROTO-17", text));
         }
         if facts.promised < asked.ballot {
             let text = format!("node {node} promises {}, durable is {}", asked.ballot, facts.promised);
             return Err(Violation::new("PROTO-15", text));
         }
-        // Linked votes are ordered by ballot first, and by decree second.
         let is_linked = promise.vote.is_linked();
-        let are_linked = is_linked && facts.acked_linked;
-        let order = |position: Position| {
-            let decree = position.decree;
-            let ballot = position.ballot;
-            if are_linked { (ballot, decree) } else { (Ballot::EMPTY, decree) }
-        };
         if reported.decree > asked.decree && !is_linked {
             return Err(Violation::new("PROTO-15", format!("node {node} holds {reported}, asked {asked}")));
         }
-        let is_older = order(reported) < order(facts.acked)
-            || (reported.decree == facts.acked.decree && reported.ballot < facts.acked.ballot);
+
+        // Linked votes are ordered by ballot first, and all others by decree first.
+        let acked = facts.acked;
+        let is_older = if is_linked && facts.acked_linked {
+            (reported.ballot, reported.decree) < (acked.ballot, acked.decree)
+        } else {
+            (reported.decree, reported.ballot) < (acked.decree, acked.ballot)
+        };
         // Votes in flight may reach past the decree at which a later primary has ended their configuration.
         let is_void = facts.acked_linked && facts.acked_in < promise.header.configuration;
         if is_older && !is_void {
             let text = format!("node {node} reports {reported}, it acknowledged {}", facts.acked);
             return Err(Violation::new("PROTO-21", text));
         }
-        facts.spoken = asked.ballot;
+        facts.announced_ballot = asked.ballot;
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Checks that a restarted replica still has every promise and vote that was durable. One that has lost its
 //! disk must instead wait long enough before it votes again.
 
-use super::{Check, Checker, Facts, Pending, Violation};
+use super::{Check, Checker, PendingRecord, ReplicaFacts, Violation};
 use crate::checks::history::value_of;
 use crate::checks::soundness::voters_of;
 use crate::plan::member;
@@ -9,7 +9,7 @@ use rsl_core_protocol::format::Record;
 use rsl_core_protocol::types::{Ballot, Decree, MemberId, Position};
 use rsl_core_protocol::wire::Vote;
 
-impl Facts {
+impl ReplicaFacts {
     /// Whether the replica may rightly start with `accepted`, although that is not its last durable vote.
     ///
     /// With pipelining, a later primary's vote replaces the votes from its decree on. A crash may keep such a
@@ -17,18 +17,48 @@ impl Facts {
     /// checkpoint. A copied checkpoint may supply any vote that is not older, and the replica's own
     /// checkpoint the first of the replaced votes [V7-20] [V7-21].
     fn has_replaced_votes(&self, accepted: &Vote, loaded: Decree) -> bool {
-        let is_own_next_vote =
-            accepted.decree().follows(loaded) && self.kept.contains(&(accepted.decree(), accepted.ballot()));
-        let replaces = |written: Position| {
-            self.kept.last().is_some_and(|(_, ballot)| *ballot < written.ballot)
-                && (written.ballot <= accepted.ballot() || (is_own_next_vote && written.decree == loaded))
-                && written.decree < accepted.decree()
-        };
-        let is_written = |pending: &Pending| {
-            pending.record.position() == accepted.position()
-                || matches!(&pending.record, Record::Vote(vote) if vote.is_linked() && replaces(vote.position()))
-        };
-        accepted.is_linked() && self.pending.iter().any(is_written)
+        if !accepted.is_linked() {
+            return false;
+        }
+        self.pending.iter().any(|PendingRecord { record, .. }| match record {
+            _ if record.position() == accepted.position() => true,
+            Record::Vote(unsynced) => self.allows_vote_of_checkpoint(unsynced, accepted, loaded),
+            Record::Prepare(_) | Record::Decision(_) => false,
+        })
+    }
+
+    /// Whether `unsynced` has replaced durable votes, so that `accepted` may come from the header of the
+    /// checkpoint of `loaded`.
+    fn allows_vote_of_checkpoint(&self, unsynced: &Vote, accepted: &Vote, loaded: Decree) -> bool {
+        let Some((_, durable_ballot)) = self.unreplaced.last() else { return false };
+        let replaces_durable_votes = unsynced.is_linked() && unsynced.ballot() > *durable_ballot;
+        if !replaces_durable_votes || unsynced.decree() >= accepted.decree() {
+            return false;
+        }
+        let fits_copied_checkpoint = accepted.ballot() >= unsynced.ballot();
+        let fits_own_checkpoint = unsynced.decree() == loaded
+            && accepted.decree().follows(loaded)
+            && self.unreplaced.contains(&(accepted.decree(), accepted.ballot()));
+        fits_copied_checkpoint || fits_own_checkpoint
+    }
+
+    /// Records the votes that a start has found as durable. The newest must have the value that it had
+    /// before [PROTO-13].
+    fn keep_recovered_votes(&mut self, node: usize, accepted: &Vote, uncommitted: &[Vote]) -> Check {
+        let position = accepted.position();
+        self.last_appended = position;
+        if position.ballot == Ballot::EMPTY {
+            return Ok(());
+        }
+        let earlier_value = self.values.insert((position.decree, position.ballot), value_of(accepted));
+        if earlier_value.is_some_and(|value| value != value_of(accepted)) {
+            return Err(Violation::new("PROTO-13", format!("node {node} starts with another {position}")));
+        }
+        for vote in uncommitted.iter().chain([accepted]) {
+            self.keep(vote);
+            self.values.insert((vote.decree(), vote.ballot()), value_of(vote));
+        }
+        Ok(())
     }
 }
 
@@ -40,37 +70,29 @@ impl Checker {
         node: usize,
         loaded: Decree,
         accepted: &Vote,
-        unpassed: &[Vote],
+        uncommitted: &[Vote],
         promised: Ballot,
         relearn: Option<Position>,
     ) -> Check {
         let facts = &mut self.facts[node];
-        let may_be_newest = facts.has_replaced_votes(accepted, loaded);
+        let has_replaced_votes = facts.has_replaced_votes(accepted, loaded);
         facts.pending.clear();
         facts.entered = None;
         facts.has_voted = false;
         facts.tokens.clear();
         let position = accepted.position();
-        let configuration = accepted.header().configuration;
         if promised < facts.promised {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
             return Err(Violation::new("PROTO-14", text));
         }
-        // A replica may forget *void* votes, which were in flight past the end of their configuration. Once
-        // an operator's mistake allows several histories, any linked vote of an earlier configuration may be
-        // void.
-        let may_be_void =
-            |vote: &(Decree, Ballot)| facts.linked.get(vote).is_some_and(|number| *number < configuration);
-        while facts.kept.last().is_some_and(|vote| {
-            self.history.is_void(vote.0, vote.1) || (self.is_mixed_up && may_be_void(vote))
-        }) {
-            facts.kept.pop_last();
-        }
-        let newest = facts.kept.last().copied().unwrap_or_default();
+        self.drop_void_votes(node, accepted.header().configuration);
+        let facts = &mut self.facts[node];
+        let newest = facts.unreplaced.last().copied().unwrap_or_default();
         // A vote may be missing if the replica knows that it has to fetch it before it votes
         // again [HARD-374].
-        let missing = relearn.map(|relearn| (relearn.decree, relearn.ballot)).unwrap_or_default();
-        if (position.decree, position.ballot).max(missing) < newest && !may_be_newest {
+        let to_fetch = relearn.map(|relearn| (relearn.decree, relearn.ballot)).unwrap_or_default();
+        let lacks_durable_vote = (position.decree, position.ballot).max(to_fetch) < newest;
+        if lacks_durable_vote && !has_replaced_votes {
             let text = format!("node {node} starts with {position}, durable was {} {}", newest.0, newest.1);
             return Err(Violation::new("PROTO-26", text));
         }
@@ -83,31 +105,33 @@ impl Checker {
         // The next vote of a copied checkpoint may have a lower ballot than the last acknowledged vote. That
         // is safe: the acknowledged vote is chosen and part of the state, so every log that reaches the next
         // vote has it too.
-        if facts.acked_linked && unpassed.is_empty() && position.decree > facts.acked.decree {
+        let is_acked_vote_in_state = uncommitted.is_empty() && position.decree > facts.acked.decree;
+        if facts.acked_linked && is_acked_vote_in_state {
             facts.acked.ballot = facts.acked.ballot.min(position.ballot);
         }
-        // The recovered votes are durable from now on. The newest must have the value that it had before.
-        facts.held = (position, value_of(accepted));
-        if position.ballot != Ballot::EMPTY {
-            let before = facts.values.insert((position.decree, position.ballot), value_of(accepted));
-            if before.is_some_and(|before| before != value_of(accepted)) {
-                return Err(Violation::new(
-                    "PROTO-13",
-                    format!("node {node} starts with another {position}"),
-                ));
+        facts.keep_recovered_votes(node, accepted, uncommitted)
+    }
+
+    /// A replica may forget *void* votes, which were in flight past the end of their configuration. Once an
+    /// operator's mistake allows several histories, any linked vote of an earlier configuration may be void.
+    fn drop_void_votes(&mut self, node: usize, configuration: u32) {
+        let facts = &mut self.facts[node];
+        while let Some(&(decree, ballot)) = facts.unreplaced.last() {
+            let is_of_earlier_configuration =
+                facts.linked.get(&(decree, ballot)).is_some_and(|number| *number < configuration);
+            let may_be_void =
+                self.history.is_void(decree, ballot) || (self.is_mixed_up && is_of_earlier_configuration);
+            if !may_be_void {
+                break;
             }
-            for vote in unpassed.iter().chain([accepted]) {
-                facts.keep(vote);
-                facts.values.insert((vote.decree(), vote.ballot()), value_of(vote));
-            }
+            facts.unreplaced.pop_last();
         }
-        Ok(())
     }
 
     /// Records that a replica with a journal starts as a voter: the journal has restored whatever its logs
     /// had lost.
     pub(crate) fn journal_has_all(&mut self, node: usize) {
-        self.facts[node].forgot_in = 0;
+        self.facts[node].lost_configuration = 0;
     }
 
     /// Records that a replica has received the status of `from`.
@@ -118,27 +142,28 @@ impl Checker {
     /// Checks the first vote of a replica that has forgotten a vote of this configuration. Any other member
     /// may be a primary that still counts the forgotten vote. So the replica must have heard from all voters,
     /// or two more decrees must be chosen [HARD-395].
-    pub(super) fn check_return(&mut self, node: usize, configuration: u32) -> Check {
+    pub(super) fn check_first_vote_after_loss(&mut self, node: usize, configuration: u32) -> Check {
         let facts = &mut self.facts[node];
-        if std::mem::take(&mut facts.forgot_in) != configuration
-            || self.history.last_chosen() > facts.forgot_at.next()
-        {
+        let lost_configuration = std::mem::take(&mut facts.lost_configuration);
+        let are_two_more_chosen = self.history.last_chosen() > facts.chosen_at_loss.next();
+        if lost_configuration != configuration || are_two_more_chosen {
             return Ok(());
         }
-        let members = self.history.configurations().filter(|(number, ..)| *number == configuration);
-        let mut others = members.flat_map(|(.., members)| voters_of(members)).filter(|other| *other != node);
-        others.find(|other| !facts.heard.contains(other)).map_or(Ok(()), |silent| {
-            Err(Violation::new(
-                "HARD-395",
-                format!("node {node} votes again without a word from node {silent}"),
-            ))
-        })
+        let found = self.history.configurations().find(|(number, ..)| *number == configuration);
+        let Some((.., members)) = found else { return Ok(()) };
+        for voter in voters_of(members) {
+            if voter != node && !facts.heard.contains(&voter) {
+                let text = format!("node {node} votes again without a word from node {voter}");
+                return Err(Violation::new("HARD-395", text));
+            }
+        }
+        Ok(())
     }
 
     /// Whether a replica has acknowledged a vote that supersedes all that it has forgotten, and the set has
     /// chosen a decree beyond that too.
     pub(crate) fn has_outgrown_loss(&self, node: usize) -> bool {
-        let Facts { acked, forgot_through, .. } = self.facts[node];
+        let ReplicaFacts { acked, forgot_through, .. } = self.facts[node];
         acked.ballot >= forgot_through.ballot
             && acked.decree.min(self.history.last_chosen()) > forgot_through.decree
     }
@@ -147,17 +172,17 @@ impl Checker {
     /// chosen with its help stays chosen.
     pub(crate) fn lost_disk(&mut self, node: usize) {
         let tokens = std::mem::take(&mut self.facts[node].tokens);
-        let owed = self.history.last_chosen_with(member(node));
-        let forgot_in = self.facts[node].forgot_in.max(self.facts[node].acked_in);
-        let ballot = self.facts[node].spoken.max(self.facts[node].forgot_through.ballot);
+        let helped_choose = self.history.last_chosen_with(member(node));
+        let lost_configuration = self.facts[node].lost_configuration.max(self.facts[node].acked_in);
+        let ballot = self.facts[node].announced_ballot.max(self.facts[node].forgot_through.ballot);
         let forgot_through = Position::new(self.history.last_proposed(), ballot);
-        self.facts[node] = Facts {
+        self.facts[node] = ReplicaFacts {
             tokens,
-            owed,
-            forgot_in,
+            helped_choose,
+            lost_configuration,
             forgot_through,
-            forgot_at: self.history.last_chosen(),
-            ..Facts::default()
+            chosen_at_loss: self.history.last_chosen(),
+            ..ReplicaFacts::default()
         };
         self.history.forgotten(member(node));
     }

@@ -19,9 +19,9 @@ use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, SetId};
 use rsl_core_protocol::wire::Vote;
 
-/// After this much contact a member knows how far another member's log reaches. The next constant is the time
-/// to store that.
+/// After this much contact a member knows how far another member's log reaches.
 const TIME_TO_REPORT: Duration = Duration::from_secs(3);
+/// After this much longer it has stored that, and so still knows it after a restart.
 const TIME_TO_STORE_REPORT: Duration = Duration::from_secs(65);
 /// After this much contact an empty member knows that another member has a history.
 const TIME_TO_MEET_HISTORY: Duration = Duration::from_secs(1);
@@ -30,9 +30,22 @@ const TIME_TO_MEET_HISTORY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Witnesses {
     /// Since when the log has been two committed entries beyond the snapshot.
-    passed_at: Option<Instant>,
-    /// For each such host: since when it has known, and until when it was running.
-    known: BTreeMap<usize, (Instant, Instant)>,
+    outgrown_at: Option<Instant>,
+    /// The witnesses, by host.
+    known: BTreeMap<usize, Witness>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Witness {
+    knows_since: Instant,
+    ran_until: Instant,
+}
+
+impl Witness {
+    /// Whether the witness has run long enough to store what it knows.
+    fn has_stored(&self) -> bool {
+        self.ran_until.since(self.knows_since) >= TIME_TO_STORE_REPORT
+    }
 }
 
 /// What a directory lacks.
@@ -67,7 +80,7 @@ pub(crate) struct Seen {
     pub(super) is_damaged: bool,
     /// A state that the set has acknowledged since that loss. The loss is over once the member has that state
     /// and is ready.
-    awaits: Option<State>,
+    catch_up_target: Option<State>,
     /// When the member first participated in an election since its last loss.
     pub(super) worked_at: Option<Instant>,
     pub(super) started_at: Instant,
@@ -86,12 +99,17 @@ impl Seen {
             configuration: None,
             loss: Some((Loss::EMPTY, Instant(0))),
             is_damaged: false,
-            awaits: None,
+            catch_up_target: None,
             worked_at: None,
             started_at: Instant(0),
             met: BTreeSet::new(),
             has_answered: false,
         }
+    }
+
+    /// Whether the directory is new or wiped, and has not caught up since.
+    pub(super) const fn has_empty_directory(&self) -> bool {
+        matches!(self.loss, Some((Loss::Empty { .. }, _)))
     }
 
     pub(super) const fn position(&self) -> (State, Decree) {
@@ -239,31 +257,30 @@ impl World<'_> {
 
     /// Whether a host has every acknowledged request of the set, and knows its members.
     pub(super) fn is_current(&self, host: usize) -> bool {
-        let has_all = |main: &Branch| self.checker.histories.contains(self.nodes[host].seen.state, main.tip);
-        self.knows_members(host) && self.account.branches.first().is_some_and(has_all)
+        let Some(main) = self.account.branches.first() else { return false };
+        self.knows_members(host) && self.checker.histories.contains(self.nodes[host].seen.state, main.tip)
     }
 
     fn knows_members(&self, host: usize) -> bool {
         let Account { number, members, .. } = &self.account;
-        let own = self.nodes[host].seen.configuration.as_ref();
-        own.is_some_and(|own| own.number > *number || (own.number == *number && own.members == *members))
+        let Some(own) = &self.nodes[host].seen.configuration else { return false };
+        let is_same = own.number == *number && own.members == *members;
+        is_same || own.number > *number
     }
 
     /// Whether the state of a host is in the history of the set, however far behind.
     pub(super) fn follows_set(&self, host: usize) -> bool {
-        self.account
-            .branches
-            .first()
-            .is_none_or(|main| self.checker.histories.fit(self.nodes[host].seen.state, main.tip))
+        let Some(main) = self.account.branches.first() else { return true };
+        self.checker.histories.fit(self.nodes[host].seen.state, main.tip)
     }
 
     /// The witnesses of every snapshot, whether it is still stored or a machine already runs on it.
-    fn all_witnesses(&mut self) -> impl Iterator<Item = &mut Witnesses> {
-        let returned = self.nodes.iter_mut().filter_map(|host| match &mut host.seen.loss {
+    fn witnesses_of_all_snapshots(&mut self) -> impl Iterator<Item = &mut Witnesses> {
+        let in_use = self.nodes.iter_mut().filter_map(|host| match &mut host.seen.loss {
             Some((Loss::Old { witnesses, .. }, _)) => Some(witnesses),
             Some((Loss::Empty { .. } | Loss::Copy | Loss::Identity, _)) | None => None,
         });
-        self.account.snapshots.values_mut().map(|snapshot| &mut snapshot.witnesses).chain(returned)
+        self.account.snapshots.values_mut().map(|snapshot| &mut snapshot.witnesses).chain(in_use)
     }
 
     /// A restarted host is a witness only of what it had stored. While it was down that did not matter, as it
@@ -274,10 +291,8 @@ impl World<'_> {
         if self.has_other_list(host) {
             self.account_for_list(host);
         }
-        for witnesses in self.all_witnesses() {
-            witnesses.known.retain(|witness, (since, until)| {
-                *witness != host || until.since(*since) >= TIME_TO_STORE_REPORT
-            });
+        for witnesses in self.witnesses_of_all_snapshots() {
+            witnesses.known.retain(|other, witness| *other != host || witness.has_stored());
         }
     }
 
@@ -296,7 +311,7 @@ impl World<'_> {
     pub(crate) fn account_for_hidden_loss(&mut self, host: usize) {
         let seen = &self.nodes[host].seen;
         if let Some(own) = seen.configuration.as_ref()
-            && !matches!(seen.loss, Some((Loss::Empty { .. }, _)))
+            && !seen.has_empty_directory()
         {
             let members = Arc::clone(&own.members);
             self.account_for_loss(host, Loss::Old { members, witnesses: Witnesses::default() });
@@ -314,35 +329,34 @@ impl World<'_> {
     pub(super) fn account_for_loss(&mut self, host: usize, loss: Loss) {
         self.account.has_loss = true;
         let id = self.id_of(host);
-        for witnesses in self.all_witnesses() {
+        for witnesses in self.witnesses_of_all_snapshots() {
             witnesses.known.retain(|witness, _| *witness != host);
         }
-        let known = &mut self.nodes[host];
+        let seen = &mut self.nodes[host].seen;
+        seen.catch_up_target = None;
+        seen.worked_at = None;
+        seen.met.clear();
+        if !matches!(loss, Loss::Identity) {
+            seen.state = State::default();
+            seen.executed = Decree::ZERO;
+            seen.accepted = Decree::ZERO;
+            seen.configuration = None;
+            seen.loss = Some((loss, self.now));
+            return;
+        }
+
         // The only voter has nobody to learn the identity from, so it draws a new one. Older copies of its
         // directory are then another set.
-        let is_alone = known
-            .seen
-            .configuration
-            .as_ref()
-            .is_some_and(|own| own.members.has_majority(|voter| voter == id));
-        self.account.is_refounded |= is_alone && matches!(loss, Loss::Identity);
-        known.seen.awaits = None;
-        known.seen.worked_at = None;
-        known.seen.met.clear();
+        let is_only_voter =
+            seen.configuration.as_ref().is_some_and(|own| own.members.has_majority(|voter| voter == id));
+        self.account.is_refounded |= is_only_voter;
+
         // A lost identity file leaves the state as it is, and only worsens an empty or old directory.
-        if !matches!(loss, Loss::Identity) {
-            known.seen.state = State::default();
-            known.seen.executed = Decree::ZERO;
-            known.seen.accepted = Decree::ZERO;
-            known.seen.configuration = None;
-            known.seen.loss = Some((loss, self.now));
-        } else if let Some((Loss::Empty { has_met_history }, _)) = &mut known.seen.loss {
-            *has_met_history = false;
-        } else if let Some((Loss::Old { witnesses, .. }, _)) = &mut known.seen.loss {
+        match &mut seen.loss {
+            Some((Loss::Empty { has_met_history }, _)) => *has_met_history = false,
             // Without its identity file, the directory cannot be compared with what the others remember.
-            witnesses.known.clear();
-        } else {
-            known.seen.loss = Some((loss, self.now));
+            Some((Loss::Old { witnesses, .. }, _)) => witnesses.known.clear(),
+            Some((Loss::Copy | Loss::Identity, _)) | None => seen.loss = Some((loss, self.now)),
         }
     }
 
@@ -375,66 +389,33 @@ impl World<'_> {
         account.branches.clear();
         account.restored_at = self.now;
         self.operators.note_restore();
-        for witnesses in self.all_witnesses() {
+        for witnesses in self.witnesses_of_all_snapshots() {
             witnesses.known.clear();
         }
     }
 
     /// Records what the members have learned from their contacts since the last call.
     pub(super) fn keep_account(&mut self) {
-        let now = self.now;
-        // Once a host's log is beyond its snapshot, each member in contact with it becomes a witness.
         let mut snapshots = std::mem::take(&mut self.account.snapshots);
         for snapshot in snapshots.values_mut() {
-            let host = snapshot.host;
-            let witnesses = &mut snapshot.witnesses;
-            let known = &self.nodes[host];
-            let executed = self.nodes[host].seen.executed;
-            // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long
-            // that is.
-            let has_replaced_tail = snapshot
-                .tail
-                .zip(known.newest_ballot())
-                .is_some_and(|((committed, old), new)| new.id > old.id && executed.0 >= committed.0 + 2);
-            let has_passed =
-                (executed.0 >= snapshot.end.0 + 2 || has_replaced_tail) && known.seen.loss.is_none();
-            witnesses.passed_at = has_passed.then(|| witnesses.passed_at.unwrap_or(now));
-            if witnesses.passed_at.is_some_and(|at| now.since(at) >= TIME_TO_REPORT) {
-                let is_told = |other: &usize| {
-                    self.nodes[*other].seen.loss.is_none() && self.contact(host, *other) >= TIME_TO_REPORT
-                };
-                for other in (0..self.plan.size()).filter(is_told) {
-                    witnesses.known.entry(other).or_insert((now, now));
+            self.add_witnesses(snapshot);
+        }
+        self.account.snapshots = snapshots;
+
+        // A witness that keeps running gains the time to store what it knows.
+        let now = self.now;
+        let is_running: Vec<bool> = self.nodes.iter().map(|host| host.process.is_some()).collect();
+        for witnesses in self.witnesses_of_all_snapshots() {
+            for (host, witness) in &mut witnesses.known {
+                if is_running[*host] {
+                    witness.ran_until = now;
                 }
             }
         }
-        self.account.snapshots = snapshots;
-        // A witness that keeps running gains the time to store what it knows.
-        let running: Vec<bool> = self.nodes.iter().map(|host| host.process.is_some()).collect();
-        for witnesses in self.all_witnesses() {
-            for (_, (_, until)) in witnesses.known.iter_mut().filter(|(witness, _)| running[**witness]) {
-                *until = now;
-            }
-        }
-        // Record whether an old directory could go unnoticed, and which founders have met each other.
-        for host in self.first_set().filter(|host| running[*host]) {
-            if self.could_go_unnoticed(host) {
-                self.account.unnoticed.insert(host);
-            }
-            let has_won =
-                self.nodes[host].process.as_ref().is_some_and(|member| member.node.role() == Role::Primary);
-            if !self.account.unnoticed.is_empty() && has_won && !self.is_current(host) {
-                self.account.misled.insert(host);
-            }
-            let met: Vec<usize> = (0..self.plan.initial)
-                .filter(|other| self.contact(host, *other) >= TIME_TO_MEET_HISTORY)
-                .collect();
-            if host < self.plan.initial && !self.account.relisted.contains(&host) {
-                self.nodes[host]
-                    .seen
-                    .met
-                    .extend(met.into_iter().filter(|other| !self.account.relisted.contains(other)));
-            }
+
+        for host in self.first_set().filter(|host| is_running[*host]) {
+            self.note_unnoticed_directory(host);
+            self.note_founders_met(host);
             self.review_loss(host);
         }
         if self.account.is_restored {
@@ -443,46 +424,120 @@ impl World<'_> {
         self.end_excuses();
     }
 
+    /// Once a host's log is beyond its snapshot, each member in contact with it becomes a witness.
+    fn add_witnesses(&self, snapshot: &mut Snapshot) {
+        let now = self.now;
+        if !self.has_outgrown(snapshot) {
+            snapshot.witnesses.outgrown_at = None;
+            return;
+        }
+        let outgrown_at = *snapshot.witnesses.outgrown_at.get_or_insert(now);
+        if now.since(outgrown_at) < TIME_TO_REPORT {
+            return;
+        }
+        for other in 0..self.plan.size() {
+            let has_report = self.contact(snapshot.host, other) >= TIME_TO_REPORT;
+            if has_report && self.nodes[other].seen.loss.is_none() {
+                snapshot.witnesses.known.entry(other).or_insert(Witness { knows_since: now, ran_until: now });
+            }
+        }
+    }
+
+    /// Whether the host of a snapshot has lost nothing, and has executed two entries that the snapshot lacks.
+    fn has_outgrown(&self, snapshot: &Snapshot) -> bool {
+        let machine = &self.nodes[snapshot.host];
+        if machine.seen.loss.is_some() {
+            return false;
+        }
+        let is_two_beyond = |decree: Decree| machine.seen.executed.0 >= decree.0 + 2;
+        // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long that
+        // is.
+        let has_replaced_tail = match (snapshot.tail, machine.newest_ballot()) {
+            (Some(tail), Some(ballot)) => ballot.id > tail.ballot.id && is_two_beyond(tail.executed),
+            _ => false,
+        };
+        is_two_beyond(snapshot.highest_decree) || has_replaced_tail
+    }
+
+    /// Records that a host's old directory could go unnoticed. From then on, also records each primary that
+    /// lacks acknowledged requests.
+    fn note_unnoticed_directory(&mut self, host: usize) {
+        if self.could_go_unnoticed(host) {
+            self.account.unnoticed.insert(host);
+        }
+        let is_primary = self.process_at(host).is_some_and(|process| process.node.role() == Role::Primary);
+        let is_outdated_primary = is_primary && !self.is_current(host);
+        if !self.account.unnoticed.is_empty() && is_outdated_primary {
+            self.account.misled.insert(host);
+        }
+    }
+
+    /// Records the founders with which a founder is in contact. Those with a wrong list do not count.
+    fn note_founders_met(&mut self, host: usize) {
+        if host >= self.plan.initial || self.account.relisted.contains(&host) {
+            return;
+        }
+        for other in 0..self.plan.initial {
+            if self.contact(host, other) >= TIME_TO_MEET_HISTORY && !self.account.relisted.contains(&other) {
+                self.nodes[host].seen.met.insert(other);
+            }
+        }
+    }
+
     /// Ends a host's loss once it is ready and has a request that was acknowledged after the loss. Until
     /// then, records whether an empty host has met a member with a history.
     fn review_loss(&mut self, host: usize) {
-        let Some((_, since)) = self.nodes[host].seen.loss else { return };
+        let Some((_, lost_at)) = self.nodes[host].seen.loss else { return };
         // The host must reach one fixed state, not the newest, because a secondary may always lag by one
         // decree.
-        let news =
-            self.account.branches.first().filter(|main| main.acknowledged_at > since).map(|main| main.tip);
-        self.nodes[host].seen.awaits = self.nodes[host].seen.awaits.or(news);
-        let known = &self.nodes[host];
-        let has_news =
-            known.seen.awaits.is_some_and(|news| self.checker.histories.contains(known.seen.state, news));
-        let is_member = Some(host) != self.account.twin && self.account.members.contains(self.id_of(host));
-        if has_news
-            && is_member
-            && self.knows_members(host)
-            && self.follows_set(host)
-            && known.is_ready(self.now)
+        if let Some(main) = self.account.branches.first()
+            && main.acknowledged_at > lost_at
         {
+            self.nodes[host].seen.catch_up_target.get_or_insert(main.tip);
+        }
+
+        if self.has_caught_up(host) && self.nodes[host].is_ready(self.now) {
             self.nodes[host].seen.loss = None;
-            return self.trace.note(self.now, &[50, host as u64], || {
+            self.trace.note(self.now, &[50, host as u64], || {
                 format!("node {host} has all that was acknowledged, and is ready")
             });
+            return;
         }
-        // Contact with a history does not count if the member has already founded a set.
-        let has_history = |other: &Node| {
-            let has_learned = known.seen.state != State::default()
-                && self.checker.histories.contains(other.seen.state, known.seen.state);
-            other.seen.loss.is_none() && (known.seen.accepted == Decree::ZERO || has_learned)
-        };
-        let is_in_time = |contact| {
-            contact >= TIME_TO_MEET_HISTORY
-                && known.seen.worked_at.is_none_or(|at| self.now.since(at) < contact)
-        };
-        let meets_history = self.first_set().any(|other| {
-            is_in_time(self.contact(host, other)) && self.is_intact(other) && has_history(&self.nodes[other])
-        });
+
+        let meets_history = self.first_set().any(|other| self.meets_history_at(host, other));
         if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].seen.loss {
             *has_met_history |= meets_history;
         }
+    }
+
+    /// Whether a host is a member, and has reached its `catch_up_target` in the history of the set.
+    fn has_caught_up(&self, host: usize) -> bool {
+        let seen = &self.nodes[host].seen;
+        let Some(target) = seen.catch_up_target else { return false };
+        let has_reached_target = self.checker.histories.contains(seen.state, target);
+        let is_member = !self.account.is_twin(host) && self.account.members.contains(self.id_of(host));
+        let agrees_with_set = self.knows_members(host) && self.follows_set(host);
+        has_reached_target && is_member && agrees_with_set
+    }
+
+    /// Whether an empty host must have learned from `other` that the set has a history.
+    fn meets_history_at(&self, host: usize, other: usize) -> bool {
+        let own = &self.nodes[host].seen;
+        let theirs = &self.nodes[other].seen;
+        let contact = self.contact(host, other);
+        if contact < TIME_TO_MEET_HISTORY {
+            return false;
+        }
+        if !self.is_intact(other) || theirs.loss.is_some() {
+            return false;
+        }
+        // The contact comes too late if the host has already founded a set. An earlier election shows that,
+        // and so do log entries that did not come from the other's history.
+        let precedes_election = own.worked_at.is_none_or(|worked_at| self.now.since(worked_at) < contact);
+        let has_empty_log = own.accepted == Decree::ZERO;
+        let has_their_entries =
+            own.state != State::default() && self.checker.histories.contains(theirs.state, own.state);
+        precedes_election && (has_empty_log || has_their_entries)
     }
 
     /// Records forks that may go unnoticed. A member whose checkpoint is beyond the other's last decree
@@ -497,20 +552,13 @@ impl World<'_> {
             }
             let (ahead, behind) =
                 if one.seen.executed > other.seen.executed { (one, other) } else { (other, one) };
-            let saved = ahead
-                .process
-                .as_ref()
-                .and_then(|member| member.files.current_checkpoint())
-                .unwrap_or_default();
-            let is_short = |first: Decree| {
-                saved > behind.seen.executed
-                    && (behind.seen.executed.0 - first.0) * 4 <= ahead.seen.executed.0 - first.0
-            };
-            self.account.has_short_fork |= self
-                .checker
-                .histories
-                .fork(ahead.seen.position(), behind.seen.position())
-                .is_some_and(is_short);
+            let fork = self.checker.histories.fork(ahead.seen.position(), behind.seen.position());
+            let Some(fork) = fork else { continue };
+            let checkpoint = ahead.process.as_ref().and_then(|process| process.files.current_checkpoint());
+            let compares_sparsely = checkpoint.unwrap_or_default() > behind.seen.executed;
+            let long_branch = ahead.seen.executed.0 - fork.0;
+            let short_branch = behind.seen.executed.0 - fork.0;
+            self.account.has_short_fork |= compares_sparsely && short_branch * 4 <= long_branch;
         }
     }
 

@@ -11,8 +11,10 @@ use crate::checks::excuses::Excuse;
 use crate::world::machine::{Call, StateAt};
 use crate::world::network::End;
 use crate::world::{Check, Event, World};
-use rsl_core_protocol::types::{Decree, MemberSet};
+use rsl_core_protocol::types::{Configuration, Decree, Instant};
 
+/// The index of the set's own history in `Account::branches`.
+const MAIN_BRANCH: usize = 0;
 /// After this much contact with a serving member, a member must have stopped acknowledging requests in its
 /// own fork.
 const FORK_STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,8 +31,11 @@ impl World<'_> {
         let has_answered = &mut self.nodes[host].seen.has_answered;
         match call {
             Call::Answered(_, cookies, _) => *has_answered = cookies.iter().any(|cookie| !cookie.is_none()),
-            Call::Finished(vote, state) if std::mem::take(has_answered) && state.is_some() => {
-                self.acknowledged(host, vote.decree())?;
+            Call::Finished(vote, state) => {
+                let had_answered = std::mem::take(has_answered);
+                if had_answered && state.is_some() {
+                    self.check_acknowledgement(host, vote.decree())?;
+                }
             }
             _ => {}
         }
@@ -38,25 +43,25 @@ impl World<'_> {
     }
 
     /// Checks and records that a host has answered requests of its clients in its present state.
-    fn acknowledged(&mut self, host: usize, decree: Decree) -> Check {
+    fn check_acknowledgement(&mut self, host: usize, decree: Decree) -> Check {
         let set = self.network.addresses.set_of(host);
         let state = self.nodes[host].seen.state;
         let now = self.now;
         self.trace
             .note(now, &[51, host as u64], || format!("node {host} acknowledges {state:?} at {decree}"));
-        let identity = self.nodes[host].set_identity();
-        if let Some(identity) =
-            identity.filter(|identity| !self.account.identities.iter().any(|known| known.contains(identity)))
+        if let Some(identity) = self.nodes[host].set_identity()
+            && !self.account.identities.iter().any(|of_set| of_set.contains(&identity))
         {
             self.account.identities[set].push(identity);
         }
-        let Some(own) = self.nodes[host].seen.configuration.clone() else {
+        let Some(configuration) = self.nodes[host].seen.configuration.clone() else {
             return Ok(());
         };
         if set != 0 {
             return Ok(());
         }
-        // Find or begin the branch of the history that has this state. Branch 0 is the set's own.
+
+        // Find or begin the branch of the history that has this state.
         let fits = |branch: &Branch| self.checker.histories.fit(state, branch.tip);
         let index = match self.account.branches.iter().position(fits) {
             Some(index) => index,
@@ -66,41 +71,48 @@ impl World<'_> {
         if self.checker.histories.contains(state, branch.tip) {
             *branch = Branch { tip: state, acknowledged_at: now };
         }
-        // Follow the set into a later configuration. A wrong list of founders does not count as one.
-        let is_new = own.number > self.account.number
-            && (own.number > 1 || own.members == self.account.members || self.account.is_restored);
-        if index == 0 && is_new {
-            self.account.is_refounded |= self.account.is_restored && self.could_found(host);
-            self.enter(own.number, own.initial_decree, &own.members);
-        }
-        if index == 0 {
-            let has_voted = |host: &usize| self.nodes[*host].seen.accepted > self.account.begins;
-            self.account.voters = self.first_set().filter(has_voted).collect();
-        }
-        if index == 0 && (Some(host) == self.account.twin || own.members != self.account.members) {
-            // A twin or a host with another list has acknowledged first, so the fork will show at a member
-            // that has lost nothing.
-            self.account.is_refounded |= self.could_found(host);
-            let cause =
-                if self.could_found(host) { Some(Excuse::BlindFounders) } else { self.excuse_for_copy(host) };
-            self.account.cause_of_fork = self.account.cause_of_fork.or(cause);
+        if index == MAIN_BRANCH {
+            self.follow_main_branch(host, &configuration);
         }
         self.check_own_history(host, index)
     }
 
+    /// Updates the account after `host` has acknowledged a request in the set's own history.
+    fn follow_main_branch(&mut self, host: usize, configuration: &Configuration) {
+        // A wrong list of founders does not count as a later configuration.
+        let has_wrong_list = configuration.number <= 1
+            && configuration.members != self.account.members
+            && !self.account.is_restored;
+        if configuration.number > self.account.number && !has_wrong_list {
+            self.account.is_refounded |= self.account.is_restored && self.could_found(host);
+            self.enter_configuration(configuration);
+        }
+
+        let has_voted = |host: &usize| self.nodes[*host].seen.accepted > self.account.begins;
+        self.account.voters = self.first_set().filter(has_voted).collect();
+
+        if self.account.is_twin(host) || configuration.members != self.account.members {
+            // A twin or a host with another list has acknowledged first, so the fork will show at a member
+            // that has lost nothing.
+            let could_found = self.could_found(host);
+            self.account.is_refounded |= could_found;
+            let cause = if could_found { Some(Excuse::BlindFounders) } else { self.excuse_for_copy(host) };
+            self.account.cause_of_fork = self.account.cause_of_fork.or(cause);
+        }
+    }
+
     /// Records that the set serves with a new configuration. The operator stops most of the removed members.
-    fn enter(&mut self, number: u32, begins: Decree, members: &Arc<MemberSet>) {
-        let earlier = std::mem::replace(&mut self.account.members, Arc::clone(members));
-        self.account.number = number;
-        self.account.begins = begins;
+    fn enter_configuration(&mut self, configuration: &Configuration) {
+        let earlier = std::mem::replace(&mut self.account.members, Arc::clone(&configuration.members));
+        self.account.number = configuration.number;
+        self.account.begins = configuration.initial_decree;
+        if self.account.is_restored || !self.is_mixed_up() {
+            return;
+        }
         for host in 0..self.plan.size() {
             let id = self.id_of(host);
-            if earlier.contains(id)
-                && !members.contains(id)
-                && !self.account.is_restored
-                && self.is_mixed_up()
-                && self.rng.chance(700)
-            {
+            let is_removed = earlier.contains(id) && !configuration.members.contains(id);
+            if is_removed && self.rng.chance(700) {
                 self.after(Duration::ZERO, Event::Retire(host));
             }
         }
@@ -110,9 +122,7 @@ impl World<'_> {
     /// undetectable fault excuses it.
     fn begin_branch(&mut self, host: usize, decree: Decree) -> Result<usize, Violation> {
         if let Some(main) = self.account.branches.first() {
-            let has_main =
-                |other: &usize| self.checker.histories.contains(self.nodes[*other].seen.state, main.tip);
-            let rival = self.first_set().filter(has_main).find(|other| self.nodes[*other].admits_requests());
+            let rival = self.first_set().find(|other| self.serves(*other, main));
             let text =
                 format!("node {host} acknowledges {decree} in a history that lacks acknowledged requests");
             let violation = match rival {
@@ -140,21 +150,16 @@ impl World<'_> {
     }
 
     /// Checks that two histories do not both continue once their members are in contact. `host` has just
-    /// acknowledged a request in the branch `index`.
-    fn check_own_history(&mut self, host: usize, index: usize) -> Check {
-        let lately = self.plan.load * 4;
-        let others = self.account.branches.iter().enumerate().filter(|(other, _)| *other != index);
-        for (_, branch) in others.filter(|(_, branch)| self.now.since(branch.acknowledged_at) < lately) {
-            let has_reached = |other: &usize| {
-                let is_long = |since: Option<&_>| {
-                    since.is_some_and(|since| self.now.since(*since) >= FORK_STOP_TIMEOUT)
-                };
-                self.nodes[*other].admits_requests()
-                    && self.checker.histories.contains(self.nodes[*other].seen.state, branch.tip)
-                    && is_long(self.account.contacts.get(&(*other, host)))
-                    && is_long(self.account.forked.get(&(host.min(*other), host.max(*other))))
-            };
-            if let Some(other) = self.first_set().find(has_reached) {
+    /// acknowledged a request in `own_branch`.
+    fn check_own_history(&mut self, host: usize, own_branch: usize) -> Check {
+        for (index, branch) in self.account.branches.iter().enumerate() {
+            let is_growing = self.now.since(branch.acknowledged_at) < self.plan.load * 4;
+            if index == own_branch || !is_growing {
+                continue;
+            }
+            let is_rival =
+                |other: &usize| self.serves(*other, branch) && self.must_know_of_fork(host, *other);
+            if let Some(other) = self.first_set().find(is_rival) {
                 let text = format!(
                     "node {host} acknowledges a history of its own, though node {other} serves and has reached it"
                 );
@@ -165,20 +170,36 @@ impl World<'_> {
         Ok(())
     }
 
+    /// Whether a host admits requests, and has all acknowledged requests of this branch.
+    fn serves(&self, host: usize, branch: &Branch) -> bool {
+        let machine = &self.nodes[host];
+        machine.admits_requests() && self.checker.histories.contains(machine.seen.state, branch.tip)
+    }
+
+    /// Whether `other` has been connected to `host`, and their states have differed, for `FORK_STOP_TIMEOUT`.
+    fn must_know_of_fork(&self, host: usize, other: usize) -> bool {
+        let connected_at = self.account.contacts.get(&(other, host));
+        let forked_at = self.account.forked.get(&(host.min(other), host.max(other)));
+        let is_long_ago = |time: &Instant| self.now.since(*time) >= FORK_STOP_TIMEOUT;
+        connected_at.is_some_and(is_long_ago) && forked_at.is_some_and(is_long_ago)
+    }
+
     /// Whether two hosts belong to different sets, because one was founded in a way that nobody could
     /// prevent.
     fn are_two_sets(&self, one: usize, other: usize) -> bool {
-        let set = |host: usize| self.nodes[host].set_identity();
-        set(one) != set(other)
-            && (self.account.is_refounded || self.could_found(one) || self.could_found(other))
+        if self.nodes[one].set_identity() == self.nodes[other].set_identity() {
+            return false;
+        }
+        self.account.is_refounded || self.could_found(one) || self.could_found(other)
     }
 
     /// Checks that two members with forked states are not both ready after `FORK_DETECTION_TIMEOUT` of
     /// contact.
     pub(super) fn compare_members(&mut self) -> Check {
-        let earlier = std::mem::take(&mut self.account.forked);
+        let forked_before = std::mem::take(&mut self.account.forked);
         for &(from, to) in self.account.contacts.keys() {
-            let pair @ (one, other) = (from.min(to), from.max(to));
+            let one = from.min(to);
+            let other = from.max(to);
             let hosts = [&self.nodes[one], &self.nodes[other]];
             let fork = self.checker.histories.fork(hosts[0].seen.position(), hosts[1].seen.position());
             let Some(decree) = fork else { continue };
@@ -192,8 +213,8 @@ impl World<'_> {
                 }
                 continue;
             }
-            let since = earlier.get(&pair).copied().unwrap_or(self.now);
-            self.account.forked.insert(pair, since);
+            let since = forked_before.get(&(one, other)).copied().unwrap_or(self.now);
+            self.account.forked.insert((one, other), since);
             if self.now.since(since) >= FORK_DETECTION_TIMEOUT && are_ready() {
                 if !self.account.has_short_fork {
                     let text =

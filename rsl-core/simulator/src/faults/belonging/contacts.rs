@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use crate::world::World;
 use crate::world::network::End;
-use crate::world::{Conditions, World};
 
 impl World<'_> {
     /// Records that a replica has greeted the process on another machine. A closed connection does not end
@@ -28,13 +28,18 @@ impl World<'_> {
 
     /// Whether a fault may keep this machine from handling or storing what it is told in time.
     fn is_hindered(&self, node: usize) -> bool {
-        let known = &self.nodes[node];
-        let Conditions {
-            slow_disk, full_disk, slow_execution, hung_disk, hung_execution, gate_closed, ..
-        } = known.conditions;
-        let frozen_until = known.process.as_ref().map(|process| process.frozen_until);
-        let ends = [slow_disk, full_disk, slow_execution, hung_disk, hung_execution, gate_closed];
-        known.conditions.broken.is_some() || ends.into_iter().chain(frozen_until).any(|end| end > self.now)
+        let conditions = &self.nodes[node].conditions;
+        let fault_ends = [
+            conditions.slow_disk,
+            conditions.full_disk,
+            conditions.slow_execution,
+            conditions.hung_disk,
+            conditions.hung_execution,
+            conditions.gate_closed,
+        ];
+        let has_fault = conditions.broken.is_some() || fault_ends.iter().any(|until| *until > self.now);
+        let is_frozen = self.process_at(node).is_some_and(|process| process.frozen_until > self.now);
+        has_fault || is_frozen
     }
 
     /// Ends the contacts with machines that are no peers any more. A contact that a fault disturbs begins
@@ -42,11 +47,12 @@ impl World<'_> {
     pub(super) fn review_contacts(&mut self) {
         let mut contacts = std::mem::take(&mut self.account.contacts);
         contacts.retain(|&(from, to), since| {
-            let Some(end) = self.end(from).filter(|end| self.peer_at(*end, to).is_some()) else {
+            let Some(end) = self.end(from) else { return false };
+            if self.peer_at(end, to).is_none() {
                 return false;
-            };
-            if !self.network.is_reliable(end, to, self.now) || self.is_hindered(from) || self.is_hindered(to)
-            {
+            }
+            let is_either_hindered = self.is_hindered(from) || self.is_hindered(to);
+            if is_either_hindered || !self.network.is_reliable(end, to, self.now) {
                 *since = self.now;
             }
             true

@@ -14,13 +14,13 @@ use rsl_core_protocol::wire::{Vote, checksum};
 /// How the requests of the clients of a second set begin.
 pub(crate) const SECOND_SET_REQUEST: &str = "second ";
 
-/// A place in the tree.
+/// A state, as its index in the tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct State(usize);
 
 #[derive(Debug)]
 struct Entry {
-    before: State,
+    parent: State,
     depth: usize,
     /// The decree that has led to this state.
     decree: Decree,
@@ -41,7 +41,7 @@ pub(crate) struct Histories {
 
 impl Histories {
     pub(crate) fn new() -> Histories {
-        let empty = Entry { before: State(0), depth: 0, decree: Decree::ZERO, sets: [false; 2] };
+        let empty = Entry { parent: State(0), depth: 0, decree: Decree::ZERO, sets: [false; 2] };
         Histories {
             entries: vec![empty],
             by_digest: BTreeMap::new(),
@@ -63,22 +63,14 @@ impl Histories {
     pub(crate) fn called(&mut self, node: usize, call: &Call) -> Check {
         let state = match call {
             Call::Finished(vote, Some((decree, digest))) if *decree == vote.decree() => {
-                let is_of = |client: &str| {
-                    let begins = |request: &[u8]| request.starts_with(client.as_bytes());
-                    vote.request_slices().any(|request| begins(request) || begins(payload_of(request)))
-                };
-                let known = self.entries.len();
-                let state = self.after(
-                    self.state_of(node),
-                    *decree,
-                    *digest,
-                    ["request ", SECOND_SET_REQUEST].map(is_of),
-                );
-                // A state that `after` has just added has the next free index.
-                if state.0 == known {
-                    self.add_requests(vote, state)?;
+                match self.find(*digest) {
+                    Some(state) => state,
+                    None => {
+                        let state = self.add_state(self.state_of(node), vote, *digest);
+                        self.add_requests(vote, state)?;
+                        state
+                    }
                 }
-                state
             }
             Call::Loaded(state) | Call::Finished(_, Some(state)) => self.state_with(node, *state)?,
             _ => return Ok(()),
@@ -116,17 +108,21 @@ impl Histories {
         if count == 0 { Some(State(0)) } else { self.by_digest.get(&[count, hash]).copied() }
     }
 
-    /// Finds the state with this digest, or adds it as a child of `before`. `sets` says which sets had
-    /// requests in the decree.
-    fn after(&mut self, before: State, decree: Decree, digest: [u64; 4], sets: [bool; 2]) -> State {
-        self.find(digest).unwrap_or_else(|| {
-            let earlier = &self.entries[before.0];
-            let state = State(self.entries.len());
-            let sets = [0, 1].map(|set| sets[set] || earlier.sets[set]);
-            self.entries.push(Entry { before, depth: earlier.depth + 1, decree, sets });
-            self.by_digest.insert([digest[0], digest[1]], state);
-            state
-        })
+    /// Adds the state with this digest, to which `vote` has led from `parent`.
+    fn add_state(&mut self, parent: State, vote: &Vote, digest: [u64; 4]) -> State {
+        let has_request = |prefix: &str| {
+            let has_prefix = |bytes: &[u8]| bytes.starts_with(prefix.as_bytes());
+            vote.request_slices().any(|request| has_prefix(request) || has_prefix(payload_of(request)))
+        };
+        let [had_first, had_second] = self.entries[parent.0].sets;
+        let sets = [had_first || has_request("request "), had_second || has_request(SECOND_SET_REQUEST)];
+        let depth = self.entries[parent.0].depth + 1;
+
+        let state = State(self.entries.len());
+        self.entries.push(Entry { parent, depth, decree: vote.decree(), sets });
+        let [count, hash, ..] = digest;
+        self.by_digest.insert([count, hash], state);
+        state
     }
 
     pub(super) fn has_requests_of(&self, state: State, set: usize) -> bool {
@@ -136,7 +132,7 @@ impl Histories {
     /// Whether `state` has all requests of `earlier`.
     pub(super) fn contains(&self, mut state: State, earlier: State) -> bool {
         while self.entries[state.0].depth > self.entries[earlier.0].depth {
-            state = self.entries[state.0].before;
+            state = self.entries[state.0].parent;
         }
         state == earlier
     }
@@ -150,8 +146,8 @@ impl Histories {
     /// executed decree.
     pub(super) fn fork(
         &self,
-        (mut one, end): (State, Decree),
-        (mut other, other_end): (State, Decree),
+        (mut one, one_executed): (State, Decree),
+        (mut other, other_executed): (State, Decree),
     ) -> Option<Decree> {
         // Walk up to the common ancestor, and find the lowest decree on the way.
         let mut first = Decree(u64::MAX);
@@ -159,9 +155,9 @@ impl Histories {
             let deeper =
                 if self.entries[one.0].depth > self.entries[other.0].depth { &mut one } else { &mut other };
             first = first.min(self.entries[deeper.0].decree);
-            *deeper = self.entries[deeper.0].before;
+            *deeper = self.entries[deeper.0].parent;
         }
         // A process that has not executed that decree yet only lags.
-        (first <= end.min(other_end)).then_some(first)
+        (first <= one_executed.min(other_executed)).then_some(first)
     }
 }

@@ -3,7 +3,6 @@
 
 use std::net::Ipv4Addr;
 
-use super::account::Loss;
 use crate::checks::checker::Violation;
 use crate::plan::{member, node, node_of};
 use crate::world::{Check, World};
@@ -16,12 +15,11 @@ impl World<'_> {
         if !self.nodes[host].is_used {
             return Ok(false);
         }
-        let first = node(host).ip;
-        let [.., last] = first.octets();
-        self.restart_at(
-            host,
-            if self.network.addresses.of(host).ip == first { Ipv4Addr::new(10, 0, 3, last) } else { first },
-        )?;
+        let original = node(host).ip;
+        let [.., last_octet] = original.octets();
+        let alternative = Ipv4Addr::new(10, 0, 3, last_octet);
+        let is_at_original = self.network.addresses.of(host).ip == original;
+        self.restart_at(host, if is_at_original { alternative } else { original })?;
         Ok(true)
     }
 
@@ -33,17 +31,18 @@ impl World<'_> {
 
     /// Tells the set the address of a machine, or of the twin that has its id.
     pub(super) fn state_address(&mut self, host: usize, is_of_twin: bool) -> bool {
-        let Some(machine) = (if is_of_twin { self.account.twin } else { Some(host) }) else { return false };
+        let machine = if is_of_twin { self.account.twin } else { Some(host) };
+        let Some(machine) = machine else { return false };
         let moved = self.network.addresses.of(machine).clone();
         let mut nodes = self.account.members.nodes.clone();
         // The operator states either the whole list, or only the move.
-        let known = nodes.iter_mut().find(|known| known.id == moved.id).filter(|_| self.rng.chance(400));
-        let edit = match known {
-            Some(known) => {
-                *known = moved;
-                Edit::Set(nodes)
-            }
-            None => Edit::Move(moved),
+        let edit = if let Some(entry) = nodes.iter_mut().find(|entry| entry.id == moved.id)
+            && self.rng.chance(400)
+        {
+            *entry = moved;
+            Edit::Set(nodes)
+        } else {
+            Edit::Move(moved)
         };
         self.state_wish(edit, None);
         true
@@ -51,30 +50,33 @@ impl World<'_> {
 
     /// Whether this machine has taken the id of a member without its directory.
     pub(crate) fn is_empty_twin(&self, machine: usize) -> bool {
-        Some(machine) == self.account.twin
-            && matches!(self.nodes[machine].seen.loss, Some((Loss::Empty { .. }, _)))
+        self.account.is_twin(machine) && self.nodes[machine].seen.has_empty_directory()
     }
 
     /// Whether a machine runs where this entry expects it.
     pub(super) fn is_at(&self, entry: &Node) -> bool {
-        node_of(entry.id)
-            .filter(|host| *host < self.plan.size())
-            .is_some_and(|host| self.network.addresses.of(host).ip == entry.ip)
+        let Some(host) = node_of(entry.id) else { return false };
+        host < self.plan.size() && self.network.addresses.of(host).ip == entry.ip
     }
 
     /// After the slips, the operator puts each machine at the address that the primary wants for it, or else
     /// that the set has last used.
     pub(super) fn follow_addresses(&mut self) -> Check {
-        let primary = self.primary().and_then(|host| self.nodes[host].process.as_ref());
-        let state = primary.map(|process| process.node.wanted(process.clock.shows(self.now)));
-        let (wanted, present) = state.map(|state| (state.wanted, state.members)).unzip();
-        let lists = [wanted.flatten(), present, Some((*self.account.members).clone())];
-        for host in (0..self.plan.size()).filter(|host| self.nodes[*host].is_used).collect::<Vec<_>>() {
-            let entry = lists.iter().flatten().find_map(|list| list.get(member(host)));
-            // Skip the addresses of a twin, which has 10.0.2.1 or another port.
-            if let Some(entry) = entry.filter(|entry| {
-                !self.is_at(entry) && entry.ip.octets()[2] != 2 && entry.rsl_port == node(host).rsl_port
-            }) {
+        // The lists of members, in the order in which the operator trusts them.
+        let mut lists = Vec::new();
+        if let Some(primary) = self.primary().and_then(|host| self.process_at(host)) {
+            let state = primary.node.wanted(primary.clock.shows(self.now));
+            lists.extend(state.wanted);
+            lists.push(state.members);
+        }
+        lists.push((*self.account.members).clone());
+
+        let used_hosts: Vec<usize> = (0..self.plan.size()).filter(|host| self.nodes[*host].is_used).collect();
+        for host in used_hosts {
+            let Some(entry) = lists.iter().find_map(|list| list.get(member(host))) else { continue };
+            // A twin has 10.0.2.1, or another port.
+            let is_address_of_twin = entry.ip.octets()[2] == 2 || entry.rsl_port != node(host).rsl_port;
+            if !is_address_of_twin && !self.is_at(entry) {
                 self.restart_at(host, entry.ip)?;
             }
         }
@@ -84,23 +86,26 @@ impl World<'_> {
     /// What an unfinished membership change waits for, if it has no good reason to wait: all wanted members
     /// run with sound or new directories, and none serves another history.
     pub(super) fn overdue_wish(&self, primary: usize) -> Option<String> {
-        let process = self.nodes[primary].process.as_ref()?;
+        let process = self.process_at(primary)?;
         let state = process.node.wanted(process.clock.shows(self.now));
-        let is_well = |entry: &Node| {
-            node_of(entry.id).filter(|_| self.is_at(entry)).is_some_and(|host| {
-                let known = &self.nodes[host];
-                known.process.is_some()
-                    && !known.has_stopped()
-                    && !known.has_suffered
-                    && !self.account.relisted.contains(&host)
-                    && self.follows_set(host)
-            })
-        };
-        let is_clean =
-            !self.account.has_loss && self.account.twin.is_none() && self.account.second_set.is_none();
-        state
-            .wanted
-            .filter(|wanted| is_clean && wanted.nodes.iter().all(is_well))
-            .map(|_| format!("{:?}", state.obstacle))
+        let wanted = state.wanted?;
+        let has_strangers = self.account.twin.is_some() || self.account.second_set.is_some();
+        if self.account.has_loss || has_strangers {
+            return None;
+        }
+        let could_finish = wanted.nodes.iter().all(|entry| self.could_join(entry));
+        could_finish.then(|| format!("{:?}", state.obstacle))
+    }
+
+    /// Whether the member of this entry runs at its address, and nothing has happened that may keep it out.
+    fn could_join(&self, entry: &Node) -> bool {
+        let Some(host) = node_of(entry.id) else { return false };
+        if !self.is_at(entry) {
+            return false;
+        }
+        let machine = &self.nodes[host];
+        let is_running = machine.process.is_some() && !machine.has_stopped();
+        let is_untouched = !machine.has_suffered && !self.account.relisted.contains(&host);
+        is_running && is_untouched && self.follows_set(host)
     }
 }

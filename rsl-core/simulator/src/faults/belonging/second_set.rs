@@ -18,7 +18,7 @@ use rsl_core_protocol::types::{MemberSet, Node};
 
 /// A member waits five election delays for its listed members before it accepts another's invitation. Its
 /// clock may be fast, so the check demands only four.
-const MIN_DELAYS_FOR_LIST: u32 = 4;
+const MIN_DELAYS_BEFORE_INVITATION: u32 = 4;
 /// After this much contact a listed member has answered.
 const TIME_TO_ANSWER: Duration = Duration::from_secs(2);
 
@@ -58,8 +58,8 @@ impl World<'_> {
         });
         for place in &list.nodes {
             let host = self.add_machine(place.clone(), 1, Some(Arc::clone(&list)));
-            let boots = self.rng.millis(0, 1_500);
-            self.after(boots, Event::Start(host));
+            let boot_time = self.rng.millis(0, 1_500);
+            self.after(boot_time, Event::Start(host));
         }
         true
     }
@@ -88,13 +88,14 @@ impl World<'_> {
     pub(super) fn take_over(&mut self) -> bool {
         // Sets without an identity cannot be told apart, so both must have served, which gives each an
         // identity.
-        let have_served = self.account.identities.iter().all(|known| !known.is_empty());
-        let can_happen = have_served && !self.network.addresses.is_joined;
-        let Some(second) = self.account.second_set.clone() else { return false };
-        if !can_happen {
+        let have_served = self.account.identities.iter().all(|of_set| !of_set.is_empty());
+        if !have_served || self.network.addresses.is_joined {
             return false;
         }
-        second.victims.iter().for_each(|victim| _ = self.stop_machine(*victim));
+        let Some(second) = self.account.second_set.clone() else { return false };
+        for &victim in &second.victims {
+            self.stop_machine(victim);
+        }
         self.network.addresses.is_joined = true;
         for host in (second.first..).take(second.victims.len()) {
             self.announce_start(host);
@@ -121,64 +122,75 @@ impl World<'_> {
     /// has to serve without those members. Any other second set stops.
     pub(super) fn settle_second_set(&mut self) {
         let Some(second) = self.account.second_set.clone() else { return };
-        let ends = if self.network.addresses.is_joined && self.nodes[second.first].is_used {
+        let keeps_addresses = self.network.addresses.is_joined && self.nodes[second.first].is_used;
+        let retired = if keeps_addresses {
             second.victims
         } else {
             (second.first..self.nodes.len())
                 .filter(|host| self.network.addresses.set_of(*host) == 1)
                 .collect()
         };
-        ends.into_iter().for_each(|host| _ = self.retire(host));
+        for host in retired {
+            self.retire(host);
+        }
     }
 
     /// Whether a second set connects to this machine's address. Without a list, the member could not know
     /// which set is its own.
     pub(crate) fn is_contested(&self, host: usize) -> bool {
-        let has_victim = |(_, fault): &(_, Fault)| matches!(fault, Fault::Step(Step::SecondSet { victims, .. }) if victims.contains(&host));
-        !self.is_healed() && self.plan.faults.iter().any(has_victim)
+        let takes_address = |fault: &Fault| match fault {
+            Fault::Step(Step::SecondSet { victims, .. }) => victims.contains(&host),
+            _ => false,
+        };
+        !self.is_healed() && self.plan.faults.iter().any(|(_, fault)| takes_address(fault))
     }
 
     /// Whether a member that has lost its identity could not tell the second set from its own.
     fn may_be_misled(&self, host: usize) -> bool {
-        let known = &self.nodes[host];
-        let Some(second) = self
-            .account
-            .second_set
-            .as_ref()
-            .filter(|second| second.has_same_ids && known.seen.loss.is_some())
-        else {
+        let seen = &self.nodes[host].seen;
+        let Some(second) = &self.account.second_set else { return false };
+        if !second.has_same_ids || seen.loss.is_none() {
             return false;
-        };
+        }
         // In a set of two, it has nobody to ask but the stranger at the address of its peer.
-        let has_one_peer = known.seen.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2);
-        // The member may accept an invitation only if no intact member of its list has answered (*claimed*
-        // it) in time.
-        let should_wait =
-            self.now.since(known.seen.started_at) < self.plan.quickest_delay() * MIN_DELAYS_FOR_LIST;
-        let could_claim = |other: usize| {
-            other != host
-                && self.nodes[other].seen.loss.is_none()
-                && self.account.members.contains(member(other))
-                && (should_wait || self.contact(host, other) >= TIME_TO_ANSWER)
-        };
-        let is_claimed = self.account.members.contains(member(host))
-            && known.list.iter().flat_map(|list| nodes_of(list)).any(could_claim);
-        has_one_peer || (second.invites && second.victims.contains(&host) && !is_claimed)
+        if seen.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2) {
+            return true;
+        }
+        let is_invited = second.invites && second.victims.contains(&host);
+        is_invited && !self.is_claimed_by_own_set(host)
+    }
+
+    /// Whether an intact member of the host's list has answered it, or still has time to. The host must not
+    /// accept the invitation of another set then.
+    fn is_claimed_by_own_set(&self, host: usize) -> bool {
+        let machine = &self.nodes[host];
+        let is_member = |host: usize| self.account.members.contains(member(host));
+        let Some(list) = &machine.list else { return false };
+        if !is_member(host) {
+            return false;
+        }
+        let uptime = self.now.since(machine.seen.started_at);
+        let must_still_wait = uptime < self.plan.quickest_delay() * MIN_DELAYS_BEFORE_INVITATION;
+        nodes_of(list).into_iter().filter(|other| *other != host).any(|other| {
+            let is_intact_member = self.nodes[other].seen.loss.is_none() && is_member(other);
+            let has_answered = self.contact(host, other) >= TIME_TO_ANSWER;
+            is_intact_member && (must_still_wait || has_answered)
+        })
     }
 
     /// Checks that a member has neither requests nor the identity of the other set.
     pub(crate) fn check_set(&mut self, host: usize) -> Check {
-        let known = &self.nodes[host];
-        let other = 1 - self.network.addresses.set_of(host);
-        let has_identity =
-            known.set_identity().is_some_and(|own| self.account.identities[other].contains(&own));
-        if has_identity && self.may_be_misled(host) {
+        let machine = &self.nodes[host];
+        let other_set = 1 - self.network.addresses.set_of(host);
+        let has_foreign_identity =
+            machine.set_identity().is_some_and(|own| self.account.identities[other_set].contains(&own));
+        if has_foreign_identity && self.may_be_misled(host) {
             self.excuse(Excuse::OtherSet, "foreign identity");
             self.phase = Phase::Done;
             Ok(())
-        } else if self.checker.histories.has_requests_of(known.seen.state, other) {
+        } else if self.checker.histories.has_requests_of(machine.seen.state, other_set) {
             Err(Violation::new("foreign data", format!("node {host} has applied requests of the other set")))
-        } else if has_identity {
+        } else if has_foreign_identity {
             Err(Violation::new(
                 "foreign identity",
                 format!("node {host} has taken the identity of the other set"),

@@ -20,13 +20,12 @@ pub(super) struct Snapshot {
     /// The files that are still to be copied, and the pause after each.
     pending: Vec<PathBuf>,
     pause: Option<Duration>,
-    /// The highest decree that the copy may hold, and the members when the copying began. `members` is `None`
-    /// for an empty directory.
-    pub(super) end: Decree,
+    /// The highest decree that the copy may hold.
+    pub(super) highest_decree: Decree,
+    /// The members when the copying began. `None` for an empty directory.
     members: Option<Arc<MemberSet>>,
-    /// The last executed decree and the ballot of the newest vote, if the snapshot is of one moment of a
-    /// running member.
-    pub(super) tail: Option<(Decree, Ballot)>,
+    /// `Some` if the snapshot is of one moment of a running member.
+    pub(super) tail: Option<UncommittedTail>,
     /// The files may not fit each other, because they were damaged or were copied one at a time.
     is_damaged: bool,
     /// How the machine was started at that time.
@@ -36,39 +35,44 @@ pub(super) struct Snapshot {
     pub(super) witnesses: Witnesses,
 }
 
+/// The end of a log: the votes after `executed`, the newest of which has `ballot`.
+#[derive(Clone, Copy)]
+pub(super) struct UncommittedTail {
+    pub(super) executed: Decree,
+    pub(super) ballot: Ballot,
+}
+
 impl World<'_> {
     /// Begins the snapshot `number`. With a `pause`, it copies one file at a time while the machine runs.
     /// Otherwise it copies the whole disk at once.
     pub(super) fn take_snapshot(&mut self, host: usize, number: usize, pause: Option<Duration>) {
-        let known = &self.nodes[host];
+        let machine = &self.nodes[host];
         // Only a copy of the whole disk keeps the record of its damage.
-        let pause = if known.disk.has_been_harmed() { None } else { pause };
+        let pause = if machine.disk.has_been_harmed() { None } else { pause };
         let (disk, mut pending) = if pause.is_some() {
-            (SimDisk::with_directory(Path::new(DIRECTORY)), known.disk.paths())
+            (SimDisk::with_directory(Path::new(DIRECTORY)), machine.disk.paths())
         } else {
-            (known.disk.image(), Vec::new())
+            (machine.disk.image(), Vec::new())
         };
-        disk.state().directories.extend(known.disk.state().directories.iter().cloned());
+        disk.state().directories.extend(machine.disk.state().directories.iter().cloned());
         // A tool copies in the order of the directory, which may be any.
         pending.sort_by_cached_key(|_| self.rng.bits());
-        let is_empty = matches!(known.seen.loss, Some((Loss::Empty { .. }, _)));
-        let configuration = if is_empty { None } else { known.seen.configuration.as_ref() };
+        let seen = &machine.seen;
+        let configuration = if seen.has_empty_directory() { None } else { seen.configuration.as_ref() };
+        let ballot = if pause.is_none() { machine.newest_ballot() } else { None };
         let snapshot = Snapshot {
             host,
             disk,
-            store: known.store.duplicate(),
-            has_lost_store: known.has_lost_store,
+            store: machine.store.duplicate(),
+            has_lost_store: machine.has_lost_store,
             pending,
             pause,
-            end: known.seen.accepted,
+            highest_decree: machine.seen.accepted,
             members: configuration.map(|own| Arc::clone(&own.members)),
-            tail: known
-                .newest_ballot()
-                .filter(|_| pause.is_none())
-                .map(|ballot| (known.seen.executed, ballot)),
-            is_damaged: pause.is_some() || known.has_damaged_directory(),
-            list: known.list.clone(),
-            was_used: known.is_used,
+            tail: ballot.map(|ballot| UncommittedTail { executed: seen.executed, ballot }),
+            is_damaged: pause.is_some() || machine.has_damaged_directory(),
+            list: machine.list.clone(),
+            was_used: machine.is_used,
             witnesses: Witnesses::default(),
         };
         self.account.snapshots.insert(number, snapshot);
@@ -79,15 +83,15 @@ impl World<'_> {
     pub(crate) fn copy_file(&mut self, number: usize) {
         let Some(snapshot) = self.account.snapshots.get_mut(&number) else { return };
         let (Some(path), Some(pause)) = (snapshot.pending.pop(), snapshot.pause) else { return };
-        let known = &self.nodes[snapshot.host];
-        if known.disk.has_been_harmed() {
+        let machine = &self.nodes[snapshot.host];
+        if machine.disk.has_been_harmed() {
             // The tool meets damage, and copies the whole disk instead.
-            snapshot.disk = known.disk.image();
+            snapshot.disk = machine.disk.image();
             snapshot.pending.clear();
-        } else if let Some(bytes) = known.disk.get(&path) {
+        } else if let Some(bytes) = machine.disk.get(&path) {
             snapshot.disk.put(&path, &bytes);
         }
-        snapshot.end = snapshot.end.max(known.seen.accepted);
+        snapshot.highest_decree = snapshot.highest_decree.max(machine.seen.accepted);
         snapshot.witnesses = Witnesses::default();
         self.after(pause, Event::CopyFile(number));
     }
@@ -100,12 +104,12 @@ impl World<'_> {
         let Some(snapshot) = self.account.snapshots.remove(&number) else { return false };
         let Snapshot { host, members, witnesses, .. } = snapshot;
         self.stop_machine(host);
-        let known = &mut self.nodes[host];
-        known.disk = snapshot.disk;
-        known.list = snapshot.list;
-        known.store = snapshot.store;
-        known.has_lost_store = snapshot.has_lost_store;
-        known.slips.forget_directory();
+        let machine = &mut self.nodes[host];
+        machine.disk = snapshot.disk;
+        machine.list = snapshot.list;
+        machine.store = snapshot.store;
+        machine.has_lost_store = snapshot.has_lost_store;
+        machine.slips.forget_directory();
         self.note_loss(host, crate::world::disk::Loss::Disk);
         self.nodes[host].seen.is_damaged = snapshot.is_damaged;
         self.account_for_loss(host, members.map_or(Loss::EMPTY, |members| Loss::Old { members, witnesses }));

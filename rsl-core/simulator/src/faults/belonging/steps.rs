@@ -25,7 +25,7 @@ fn names_its_members(disk: &SimDisk) -> bool {
 
 impl World<'_> {
     pub(crate) fn take_step(&mut self, step: &Step) -> Check {
-        if self.is_healed() || !self.inject(step)? {
+        if self.is_healed() || !self.perform_operator_step(step)? {
             self.trace.note(self.now, &[48], || format!("{step:?} is left out"));
             self.skip();
         }
@@ -50,7 +50,7 @@ impl World<'_> {
     }
 
     /// Performs a step. Returns false if it cannot apply.
-    fn inject(&mut self, step: &Step) -> Result<bool, Violation> {
+    fn perform_operator_step(&mut self, step: &Step) -> Result<bool, Violation> {
         if !step.is_ordinary() {
             self.mix_up();
         }
@@ -151,7 +151,11 @@ impl World<'_> {
         }
         let mut members = nodes_of(&status.state_members);
         members.retain(|host| Some(*host) != remove);
-        members.extend(add.filter(|host| !members.contains(host)));
+        if let Some(host) = add
+            && !members.contains(&host)
+        {
+            members.push(host);
+        }
         if !members.is_empty() {
             self.reconfigure(Some(members));
         }
@@ -173,7 +177,7 @@ impl World<'_> {
     /// directory is empty, or a copy of that member's.
     fn start_twin(&mut self, of: usize, has_same_ip: bool, has_copy: bool) -> Result<bool, Violation> {
         let mut list = MemberSet::clone(&self.account.members);
-        let Some(own) = list.nodes.iter_mut().find(|known| known.id == member(of)) else { return Ok(false) };
+        let Some(own) = list.nodes.iter_mut().find(|entry| entry.id == member(of)) else { return Ok(false) };
         if self.account.twin.is_some() || !self.nodes[of].is_used {
             return Ok(false);
         }
@@ -245,18 +249,17 @@ impl World<'_> {
     /// Handles a refused start in a run that is mixed up. The operator reacts as the slip or the damage
     /// requires, and any other refusal is a violation.
     pub(crate) fn explain_refusal(&mut self, host: usize, text: String) -> Check {
-        if self.account.twin == Some(host) {
+        let is_damaged = self.nodes[host].has_damaged_directory();
+        // A directory that has voted with a wrong list may insist on it.
+        let had_wrong_list =
+            self.account.relisted.contains(&host) || self.account.died_with_list.contains(&host);
+        if self.account.is_twin(host) {
             self.retire(host);
         } else if self.has_other_list(host) {
             // The step that corrects the list starts the machine again.
             self.excuse(Excuse::WrongList, "refused start");
             self.stop_machine(host);
-        } else if self.nodes[host].has_damaged_directory()
-            || self.account.relisted.contains(&host)
-            || self.account.died_with_list.contains(&host)
-        {
-            // A directory that has voted with a wrong list may insist on it.
-            let is_damaged = self.nodes[host].has_damaged_directory();
+        } else if is_damaged || had_wrong_list {
             self.excuse(if is_damaged { Excuse::BrokenFiles } else { Excuse::WrongList }, "refused start");
             self.wipe_machine(host, false);
             self.nodes[host].is_stopped = false;
@@ -270,7 +273,8 @@ impl World<'_> {
     pub(super) fn wipe_machine(&mut self, host: usize, is_listed: bool) {
         self.stop_machine(host);
         self.wipe(host);
-        self.nodes[host].list = (is_listed || self.is_contested(host)).then(|| self.plan.members());
+        let gets_list = is_listed || self.is_contested(host);
+        self.nodes[host].list = gets_list.then(|| self.plan.members());
     }
 
     /// Stops a machine and gives it a copy of a sound directory, whose identity file names the other member.
@@ -283,11 +287,11 @@ impl World<'_> {
         let store = source.store.duplicate();
         let has_lost_store = source.has_lost_store;
         self.wipe_machine(host, !names_its_members(&disk));
-        let known = &mut self.nodes[host];
-        known.disk = disk;
-        known.store = store;
-        known.has_lost_store = has_lost_store;
-        known.seen.loss = Some((Loss::Identity, self.now));
+        let machine = &mut self.nodes[host];
+        machine.disk = disk;
+        machine.store = store;
+        machine.has_lost_store = has_lost_store;
+        machine.seen.loss = Some((Loss::Identity, self.now));
         true
     }
 
@@ -305,20 +309,22 @@ impl World<'_> {
     fn damage_identity(&mut self, host: usize, is_listed: bool) -> bool {
         self.stop_machine(host);
         let is_contested = self.is_contested(host);
-        let known = &mut self.nodes[host];
-        let Some(path) = known.disk.paths().into_iter().find(|path| path.ends_with(IDENTITY_FILE)) else {
+        let machine = &mut self.nodes[host];
+        let Some(path) = machine.disk.paths().into_iter().find(|path| path.ends_with(IDENTITY_FILE)) else {
             return false;
         };
-        let Some(mut bytes) = known.disk.get(&path).filter(|bytes| !bytes.is_empty()) else { return false };
+        let Some(mut bytes) = machine.disk.get(&path).filter(|bytes| !bytes.is_empty()) else { return false };
         for byte in bytes.iter_mut() {
             *byte ^= 0x55;
         }
-        known.disk.put(&path, &bytes);
-        let needs_list = !names_its_members(&known.disk);
-        known.list = known.list.take().filter(|_| is_listed || needs_list || is_contested);
-        known.soundness = Soundness::Lost;
-        known.has_suffered = true;
-        known.written = Written::default();
+        machine.disk.put(&path, &bytes);
+        let needs_list = is_contested || !names_its_members(&machine.disk);
+        if !is_listed && !needs_list {
+            machine.list = None;
+        }
+        machine.soundness = Soundness::Lost;
+        machine.has_suffered = true;
+        machine.written = Written::default();
         self.counts.harmed += 1;
         self.account_for_loss(host, Loss::Identity);
         true

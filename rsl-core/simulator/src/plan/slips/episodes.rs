@@ -8,7 +8,7 @@ use crate::rng::Rng;
 use crate::world::disk::Crash;
 
 /// Draws the steps of episodes before the run, so without knowing what the members will have done by then.
-pub(super) struct Author {
+pub(super) struct EpisodeBuilder {
     pub(super) rng: Rng,
     /// The unit of time in which the pauses between steps are given.
     pub(super) unit: Duration,
@@ -23,37 +23,37 @@ pub(super) struct Author {
     pub(super) faults: Vec<(Duration, Fault)>,
 }
 
-impl Author {
-    pub(super) fn units(&mut self, least: u32, most: u32) -> Duration {
-        self.rng.between(self.unit * least, self.unit * most)
+impl EpisodeBuilder {
+    pub(super) fn units(&mut self, min_units: u32, max_units: u32) -> Duration {
+        self.rng.between(self.unit * min_units, self.unit * max_units)
     }
 
-    /// Adds a step between `least` and `most` time units after the previous one.
-    fn then(&mut self, least: u32, most: u32, step: Step) {
-        self.then_fault(least, most, Fault::Step(step));
+    /// Adds a step, after a random pause since the previous one.
+    fn then(&mut self, min_units: u32, max_units: u32, step: Step) {
+        self.then_fault(min_units, max_units, Fault::Step(step));
     }
 
-    fn then_fault(&mut self, least: u32, most: u32, fault: Fault) {
-        let pause = self.units(least, most);
+    fn then_fault(&mut self, min_units: u32, max_units: u32, fault: Fault) {
+        let pause = self.units(min_units, max_units);
         self.at += pause;
         self.faults.push((self.at, fault));
     }
 
-    fn kill_primary(&mut self, least: u32, most: u32, down: Duration) {
+    fn kill_primary(&mut self, min_units: u32, max_units: u32, down: Duration) {
         let node = self.founder();
         let crash = self.rng.pick(&[Crash::Kill, Crash::Kill, Crash::Power]);
         self.then_fault(
-            least,
-            most,
+            min_units,
+            max_units,
             Fault::AtPrimary(Box::new(Fault::Crash { node, crash, fuse: None, down })),
         );
     }
 
     /// Cuts a machine off, and mostly breaks its connections too.
-    fn isolate(&mut self, most: u32, node: usize, lasts: Duration) {
+    fn isolate(&mut self, max_units: u32, node: usize, lasts: Duration) {
         self.then_fault(
             0,
-            most,
+            max_units,
             Fault::Isolate { node, inbound: true, outbound: true, stop: Stop::Lose, lasts },
         );
         if self.rng.chance(700) {
@@ -158,9 +158,9 @@ impl Author {
     fn newcomers(&mut self) {
         let new: Vec<usize> =
             (self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1, 1, 2])).collect();
-        let certain = self.founder();
+        let always_listed = self.founder();
         let old: Vec<usize> =
-            (0..self.founders).filter(|host| *host == certain || self.rng.chance(300)).collect();
+            (0..self.founders).filter(|host| *host == always_listed || self.rng.chance(300)).collect();
         for &host in &new {
             self.then(0, 1, Step::Newcomer { host, list: [&old[..], &new].concat() });
         }
@@ -168,9 +168,11 @@ impl Author {
             for host in &old {
                 self.then(0, 5, Step::Stop(*host));
             }
-            for &host in if self.rng.chance(500) { &new[..] } else { &[] } {
-                self.then(0, 1, Step::Stop(host));
-                self.then(0, 1, Step::Start(host));
+            if self.rng.chance(500) {
+                for &host in &new {
+                    self.then(0, 1, Step::Stop(host));
+                    self.then(0, 1, Step::Start(host));
+                }
             }
             for host in &old {
                 self.then(1, 8, Step::Start(*host));
@@ -208,10 +210,10 @@ impl Author {
             for spare in self.first_spare..=self.first_spare + self.rng.pick(&[0, 1, 1]) {
                 self.change(Some(spare), None);
             }
-            for other in
-                (0..if self.rng.chance(500) { self.founders } else { 0 }).filter(|other| *other != host)
-            {
-                self.change(None, Some(other));
+            if self.rng.chance(500) {
+                for other in (0..self.founders).filter(|other| *other != host) {
+                    self.change(None, Some(other));
+                }
             }
         }
         let longest = self.rng.pick(&[4, 15, 15, 80]);
@@ -220,10 +222,10 @@ impl Author {
         self.return_on(host, number, 500);
     }
 
-    /// Puts a snapshot back. With `risk` per 1000, requests have just been acknowledged that only the primary
+    /// Puts a snapshot back. With the given risk, requests have just been acknowledged that only the primary
     /// has besides that member.
-    fn return_on(&mut self, host: usize, number: usize, risk: u64) {
-        if self.rng.chance(risk) {
+    fn return_on(&mut self, host: usize, number: usize, risk_per_mille: u64) {
+        if self.rng.chance(risk_per_mille) {
             // While a member is isolated, new requests depend on the acknowledgements of the directory that
             // is about to be put back.
             let host = self.founder();
@@ -266,16 +268,16 @@ impl Author {
             self.then(0, 0, Step::Stop(late));
         }
         self.at += lasts;
-        let away: Vec<usize> =
+        let stopped: Vec<usize> =
             (0..self.founders).filter(|host| ![late, wiped].contains(host) && self.rng.chance(900)).collect();
-        for host in &away {
+        for host in &stopped {
             self.then(0, 0, Step::Stop(*host));
         }
         self.then(0, 0, Step::Wipe { host: wiped, is_listed: true });
         for host in [late, wiped] {
             self.then(0, 1, Step::Start(host));
         }
-        for host in &away {
+        for host in &stopped {
             self.then(2, 10, Step::Start(*host));
         }
     }
@@ -302,9 +304,11 @@ impl Author {
         let hosts = (self.first_spare..self.first_spare + SPARES).collect::<Vec<_>>();
         let lasts = self.units(8, 25);
         let share = self.rng.pick(&[0, 500, 1000]);
-        for (from, to) in hosts.iter().flat_map(|from| hosts.iter().map(move |to| (*from, *to))) {
-            if from != to && self.rng.chance(share) {
-                self.then_fault(0, 0, Fault::Block { from, to, stop: Stop::Lose, lasts });
+        for &from in &hosts {
+            for &to in &hosts {
+                if from != to && self.rng.chance(share) {
+                    self.then_fault(0, 0, Fault::Block { from, to, stop: Stop::Lose, lasts });
+                }
             }
         }
         self.then(0, 8, Step::ReplaceAll(hosts));
@@ -332,11 +336,11 @@ impl Author {
     fn restore(&mut self) {
         let first = self.snapshots;
         let hosts = self.first_spare + SPARES;
-        let apart = self.rng.pick(&[0, 2, 6, 6]);
+        let max_gap = self.rng.pick(&[0, 2, 6, 6]);
         self.snapshots += hosts;
         for host in 0..hosts {
             if host < self.founders {
-                let pause = self.units(0, apart);
+                let pause = self.units(0, max_gap);
                 self.at += pause;
                 if self.rng.chance(if host + 1 == self.founders { 600 } else { 100 }) {
                     self.checkpoint_at_rest();
@@ -350,9 +354,9 @@ impl Author {
             // The machine with the newest snapshot often starts late, because the others can then contradict
             // its history.
             let is_late = self.rng.chance(if host + 1 == self.founders { 700 } else { 150 });
-            let boots = restored + self.units(0, if is_late { 25 } else { 1 });
-            self.faults.push((boots, Fault::Step(Step::Start(host))));
-            self.at = self.at.max(boots);
+            let starts_at = restored + self.units(0, if is_late { 25 } else { 1 });
+            self.faults.push((starts_at, Fault::Step(Step::Start(host))));
+            self.at = self.at.max(starts_at);
         }
         if self.rng.chance(500) {
             let down = self.units(2, 10);

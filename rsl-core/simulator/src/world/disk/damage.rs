@@ -75,7 +75,7 @@ fn put_page(content: &mut Content, offset: usize, page: &[u8]) {
 }
 
 /// Every record but the last. A misdirected write is detectable only in a vote that another vote follows.
-fn records(content: &Content, file: usize) -> Vec<Target> {
+fn record_targets(content: &Content, file: usize) -> Vec<Target> {
     let mut targets = Vec::new();
     let mut last_vote = None;
     let Ok(mut scanner) = LogScanner::new(&content.durable[..]) else { return targets };
@@ -98,12 +98,40 @@ fn records(content: &Content, file: usize) -> Vec<Target> {
 }
 
 /// The blocks of a checkpoint, which have checksums from version 4 on.
-fn body(content: &Content, file: usize) -> Option<Target> {
+fn checkpoint_target(content: &Content, file: usize) -> Option<Target> {
     let version = u16::from_le_bytes(*content.durable.first_chunk()?);
     let header = u32::from_le_bytes(*content.durable.get(2..)?.first_chunk()?);
     let offset = usize::try_from(header).ok()?;
     let length = content.durable.len().checked_sub(offset).filter(|length| *length > 0)?;
     (version >= 4).then_some(Target { file, offset, length, vote: None })
+}
+
+/// The ranges that this harm may hit, in files without unsynced changes.
+fn targets_of(harm: Harm, state: &State, may_hit: impl Fn(FileName) -> bool) -> Vec<Target> {
+    let mut targets = Vec::new();
+    for (path, &file) in &state.durable_names {
+        let content = &state.files[file];
+        if content.durable != content.live {
+            continue;
+        }
+        let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        let first_bytes =
+            |length: usize| Target { file, offset: 0, length: length.min(content.durable.len()), vote: None };
+        match (harm, FileName::parse(&name).filter(|name| may_hit(*name))) {
+            (Harm::SmallFile, _) if name.ends_with(".dat") => targets.push(first_bytes(usize::MAX)),
+            (Harm::Journal, _) if path.starts_with(JOURNAL) => targets.push(first_bytes(16)),
+            (Harm::Flip | Harm::Zero | Harm::Misdirected, Some(FileName::Log(_))) => {
+                targets.extend(record_targets(content, file));
+            }
+            (Harm::Flip, Some(FileName::Checkpoint(_))) => targets.extend(checkpoint_target(content, file)),
+            _ => {}
+        }
+    }
+    targets.retain(|target| target.length > 0);
+    if harm == Harm::Misdirected {
+        targets.retain(|target| target.vote.is_some());
+    }
+    targets
 }
 
 /// Whether a file has a name, and is not set aside.
@@ -143,31 +171,7 @@ impl SimDisk {
         rng: &mut Rng,
     ) -> Option<String> {
         let state = &mut *self.state();
-        let mut targets = Vec::new();
-        // Collect the ranges that this harm may hit, in files without unsynced changes.
-        for (path, &file) in &state.durable_names {
-            let content = &state.files[file];
-            if content.durable != content.live {
-                continue;
-            }
-            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-            let start = |length: usize| Target {
-                file,
-                offset: 0,
-                length: length.min(content.durable.len()),
-                vote: None,
-            };
-            match FileName::parse(&name).filter(|name| may_hit(*name)) {
-                _ if harm == Harm::SmallFile => {
-                    targets.extend(name.ends_with(".dat").then(|| start(usize::MAX)))
-                }
-                _ if harm == Harm::Journal => targets.extend(path.starts_with(JOURNAL).then(|| start(16))),
-                Some(FileName::Log(_)) => targets.extend(records(content, file)),
-                Some(FileName::Checkpoint(_)) if harm == Harm::Flip => targets.extend(body(content, file)),
-                _ => {}
-            }
-        }
-        targets.retain(|target| target.length > 0 && (harm != Harm::Misdirected || target.vote.is_some()));
+        let targets = targets_of(harm, state, may_hit);
         // Draw one place, and its wrong bytes.
         let target = targets.get(rng.index(targets.len()))?;
         let at = target.offset + rng.index(target.length);
@@ -187,7 +191,10 @@ impl SimDisk {
                     let page = state.files[other.file].durable.get(other.offset..other.offset + PAGE_SIZE)?;
                     // Another vote for the same decree would look like a superseded vote, so no reader could
                     // detect it.
-                    (other.vote != target.vote).then(|| page.to_vec())?
+                    if other.vote == target.vote {
+                        return None;
+                    }
+                    page.to_vec()
                 };
                 (offset, good, bad)
             }
@@ -258,11 +265,12 @@ impl SimDisk {
         self.has_bad_page(|state, file| last_in_log(state, file) >= Some(decree))
     }
 
-    fn has_bad_page(&self, counts: impl Fn(&State, usize) -> bool) -> bool {
+    fn has_bad_page(&self, is_relevant: impl Fn(&State, usize) -> bool) -> bool {
         let state = self.state();
         self.condition.lock().wounds.iter().any(|wound| match wound {
             Wound::Page { file, offset, bad, .. } => {
-                counts(&state, *file) && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
+                is_relevant(&state, *file)
+                    && state.files[*file].live.get(*offset..offset + bad.len()) == Some(bad)
             }
             Wound::Holes { .. } => false,
         })

@@ -27,9 +27,11 @@ impl SimDisk {
     /// Renames the member directory, or detaches its volume, which leaves an empty directory. The next start
     /// gets the right path.
     pub(crate) fn move_away(&self, is_unmounted: bool) {
-        let left = MemDisk::with_directory(Path::new(""));
-        left.state().directories.extend(is_unmounted.then(|| DIRECTORY.into()));
-        self.condition.lock().stand_in.get_or_insert(left);
+        let stand_in = MemDisk::with_directory(Path::new(""));
+        if is_unmounted {
+            stand_in.state().directories.insert(DIRECTORY.into());
+        }
+        self.condition.lock().stand_in.get_or_insert(stand_in);
     }
 
     fn is_moved(&self) -> bool {
@@ -38,51 +40,51 @@ impl SimDisk {
 
     /// Whether something was created where the member directory used to be.
     pub(crate) fn is_written_elsewhere(&self) -> bool {
-        self.condition.lock().stand_in.as_ref().is_some_and(|left| left.changes() > 0)
+        self.condition.lock().stand_in.as_ref().is_some_and(|stand_in| stand_in.changes() > 0)
     }
 }
 
 impl ByPath {
-    fn at(&self, path: &Path) -> Arc<dyn Disk> {
-        match self.0.condition.lock().stand_in.clone().filter(|_| path.starts_with(DIRECTORY)) {
-            Some(left) => Arc::new(left),
-            None => Arc::new(self.0.clone()),
+    fn disk_at(&self, path: &Path) -> Arc<dyn Disk> {
+        match self.0.condition.lock().stand_in.clone() {
+            Some(stand_in) if path.starts_with(DIRECTORY) => Arc::new(stand_in),
+            _ => Arc::new(self.0.clone()),
         }
     }
 }
 
 impl Disk for ByPath {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        self.at(path).open(path, mode)
+        self.disk_at(path).open(path, mode)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.at(from).rename(from, to)
+        self.disk_at(from).rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.at(path).remove(path)
+        self.disk_at(path).remove(path)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
-        self.at(directory).list(directory)
+        self.disk_at(directory).list(directory)
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
-        self.at(directory).create_dir(directory)
+        self.disk_at(directory).create_dir(directory)
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        self.at(directory).sync_dir(directory)
+        self.disk_at(directory).sync_dir(directory)
     }
 
     fn free_space(&self, directory: &Path) -> io::Result<u64> {
-        self.at(directory).free_space(directory)
+        self.disk_at(directory).free_space(directory)
     }
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
         let disk = (directory.starts_with(DIRECTORY) && !self.0.is_moved()).then(|| self.0.clone());
-        Ok(Box::new(Lock { _lock: self.at(directory).lock(directory)?, disk }))
+        Ok(Box::new(Lock { _lock: self.disk_at(directory).lock(directory)?, disk }))
     }
 
     fn hold(&self, _: &Path) -> Option<Arc<dyn Disk>> {

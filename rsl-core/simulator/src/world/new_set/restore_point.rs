@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::{Source, fails};
+use super::{Source, violation};
 use crate::world::World;
 use crate::world::machine::Machine;
 use crate::world::process::DIRECTORY;
@@ -20,7 +20,7 @@ use rsl_core_storage::tools::{ChosenEnd, Until, journal_problem, read_chosen};
 use rsl_core_storage::{CheckpointReader, Listing, SaveAnswer};
 
 fn violated(text: impl std::fmt::Display) -> NoSet {
-    NoSet::Violation(fails(text))
+    NoSet::Violation(violation(text))
 }
 
 fn execute(machine: &Machine, vote: &Vote) {
@@ -37,7 +37,8 @@ impl World<'_> {
         station: &mut Workstation,
         members: &MemberSet,
     ) -> Result<Option<Source>, NoSet> {
-        let [saver, node] = [(); 2].map(|()| station.rng.index(self.nodes.len()));
+        let saver = station.rng.index(self.nodes.len());
+        let node = station.rng.index(self.nodes.len());
         if self.was_restored(saver) || self.was_restored(node) {
             return Ok(None);
         }
@@ -73,7 +74,7 @@ impl World<'_> {
             if before.is_empty() {
                 return Ok(None);
             }
-            let machine = self.reference(None)?;
+            let machine = self.reference_application(None)?;
             let mut state = Vec::new();
             for vote in before.iter() {
                 execute(&machine, vote);
@@ -97,14 +98,16 @@ impl World<'_> {
         let mut votes = Vec::new();
         let end =
             read_chosen(&station.disk, dir, after, Decree(u64::MAX), &mut |vote| votes.push(vote.clone()));
-        let is_chosen = |vote: &Vote| self.checker.history.said_chosen(vote.position());
-        let proved = votes.iter().try_for_each(is_chosen);
-        proved.map_err(|wrong| violated(format_args!("a tool takes a vote that is not chosen: {wrong}")))?;
+        for vote in &votes {
+            if let Err(wrong) = self.checker.history.said_chosen(vote.position()) {
+                return Err(violated(format_args!("a tool takes a vote that is not chosen: {wrong}")));
+            }
+        }
         Ok((votes, end))
     }
 
     /// An application outside any set, with a saved state or an empty one.
-    fn reference(&self, state: Option<&mut CheckpointReader>) -> Result<Machine, NoSet> {
+    fn reference_application(&self, state: Option<&mut CheckpointReader>) -> Result<Machine, NoSet> {
         let machine = Machine::new(&self.plan, &Store::default(), &Build::newest(&self.plan), Instant(0));
         let is_loaded = machine.load(state.map(|state| (state, Path::new(BACKUP_PATH))));
         is_loaded.then_some(machine).ok_or_else(|| refused("the application cannot load the backup"))
@@ -122,39 +125,35 @@ impl World<'_> {
         if votes.is_empty() {
             return Ok(None);
         }
-        let machine = self.reference(Some(
+        let machine = self.reference_application(Some(
             &mut CheckpointReader::open(&*station.disk, Path::new(BACKUP_PATH)).map_err(violated)?,
         ))?;
         // Most decrees have one request or none, so the draw favours decrees with several requests.
-        let fewest = station.rng.pick(&[0, 2, 2]);
-        let places: Vec<usize> =
-            (0..votes.len()).filter(|place| votes[*place].request_count() >= fewest).collect();
-        // The number of votes that lie wholly before the cut.
-        let mut whole = places.get(station.rng.index(places.len())).copied().unwrap_or(votes.len() / 2);
+        let min_requests = station.rng.pick(&[0, 2, 2]);
+        let candidates: Vec<usize> =
+            (0..votes.len()).filter(|place| votes[*place].request_count() >= min_requests).collect();
+        let mut votes_before_cut =
+            candidates.get(station.rng.index(candidates.len())).copied().unwrap_or(votes.len() / 2);
         let is_readable = end.problem.is_none() && journal_problem(&*station.disk, dir).is_none();
         if is_readable && station.rng.chance(150) {
-            whole = votes.len();
+            votes_before_cut = votes.len();
         }
-        for vote in &votes[..whole] {
+        for vote in &votes[..votes_before_cut] {
             execute(&machine, vote);
         }
         // Only a `Replicated` can be cut inside a vote, or at a time.
-        let until = match (votes.get(whole), machine.service()) {
+        let until = match (votes.get(votes_before_cut), machine.service()) {
             (None, _) => Until::End,
             (Some(vote), None) => Until::Position(CommandPosition { decree: vote.decree(), index: 0 }),
             (Some(vote), Some(_)) => {
                 let mut state = Vec::new();
                 machine.save(&mut state);
-                cut_in(
-                    vote,
-                    Time((TIMEKEEPING.of_state)(&mut &state[..]).unwrap_or_default()),
-                    &machine,
-                    station,
-                )
+                let time = Time((TIMEKEEPING.of_state)(&mut &state[..]).unwrap_or_default());
+                cut_in(vote, time, &machine, station)
             }
         };
         station.restore_until(dir, until, TIMEKEEPING, &members.nodes)?;
-        let proved = Decree(backup.0 + whole as u64).min(self.checker.history.last_executed());
+        let proved = Decree(backup.0 + votes_before_cut as u64).min(self.checker.history.last_executed());
         Ok(Some(Source { proved, node: None, digest: machine.view().map(|(_, digest)| digest) }))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Source, fails};
+use super::{Source, violation};
 use crate::checks::checker::Violation;
 use crate::checks::history::History;
 use crate::checks::soundness::Soundness;
@@ -48,7 +48,9 @@ impl Inheritance {
             Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
                 let old = usize::try_from(decree.0).ok().and_then(|decree| self.states.get(decree));
                 if let Some(old) = old.filter(|old| **old != Some(*digest)) {
-                    return Err(fails(format!("the state after {decree} is {digest:?} instead of {old:?}")));
+                    return Err(violation(format!(
+                        "the state after {decree} is {digest:?} instead of {old:?}"
+                    )));
                 }
             }
             Call::Notified(Notification::PrimaryRecovered) => _ = self.primary.get_or_insert(node),
@@ -109,17 +111,17 @@ impl<'a> World<'a> {
         world.checker.inherit(Inheritance::new(&self.checker.history, source.proved));
         for (member, store) in members.nodes.iter().zip(stores) {
             let node = world.add_machine(member.clone(), 0, Some(members.clone()));
-            let known = &mut world.nodes[node];
-            known.disk = SimDisk::with_directory(Path::new(DIRECTORY));
-            known.disk.copy_from(&station.files, &directory_of(member), Path::new(DIRECTORY));
-            known.store = store;
-            known.build = Build::newest(&plan);
-            known.soundness = Soundness::Sound;
+            let machine = &mut world.nodes[node];
+            machine.disk = SimDisk::with_directory(Path::new(DIRECTORY));
+            machine.disk.copy_from(&station.files, &directory_of(member), Path::new(DIRECTORY));
+            machine.store = store;
+            machine.build = Build::newest(&plan);
+            machine.soundness = Soundness::Sound;
             // A start may refuse the store only after a restore from a backup, or if the source was damaged.
             // The operator then empties the store.
-            known.has_suffered = source.node.is_none_or(|source| self.may_be_refused(source));
+            machine.has_suffered = source.node.is_none_or(|source| self.may_be_refused(source));
             // The store of the source may be too old for its directory.
-            known.has_lost_store = source.node.is_some();
+            machine.has_lost_store = source.node.is_some();
             world.after(Duration::ZERO, Event::Start(node));
         }
         world
@@ -129,7 +131,7 @@ impl<'a> World<'a> {
     fn step_of_new_set(&mut self) -> Check {
         self.step()?;
         // A member that has copied a checkpoint restarts in order to load it.
-        if self.counts.crashes > self.counts.reloads { Err(fails("a new member stops")) } else { Ok(()) }
+        if self.counts.crashes > self.counts.reloads { Err(violation("a new member stops")) } else { Ok(()) }
     }
 
     /// Runs a new set until it has a primary, which must have the history up to `source.proved`. Returns
@@ -145,7 +147,7 @@ impl<'a> World<'a> {
                 return if source.node.is_some() {
                     Ok(false)
                 } else {
-                    Err(fails("a new member has no state"))
+                    Err(violation("a new member has no state"))
                 };
             }
             let primary = self.checker.inheritance.as_ref().and_then(|inheritance| inheritance.primary);
@@ -158,73 +160,91 @@ impl<'a> World<'a> {
             let reached = executed.next().max(primary.node.status().passed);
             let mut states = self.processes().filter_map(|process| process.machine.view());
             if let Some((stored, _)) = states.find(|(at, _)| *at > reached) {
-                return Err(fails(format!(
+                return Err(violation(format!(
                     "it serves with {executed}, and a member has a state of {stored}"
                 )));
             } else if executed < proved {
-                return Err(fails(format!(
+                return Err(violation(format!(
                     "it serves with {executed}, and its source had executed {proved}"
                 )));
             }
             return Ok(true);
         }
-        Err(fails(format!("it elects no primary: {}", self.describe_nodes())))
+        Err(violation(format!("it elects no primary: {}", self.describe_nodes())))
     }
 
     /// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that
     /// the others never see. That member must stop within seconds of executing it, and the others must stay
     /// ready [V7-47].
     pub(super) fn make_differ(&mut self, request: &[u8]) -> Check {
-        let mut odd = 0;
         let until = self.now + self.plan.patience();
-        // The decree whose vote is forged, and the time at which all members had executed it.
-        let mut forged = None;
+        let mut victim = 0;
+        let mut forged_decree = None;
+        // When all members had executed that decree.
         let mut executed_at = None;
         while self.now < until {
             self.step_of_new_set()?;
-            let is_candidate = |process: &Process| process.node.role() == Role::Preparing;
-            if forged.is_some() && executed_at.is_none() && self.processes().any(is_candidate) {
-                // The election may choose the forged vote for all members, or replace it.
-                return Ok(());
-            }
-            // The first primary may lose an election, and its successor gets no votes.
-            if forged.is_none() {
-                odd =
-                    self.processes().position(|process| process.node.role() != Role::Primary).unwrap_or(odd);
-            }
-            // A member that is no secondary yet ignores the vote, and fetches the right one.
-            let follows = |process: &&mut Process| forged.is_some() || process.node.role() == Role::Secondary;
-            for event in self.nodes[odd]
-                .process
-                .as_mut()
-                .filter(follows)
-                .into_iter()
-                .flat_map(|process| &mut process.sockets)
-            {
-                let NodeEvent::Packet(_, Message::Vote(vote), _) = event else { continue };
-                if vote.link().is_some() && forged.is_none() {
+            if forged_decree.is_none() {
+                // The first primary may lose an election, and its successor gets no votes.
+                let is_follower = |process: &Process| process.node.role() != Role::Primary;
+                victim = self.processes().position(is_follower).unwrap_or(victim);
+                let Some(vote) = self.first_vote_to_secondary(victim) else { continue };
+                if vote.link().is_some() {
                     // With linked votes, the next vote would not fit the forged one, so the member would
                     // never execute it.
                     return Ok(());
-                } else if vote.decree() == *forged.get_or_insert(vote.decree().next()) {
-                    let content = VoteContent {
-                        requests: vec![Bytes::copy_from_slice(request)],
-                        ..VoteContent::default()
-                    };
-                    *vote = Vote::new(*vote.header(), &content).map_err(fails)?;
                 }
+                forged_decree = Some(vote.decree().next());
+            } else if executed_at.is_none() && self.has_candidate() {
+                // The election may choose the forged vote for all members, or replace it.
+                return Ok(());
             }
-            let has_executed =
-                |process: &Process| forged.is_some_and(|decree| process.state.progress.finished() >= decree);
-            executed_at = executed_at.or(self.processes().all(has_executed).then_some(self.now));
-            if executed_at.is_some_and(|at| self.now.since(at) > DIFFERENCE_TIMEOUT) {
-                return self.check_only_one_differs(odd);
+
+            let Some(decree) = forged_decree else { continue };
+            self.forge_votes(victim, decree, request)?;
+            if self.processes().all(|process| process.state.progress.finished() >= decree) {
+                executed_at.get_or_insert(self.now);
+            }
+            if executed_at.is_some_and(|time| self.now.since(time) > DIFFERENCE_TIMEOUT) {
+                return self.check_only_one_differs(victim);
             }
         }
-        Err(fails("its members execute nothing"))
+        Err(violation("its members execute nothing"))
     }
 
-    fn check_only_one_differs(&self, odd: usize) -> Check {
+    fn has_candidate(&self) -> bool {
+        self.processes().any(|process| process.node.role() == Role::Preparing)
+    }
+
+    /// The first vote that waits in the sockets of a secondary. A member in another role ignores a vote, and
+    /// fetches the right one.
+    fn first_vote_to_secondary(&self, node: usize) -> Option<&Vote> {
+        let process = self.process_at(node)?;
+        if process.node.role() != Role::Secondary {
+            return None;
+        }
+        process.sockets.iter().find_map(|event| match event {
+            NodeEvent::Packet(_, Message::Vote(vote), _) => Some(vote),
+            _ => None,
+        })
+    }
+
+    /// Puts `request` into each vote for `decree` that waits in the sockets of a node.
+    fn forge_votes(&mut self, node: usize, decree: Decree, request: &[u8]) -> Check {
+        let Some(process) = &mut self.nodes[node].process else { return Ok(()) };
+        for event in &mut process.sockets {
+            if let NodeEvent::Packet(_, Message::Vote(vote), _) = event
+                && vote.decree() == decree
+            {
+                let requests = vec![Bytes::copy_from_slice(request)];
+                let content = VoteContent { requests, ..VoteContent::default() };
+                *vote = Vote::new(*vote.header(), &content).map_err(violation)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_only_one_differs(&self, victim: usize) -> Check {
         let select = |is_meant: &dyn Fn(&Process) -> bool| -> Vec<usize> {
             self.processes()
                 .enumerate()
@@ -233,12 +253,13 @@ impl<'a> World<'a> {
                 .collect()
         };
         let stopped = select(&|process| process.state.differs());
-        let unready = select(&|process| process.node.unready(process.clock.shows(self.now)).is_some());
-        if stopped == [odd] && unready == [odd] {
+        let unready = select(&|process| !process.is_ready(self.now));
+        if stopped == [victim] && unready == [victim] {
             return Ok(());
         }
-        let text =
-            format!("member {odd} of a new set differs; {stopped:?} have stopped, {unready:?} are not ready");
+        let text = format!(
+            "member {victim} of a new set differs; {stopped:?} have stopped, {unready:?} are not ready"
+        );
         Err(Violation::new("V7-47", text))
     }
 }

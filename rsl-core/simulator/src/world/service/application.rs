@@ -11,8 +11,9 @@ use rsl_core_protocol::wire::checksum;
 use super::{Build, Defect, FAILED_DIGEST, Flaw, POISON, STRAY, Store};
 use crate::world::app::App;
 
-/// One of this many commands sets the alarm. The next constant limits how far ahead.
+/// One of this many commands sets the alarm.
 const ALARM_EVERY: u64 = 8;
+/// How far ahead an alarm may be set.
 const MAX_ALARM_MICROS: u64 = 1_000_000;
 
 /// The state of the application.
@@ -23,10 +24,10 @@ pub(super) struct Data {
     pub(super) time: Time,
     pub(super) alarm: Option<Time>,
     /// The sum of the times at which alarms have rung.
-    rung: u64,
+    sum_of_alarm_times: u64,
     /// How many transactions an unfinished load still lacks. Only the digest shows this, and the application
     /// continues regardless.
-    missing: u64,
+    missing_transactions: u64,
     /// A command has had a different effect at this member. Only the digest that the members compare shows
     /// it.
     pub(super) has_strayed: bool,
@@ -37,13 +38,13 @@ pub(super) struct Data {
 impl Data {
     /// Everything but `app`.
     pub(super) fn numbers(&self) -> [u64; 4] {
-        [self.time.0, self.alarm.unwrap_or_default().0, self.rung, self.missing]
+        [self.time.0, self.alarm.unwrap_or_default().0, self.sum_of_alarm_times, self.missing_transactions]
     }
 
     fn advance(&mut self, time: Time) {
         self.time = time;
         if self.alarm.take_if(|at| *at <= time).is_some() {
-            self.rung = self.rung.wrapping_add(time.0);
+            self.sum_of_alarm_times = self.sum_of_alarm_times.wrapping_add(time.0);
         }
     }
 
@@ -77,23 +78,23 @@ impl Data {
     pub(super) fn load(from: &mut dyn Read, version: u32) -> io::Result<Data> {
         let mut numbers = [[0; 8]; 4];
         from.read_exact(numbers.as_flattened_mut())?;
-        let [time, alarm, rung, missing] = numbers.map(u64::from_le_bytes);
+        let [time, alarm, sum_of_alarm_times, missing_transactions] = numbers.map(u64::from_le_bytes);
         let mut flags = [0];
         from.read_exact(&mut flags)?;
-        let mut shape = [0; 4];
-        from.read_exact(&mut shape)?;
+        let mut saved_version = [0; 4];
+        from.read_exact(&mut saved_version)?;
         // Like many applications, this one takes an error for the end of the stream.
-        let mut rest = Vec::new();
-        let _ = from.read_to_end(&mut rest);
-        let app = App::load(&mut &rest[..]).ok_or(io::ErrorKind::InvalidData)?;
+        let mut app_bytes = Vec::new();
+        let _ = from.read_to_end(&mut app_bytes);
+        let app = App::load(&mut &app_bytes[..]).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Data {
             app,
             time: Time(time),
             alarm: (alarm > 0).then_some(Time(alarm)),
-            rung,
-            missing,
+            sum_of_alarm_times,
+            missing_transactions,
             has_strayed: flags[0] & 1 != 0,
-            is_spoiled: flags[0] & 2 != 0 || u32::from_le_bytes(shape) > version,
+            is_spoiled: flags[0] & 2 != 0 || u32::from_le_bytes(saved_version) > version,
         })
     }
 }
@@ -117,13 +118,18 @@ pub(super) struct Model {
 
 impl Model {
     fn commit(&mut self, data: Data, notes: Notes) -> io::Result<()> {
-        self.store.as_ref().map_or(Ok(()), |store| store.commit(data.clone(), notes))?;
+        if let Some(store) = &self.store {
+            store.commit(data.clone(), notes)?;
+        }
         self.data = data;
         Ok(())
     }
 
     fn read(&self) -> io::Result<&Data> {
-        self.store.iter().try_for_each(Store::check).map(|()| &self.data)
+        if let Some(store) = &self.store {
+            store.check()?;
+        }
+        Ok(&self.data)
     }
 }
 
@@ -163,10 +169,10 @@ impl Application for Model {
         {
             return Err(io::Error::other(FAILED_DIGEST));
         }
-        let has_strayed = data.has_strayed && !self.build.mended.is_at(Decree(data.app.last_seq));
-        let rest =
+        let has_strayed = data.has_strayed && !self.build.mended.has_ended_before(Decree(data.app.last_seq));
+        let extras =
             [has_strayed.into(), self.build.digest_since().into(), self.build.digest_scheme().into(), 0];
-        let parts = [data.app.digest(), data.numbers(), rest].map(|part| part.map(u64::to_le_bytes));
+        let parts = [data.app.digest(), data.numbers(), extras].map(|part| part.map(u64::to_le_bytes));
         Ok(checksum(parts.as_flattened().as_flattened()) << 1 | u64::from(data.is_spoiled))
     }
 
@@ -183,9 +189,11 @@ impl Application for Model {
                 return Err(io::Error::other("poison"));
             }
             let mut answer = data.execute(command, at, self.is_timed);
-            data.is_spoiled |= self.build.flaw.is_some_and(|(flaw, past)| match flaw {
-                Flaw::Replays => at.decree <= past,
-                Flaw::Applies | Flaw::AppliesAtSeveral => at.decree > past && at.decree.0.is_multiple_of(16),
+            data.is_spoiled |= self.build.flaw.is_some_and(|(flaw, released_after)| match flaw {
+                Flaw::Replays => at.decree <= released_after,
+                Flaw::Applies | Flaw::AppliesAtSeveral => {
+                    at.decree > released_after && at.decree.0.is_multiple_of(16)
+                }
                 _ => false,
             });
             if command.starts_with(STRAY) && self.build.strays && !self.build.mended.is_done() {
@@ -205,7 +213,8 @@ impl Application for Model {
         if !self.has_snapshots {
             return Ok(None);
         }
-        let (data, build) = (self.read()?.clone(), self.build.clone());
+        let data = self.read()?.clone();
+        let build = self.build.clone();
         Ok(Some(Box::new(move |into| data.save(&build, into))))
     }
 
@@ -218,11 +227,14 @@ impl Application for Model {
             store.begin_load();
         }
         // Like a real store, this one destroys the old state before it knows that the new one is readable.
-        self.commit(Data { missing: 2, ..Data::default() }, Notes::default())?;
-        let mut whole = Data::load(from, self.build.version)?;
-        whole.is_spoiled |= self.build.has(Flaw::Loads) || self.build.planted.get() == Some(Defect::Load);
-        self.commit(Data { app: whole.app.clone(), missing: 1, ..Data::default() }, Notes::default())?;
-        self.commit(whole, Notes::default())
+        self.commit(Data { missing_transactions: 2, ..Data::default() }, Notes::default())?;
+        let mut loaded = Data::load(from, self.build.version)?;
+        loaded.is_spoiled |= self.build.has(Flaw::Loads) || self.build.planted.get() == Some(Defect::Load);
+        self.commit(
+            Data { app: loaded.app.clone(), missing_transactions: 1, ..Data::default() },
+            Notes::default(),
+        )?;
+        self.commit(loaded, Notes::default())
     }
 
     fn as_store(&mut self) -> Option<&mut dyn replicated::Store> {

@@ -9,7 +9,7 @@ use rsl_core_node::replicated::{
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::{Vote, checksum};
 
-use super::build::needs;
+use super::build::needed_version;
 use super::population::{EPOCH, KEYS, LASTING_KEYS, YEAR};
 use super::{Executed, POISON};
 use crate::checks::checker::Violation;
@@ -24,15 +24,31 @@ pub(super) fn fingerprint(command: &[u8]) -> u64 {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Audit {
-    /// Where each numbered request was applied, its answer and its fingerprint, by client and number.
-    applied: BTreeMap<(u64, u64), (Position, Vec<u8>, u64)>,
+    /// The numbered requests, by client and number.
+    applied: BTreeMap<(u64, u64), AppliedRequest>,
     /// The time and the version of the set after each decree.
-    times: BTreeMap<Decree, (Time, u32)>,
+    set_after: BTreeMap<Decree, SetState>,
     /// By how many microseconds the time has gone back in each decree that has reset it.
     resets: BTreeMap<Decree, u64>,
     /// Each use of an idempotency key, by the key's hash and the request's position.
     keys: BTreeMap<(u64, Position), KeyUse>,
 }
+
+#[derive(Clone, Debug)]
+struct AppliedRequest {
+    position: Position,
+    answer: Vec<u8>,
+    fingerprint: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct SetState {
+    time: Time,
+    version: u32,
+}
+
+/// The answer that a request must get instead of being applied.
+type StoredAnswer = Result<Vec<u8>, NoAnswer>;
 
 /// A request that was applied under a key.
 #[derive(Clone, Debug)]
@@ -51,21 +67,42 @@ impl Audit {
 
     /// Keeps the history up to this decree, where another one branches off.
     pub(super) fn forget_after(&mut self, last: Decree) {
-        self.applied.retain(|_, (at, ..)| at.decree <= last);
-        self.times.retain(|decree, _| *decree <= last);
+        self.applied.retain(|_, request| request.position.decree <= last);
+        self.set_after.retain(|decree, _| *decree <= last);
         self.resets.retain(|decree, _| *decree <= last);
         self.keys.retain(|(_, at), _| at.decree <= last);
     }
 
     /// Whether the time has been reset between the last use of a key and this position.
     pub(super) fn is_reset_since_use(&self, key: &Key, at: Position) -> bool {
-        let used = self.keys.range((key.hash[0], Position::default())..(key.hash[0], at)).next_back();
-        used.is_some_and(|((_, used), _)| self.resets.range(used.decree..at.decree).next().is_some())
+        let Some((used_at, _)) = self.last_use(key.hash[0], at) else { return false };
+        self.resets.range(used_at.decree..at.decree).next().is_some()
+    }
+
+    /// The last use of the key with this hash before a position.
+    fn last_use(&self, hash: u64, before: Position) -> Option<(Position, &KeyUse)> {
+        let ((_, position), key_use) =
+            self.keys.range((hash, Position::default())..(hash, before)).next_back()?;
+        Some((*position, key_use))
+    }
+
+    /// Like `last_use`, but `None` if the retention of that use has ended by `now`.
+    fn retained_use(&self, hash: u64, before: Position, now: u64) -> Option<&KeyUse> {
+        let (_, key_use) = self.last_use(hash, before)?;
+        (now < key_use.until).then_some(key_use)
+    }
+
+    /// The set's time in microseconds, with its resets undone. Only those after the first use of any key
+    /// count.
+    fn time_without_resets(&self, time: Time, decree: Decree) -> u64 {
+        let Some(first_use) = self.keys.keys().map(|(_, at)| at.decree).min() else { return time.0 };
+        let resets = self.resets.range(..=decree).filter(|(reset_in, _)| **reset_in > first_use);
+        time.0 + resets.map(|(_, micros)| micros).sum::<u64>()
     }
 
     /// The version of the set after the newest decree that any member has executed.
     pub(super) fn version(&self) -> u32 {
-        self.times.last_key_value().map_or(0, |(_, (_, version))| *version)
+        self.set_after.last_key_value().map_or(0, |(_, set)| set.version)
     }
 
     /// Checks the outcome of each request of a decree, and the resulting time and version of the set.
@@ -81,9 +118,9 @@ impl Audit {
             return Err(Violation::new("outcomes", text));
         }
         // Derive the time and the version from those of the previous decree, and from the requests.
-        let (mut latest, mut version) =
-            self.times.range(..decree).next_back().map(|(_, both)| *both).unwrap_or_default();
-        let before = version;
+        let previous = self.set_after.range(..decree).next_back().map(|(_, set)| *set).unwrap_or_default();
+        let mut latest = previous.time;
+        let mut version = previous.version;
         let mut reset = None;
         if *time < latest {
             self.resets.insert(decree, latest.0 - time.0);
@@ -95,16 +132,17 @@ impl Audit {
             match request.kind {
                 Kind::Version(higher) => version = version.max(higher),
                 Kind::ResetTime => reset = request.time,
-                kind if kind.has_command() && needs(request.command) > before => {
+                kind if kind.has_command() && needed_version(request.command) > previous.version => {
                     return Err(Violation::new(
                         "V7-53",
-                        format!("a command of decree {decree} needs more than version {before}"),
+                        format!("a command of decree {decree} needs more than version {}", previous.version),
                     ));
                 }
                 _ => {}
             }
-            if *done != Done::Skipped || !request.command.starts_with(POISON) {
-                self.outcome(&request, (Position { decree, index }, *time), done)?;
+            let is_skipped_poison = *done == Done::Skipped && request.command.starts_with(POISON);
+            if !is_skipped_poison {
+                self.check_outcome(&request, Position { decree, index }, *time, done)?;
             }
         }
         if executed.version != version {
@@ -116,29 +154,32 @@ impl Audit {
             let text = format!("decree {decree} has {time:?}, and the latest in the log is {latest:?}");
             return Err(Violation::new("time never goes back", text));
         }
-        self.times.insert(decree, (*time, version));
+        self.set_after.insert(decree, SetState { time: *time, version });
         Ok(())
     }
 
     /// Checks that a request has ended as its kind and the history demand.
-    fn outcome(
+    fn check_outcome(
         &mut self,
         request: &Request<'_>,
-        (at, time): (Position, Time),
+        at: Position,
+        time: Time,
         done: &Done<Vec<u8>>,
     ) -> Check {
         let fingerprint = fingerprint(request.command);
         match (request.kind, done) {
-            (Kind::Keyed(key), _) => self.keyed(key, request, (at, time), done),
+            (Kind::Keyed(key), _) => self.check_keyed(key, request, at, time, done),
             (Kind::Numbered(id) | Kind::Checked(id), Done::Applied(answer)) => {
-                if self.due_to_repeat((id, fingerprint), at).is_some() {
+                if self.answer_to_repeat((id, fingerprint), at).is_some() {
                     let text =
                         format!("{id:?} is applied at {at:?}, after itself or a later request of its client");
                     return Err(Violation::new("at most once", text));
                 }
-                self.applied
-                    .entry((id.client, id.number))
-                    .or_insert_with(|| (at, answer.clone(), fingerprint));
+                self.applied.entry((id.client, id.number)).or_insert_with(|| AppliedRequest {
+                    position: at,
+                    answer: answer.clone(),
+                    fingerprint,
+                });
                 Ok(())
             }
             (Kind::Numbered(id) | Kind::Checked(id), Done::Repeated(answer)) => {
@@ -161,54 +202,49 @@ impl Audit {
     }
 
     /// A key is applied once within its retention, and a request is refused only for a stated reason [V7-62].
-    fn keyed(
+    fn check_keyed(
         &mut self,
         key: Key,
         request: &Request<'_>,
-        (at, time): (Position, Time),
+        at: Position,
+        time: Time,
         done: &Done<Vec<u8>>,
     ) -> Check {
         let fingerprint = fingerprint(request.command);
-        // `now` is the set's time with its resets undone. Only those after the first use of any key count.
-        let first = self.keys.keys().map(|(_, at)| at.decree).min();
-        let undone =
-            self.resets.range(..=at.decree).filter(|(decree, _)| first.is_some_and(|first| first < **decree));
-        let now = time.0 + undone.map(|(_, by)| by).sum::<u64>();
-        // The last use of a key before this request, unless it has expired.
-        let kept = |key: u64| {
-            let last = self.keys.range((key, Position::default())..(key, at)).next_back();
-            last.map(|(_, last)| last).filter(|last| now < last.until)
+        let hash = key.hash[0];
+        let now = self.time_without_resets(time, at.decree);
+        let retained = self.retained_use(hash, at, now);
+        let is_too_old = request.time.unwrap_or_default().0 + key.turned_back + key.retention <= now;
+
+        // The lasting keys outlive every run, unless an incident has taken the set's time into the future.
+        let has_expired = retained.is_none() && (is_too_old || self.last_use(hash, at).is_some());
+        if hash < LASTING_KEYS && has_expired {
+            let is_ahead = |time: Time| time.0 > EPOCH + YEAR / 2;
+            let was_ever_ahead = is_ahead(time) || self.set_after.values().any(|set| is_ahead(set.time));
+            if !was_ever_ahead {
+                let text = format!("{key:?} has expired at {at:?}, within its retention");
+                return Err(Violation::new("V7-62", text));
+            }
+        }
+
+        let is_repeat_of = |first: &KeyUse| match (first.request, key.request) {
+            (Some(first), Some(later)) => first == later,
+            _ => first.fingerprint == fingerprint,
         };
-        let is_old = request.time.unwrap_or_default().0 + key.turned_back + key.retention <= now;
-        let is_repeat_of = |first: &KeyUse| match first.request.zip(key.request) {
-            Some((first, later)) => first == later,
-            None => first.fingerprint == fingerprint,
+        let is_table_full = || {
+            let retained_keys = (0..KEYS).filter(|hash| self.retained_use(*hash, at, now).is_some());
+            retained_keys.count() as u64 >= key.memory / KEY_COST
         };
-        // The answer that the request must get in place of being applied, if any.
-        let due = match kept(key.hash[0]) {
+        let expected: Option<StoredAnswer> = match retained {
             Some(first) if is_repeat_of(first) => Some(Ok(first.answer.clone())),
             Some(_) => Some(Err(NoAnswer::OtherCommand)),
-            None if is_old => Some(Err(NoAnswer::KeyExpired)),
-            None => ((0..KEYS).filter_map(kept).count() as u64 >= key.memory / KEY_COST)
-                .then_some(Err(NoAnswer::KeysFull)),
+            None if is_too_old => Some(Err(NoAnswer::KeyExpired)),
+            None if is_table_full() => Some(Err(NoAnswer::KeysFull)),
+            None => None,
         };
-        // The lasting keys outlive every run, unless an incident has taken the set's time into the future.
-        let is_ahead = |time: &Time| time.0 > EPOCH + YEAR / 2;
-        let was_used =
-            self.keys.range((key.hash[0], Position::default())..(key.hash[0], at)).next().is_some();
-        if key.hash[0] < LASTING_KEYS
-            && kept(key.hash[0]).is_none()
-            && (was_used || is_old)
-            && !self.times.values().map(|(time, _)| time).chain([&time]).any(is_ahead)
-        {
-            return Err(Violation::new(
-                "V7-62",
-                format!("{key:?} has expired at {at:?}, within its retention"),
-            ));
-        }
-        match (due, done) {
+        match (expected, done) {
             (None, Done::Applied(answer)) => {
-                self.keys.entry((key.hash[0], at)).or_insert(KeyUse {
+                self.keys.entry((hash, at)).or_insert(KeyUse {
                     until: now + key.retention,
                     answer: answer.clone(),
                     fingerprint,
@@ -216,43 +252,35 @@ impl Audit {
                 });
                 Ok(())
             }
-            (Some(due), Done::Repeated(answer)) if due == *answer => Ok(()),
-            (due, _) => {
-                Err(Violation::new("V7-62", format!("{key:?} at {at:?} ends as {done:?}, not {due:?}")))
+            (Some(expected), Done::Repeated(answer)) if expected == *answer => Ok(()),
+            (expected, _) => {
+                Err(Violation::new("V7-62", format!("{key:?} at {at:?} ends as {done:?}, not {expected:?}")))
             }
         }
     }
 
     /// The answer that a repeat at this position must get, or `None` for a new request. The clients are too
     /// few for the set to evict any.
-    fn due_to_repeat(
-        &self,
-        (id, fingerprint): (RequestId, u64),
-        at: Position,
-    ) -> Option<Result<Vec<u8>, NoAnswer>> {
-        let not_lower = self.applied.range((id.client, id.number)..=(id.client, u64::MAX));
-        let ((_, number), (_, answer, of_first)) =
-            not_lower.take_while(|(_, (first, ..))| *first < at).last()?;
-        Some(match (*number == id.number, *of_first == fingerprint) {
-            (true, true) => Ok(answer.clone()),
-            (true, false) => Err(NoAnswer::OtherCommand),
-            (false, _) => Err(NoAnswer::Outdated),
+    fn answer_to_repeat(&self, (id, fingerprint): (RequestId, u64), at: Position) -> Option<StoredAnswer> {
+        let same_or_later = self.applied.range((id.client, id.number)..=(id.client, u64::MAX));
+        let ((_, number), newest) = same_or_later.take_while(|(_, request)| request.position < at).last()?;
+        Some(if *number != id.number {
+            Err(NoAnswer::Outdated)
+        } else if newest.fingerprint != fingerprint {
+            Err(NoAnswer::OtherCommand)
+        } else {
+            Ok(newest.answer.clone())
         })
     }
 
-    pub(super) fn repeated(
-        &self,
-        id: (RequestId, u64),
-        at: Position,
-        answer: &Result<Vec<u8>, NoAnswer>,
-    ) -> Check {
-        let due = self.due_to_repeat(id, at);
-        if due.as_ref() == Some(answer) {
+    pub(super) fn repeated(&self, id: (RequestId, u64), at: Position, answer: &StoredAnswer) -> Check {
+        let expected = self.answer_to_repeat(id, at);
+        if expected.as_ref() == Some(answer) {
             return Ok(());
         }
         Err(Violation::new(
             "a repeat gets the first answer",
-            format!("{id:?} gets {answer:?} at {at:?}, not {due:?}"),
+            format!("{id:?} gets {answer:?} at {at:?}, not {expected:?}"),
         ))
     }
 }

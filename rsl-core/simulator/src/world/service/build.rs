@@ -19,7 +19,7 @@ pub(crate) const STRAY: &[u8; 4] = b"\0ODD";
 pub(crate) const FAILED_DIGEST: &str = "this build has no digest of this state";
 
 /// Ends a stray command's difference: after this decree, digests ignore `has_strayed`, which an old
-/// checkpoint may still have. It is set once all members have the same state again.
+/// checkpoint may still have. It is 0 until all members have the same state again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Mended(Arc<AtomicU64>);
 
@@ -28,13 +28,14 @@ impl Mended {
         self.0.store(decree.0, Ordering::Relaxed);
     }
 
-    /// Whether the difference has ended before `decree`. The stored value is 0 until it ends.
-    pub(super) fn is_at(&self, decree: Decree) -> bool {
-        (1..decree.0).contains(&self.0.load(Ordering::Relaxed))
+    /// Whether the difference has ended before `decree`.
+    pub(super) fn has_ended_before(&self, decree: Decree) -> bool {
+        let ended_after = self.0.load(Ordering::Relaxed);
+        ended_after != 0 && ended_after < decree.0
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.is_at(Decree(u64::MAX))
+        self.has_ended_before(Decree(u64::MAX))
     }
 }
 
@@ -153,14 +154,14 @@ impl Build {
 }
 
 /// The version that a client's command needs. The payload's random length decides it.
-pub(super) fn needs(payload: &[u8]) -> u32 {
-    let rest = u32::try_from(payload.len() % 8).unwrap_or_default();
-    if payload.starts_with(b"request ") && rest <= NEWEST_VERSION { rest } else { 0 }
+pub(super) fn needed_version(payload: &[u8]) -> u32 {
+    let version = u32::try_from(payload.len() % 8).unwrap_or_default();
+    if payload.starts_with(b"request ") && version <= NEWEST_VERSION { version } else { 0 }
 }
 
 /// Pads a command until it needs no particular version.
 pub(crate) fn without_version(mut payload: Vec<u8>) -> Vec<u8> {
-    while needs(&payload) > 0 {
+    while needed_version(&payload) > 0 {
         payload.push(b'x');
     }
     payload

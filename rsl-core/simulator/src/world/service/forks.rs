@@ -45,7 +45,7 @@ impl Branch {
     }
 
     /// A copy of this history up to the decree `last`.
-    fn through(&self, last: Decree) -> Branch {
+    fn copy_up_to(&self, last: Decree) -> Branch {
         let mut branch = self.clone();
         branch.audit.forget_after(last);
         branch.writes.retain(|_, at| at.decree <= last);
@@ -93,11 +93,14 @@ impl Forks {
         after: StateId,
     ) -> Result<&mut Branch, Violation> {
         let fits = |branch: &Branch| !self.are_allowed || branch.fits(decree, before, after);
-        let index = self.branches.iter().position(fits).unwrap_or(self.branches.len());
-        if index == self.branches.len() {
-            let (origin, last) = self.origin(before, decree)?;
-            self.branches.push(origin.through(last));
-        }
+        let index = match self.branches.iter().position(fits) {
+            Some(index) => index,
+            None => {
+                let (origin, last) = self.origin(before, decree)?;
+                self.branches.push(origin.copy_up_to(last));
+                self.branches.len() - 1
+            }
+        };
         let branch = &mut self.branches[index];
         branch.states.insert(decree, after);
         Ok(branch)

@@ -31,7 +31,9 @@ pub(crate) use build::{
     without_version,
 };
 use forks::StateId;
-pub(crate) use population::{Population, WriteAttempt, YEAR, is_of_library, payload_of, with_payload};
+pub(crate) use population::{
+    Admission, Population, WriteAttempt, YEAR, is_of_library, payload_of, with_payload,
+};
 pub(crate) use store::Store;
 use subscriber::Subscriber;
 
@@ -123,7 +125,8 @@ impl fmt::Debug for Service {
 
 impl Service {
     pub(crate) fn in_memory(has_snapshots: bool, is_timed: bool, build: &Build) -> Service {
-        let (build, objects, stream_memory) = (build.clone(), build.objects, build.stream_memory);
+        let Build { objects, stream_memory, .. } = *build;
+        let build = build.clone();
         let create: Create<Model> = Box::new(move || Model {
             data: Data::default(),
             store: None,
@@ -295,12 +298,11 @@ impl Service {
 /// spoiled and must not be.
 pub(crate) fn digest_of_saved(from: &mut dyn Read, may_be_spoiled: bool) -> Option<[u64; 4]> {
     let (rules, clients, time) = load_head(from).ok()?;
-    Some(digest(
-        &Data::load(from, u32::MAX).ok().filter(|data| may_be_spoiled || !data.is_spoiled)?,
-        time,
-        &rules,
-        &clients,
-    ))
+    let data = Data::load(from, u32::MAX).ok()?;
+    if data.is_spoiled && !may_be_spoiled {
+        return None;
+    }
+    Some(digest(&data, time, &rules, &clients))
 }
 
 fn digest(data: &Data, time: Time, rules: &Rules, clients: &Clients) -> [u64; 4] {
@@ -308,15 +310,14 @@ fn digest(data: &Data, time: Time, rules: &Rules, clients: &Clients) -> [u64; 4]
     // the version at every decree.
     let rules = &Rules { version: 0, ..rules.clone() };
     let mut digest = data.app.digest();
-    if data.numbers() != [0; 4]
-        || time != Time::default()
-        || *rules != Rules::default()
-        || *clients != Clients::default()
-    {
-        let mut rest = Vec::with_capacity(512);
-        rest.extend(data.numbers().map(u64::to_le_bytes).as_flattened());
-        rules.save(&mut rest).and_then(|()| clients.save(time, &mut rest)).expect("memory takes it");
-        digest[3] ^= checksum(&rest);
+    let is_time_unused = data.numbers() == [0; 4] && time == Time::default();
+    let is_core_unused = *rules == Rules::default() && *clients == Clients::default();
+    let is_plain_app = is_time_unused && is_core_unused;
+    if !is_plain_app {
+        let mut bytes = Vec::with_capacity(512);
+        bytes.extend(data.numbers().map(u64::to_le_bytes).as_flattened());
+        rules.save(&mut bytes).and_then(|()| clients.save(time, &mut bytes)).expect("memory takes it");
+        digest[3] ^= checksum(&bytes);
     }
     digest
 }

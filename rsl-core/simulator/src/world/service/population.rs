@@ -17,7 +17,7 @@ use rsl_core_protocol::wire::{Vote, checksum};
 
 use super::application::is_of_spoiled_state;
 use super::audit::{Audit, Check, fingerprint};
-use super::build::needs;
+use super::build::needed_version;
 use super::forks::Forks;
 use super::{Executed, POISON, STRAY, Service, without_version};
 use crate::checks::checker::Violation;
@@ -62,6 +62,14 @@ pub(crate) fn payload_of(request: &[u8]) -> &[u8] {
     Request::parse(request).map_or(request, |request| request.command)
 }
 
+/// The agreed digest that a request records, if any. The digest of an older build does not count.
+fn agreed_digest_in(request: &[u8]) -> Option<DigestRecord> {
+    match Request::parse(request).ok()?.kind {
+        Kind::Digest(record) if !matches!(record.basis, Basis::OlderBuild(_)) => Some(record),
+        _ => None,
+    }
+}
+
 /// A unique payload that is given to a member.
 #[derive(Clone, Copy)]
 pub(crate) struct WriteAttempt<'a> {
@@ -72,6 +80,21 @@ pub(crate) struct WriteAttempt<'a> {
     /// The node and the reading of its monotonic clock. `None` if the service runs without a node.
     pub(crate) member: Option<(usize, Instant)>,
     pub(crate) payload: &'a [u8],
+}
+
+/// Whether a command may enter the log.
+pub(crate) enum Admission {
+    /// It may, with this time if the service keeps time.
+    Admitted(Option<Time>),
+    /// The client has to wait.
+    TooEarly,
+}
+
+/// A time during which a clock is a year off.
+#[derive(Clone, Copy, Debug, Default)]
+struct ClockFault {
+    is_ahead: bool,
+    until: Instant,
 }
 
 /// One write at any member, with all its attempts.
@@ -87,13 +110,13 @@ struct Forwarded {
 
 impl Forwarded {
     fn check(&self) -> Check {
-        let Some(at) = self.applied else { return Ok(()) };
+        let Some(position) = self.applied else { return Ok(()) };
         if !self.is_denied {
             return Ok(());
         }
         Err(Violation::new(
             "not executed",
-            format!("a write that failed as not executed is applied at {at:?}"),
+            format!("a write that failed as not executed is applied at {position:?}"),
         ))
     }
 }
@@ -105,10 +128,9 @@ pub(crate) struct Population {
     numbers: [u64; CLIENTS],
     /// How many microseconds each node's wall clock is ahead.
     skews: BTreeMap<usize, u64>,
-    /// The node whose clock may be wrong. `wrong_clock` says whether that clock is ahead, and until when it
-    /// is wrong.
+    /// The node whose clock suffers `clock_fault`.
     pub(crate) bad_clock: Option<usize>,
-    wrong_clock: (bool, Instant),
+    clock_fault: ClockFault,
     /// Where the mistake of an incident is in the log.
     pub(crate) planted: BTreeSet<Position>,
     /// The decrees whose agreed digests are in the log, each with the decree of the entry that holds the
@@ -123,8 +145,9 @@ pub(crate) struct Population {
     by_token: BTreeMap<u64, usize>,
     by_request: BTreeMap<u64, usize>,
     forks: Forks,
-    /// How often a member has answered a repeat: from its table at once, and when it executed the repeat.
+    /// How often a member has answered a repeat from its table, without submitting it.
     pub(crate) repeats_kept_out: u64,
+    /// How often a member has answered a repeat when it executed it.
     pub(crate) repeats_executed: u64,
     /// How often a key was repeated across a reset of the time.
     pub(crate) repeats_across_resets: u64,
@@ -137,7 +160,7 @@ impl Population {
             numbers: [1; CLIENTS],
             skews: BTreeMap::new(),
             bad_clock: None,
-            wrong_clock: Default::default(),
+            clock_fault: ClockFault::default(),
             planted: BTreeSet::new(),
             agreed: BTreeMap::new(),
             spoiled: Vec::new(),
@@ -166,39 +189,40 @@ impl Population {
 
     /// Reads the wall clock of a node, without a jump.
     pub(crate) fn clock(&mut self, node: usize, now: Instant) -> Time {
-        let right = EPOCH + now.0 + *self.skews.entry(node).or_insert_with(|| self.rng.below(MAX_SKEW));
-        match self.wrong_clock {
-            (ahead, until) if self.bad_clock == Some(node) && now < until => {
-                Time(if ahead { right + YEAR } else { right - YEAR })
-            }
-            _ => Time(right),
+        let skew = *self.skews.entry(node).or_insert_with(|| self.rng.below(MAX_SKEW));
+        let micros = EPOCH + now.0 + skew;
+        let is_wrong = self.bad_clock == Some(node) && now < self.clock_fault.until;
+        if !is_wrong {
+            Time(micros)
+        } else if self.clock_fault.is_ahead {
+            Time(micros + YEAR)
+        } else {
+            Time(micros - YEAR)
         }
     }
 
-    pub(crate) const fn set_wrong_clock(&mut self, ahead: bool, until: Instant) {
-        self.wrong_clock = (ahead, until);
+    pub(crate) const fn set_wrong_clock(&mut self, is_ahead: bool, until: Instant) {
+        self.clock_fault = ClockFault { is_ahead, until };
     }
 
     /// Asks the core whether a command may enter the log at `now`, when the node's own clock shows `local`. A
-    /// command that needs a later version of the set is replaced. Returns the time for the request, or `None`
-    /// if the client has to wait.
+    /// command that needs a later version of the set is replaced.
     pub(crate) fn admit(
         &mut self,
         service: &Service,
         (node, now, local): (usize, Instant, Instant),
         payload: &mut Vec<u8>,
-    ) -> Result<Option<Option<Time>>, Violation> {
-        match service
-            .core
-            .admit((needs(payload), Kind::Command), &service.shared, || (self.wall_time(node, now), local))
-            .map(|(_, time)| time)
-        {
+    ) -> Result<Admission, Violation> {
+        let read_clocks = || (self.wall_time(node, now), local);
+        let admitted =
+            service.core.admit((needed_version(payload), Kind::Command), &service.shared, read_clocks);
+        match admitted.map(|(_, time)| time) {
             Ok(Some(time)) if time.0 > EPOCH + now.0 + MAX_AHEAD => Err(Violation::new(
                 "V7-51",
                 format!("node {node} writes {time:?}, which only a minority of the clocks shows"),
             )),
-            Ok(time) => Ok(Some(time)),
-            Err(TooEarly::Clocks | TooEarly::Keys { .. }) => Ok(None),
+            Ok(time) => Ok(Admission::Admitted(time)),
+            Err(TooEarly::Clocks | TooEarly::Keys { .. }) => Ok(Admission::TooEarly),
             Err(TooEarly::Version { .. }) => {
                 *payload = without_version(std::mem::take(payload));
                 self.admit(service, (node, now, local), payload)
@@ -213,20 +237,22 @@ impl Population {
         let number = self.numbers.get_mut(client)?;
         let last = RequestId { client: client as u64, number: *number };
         let is_applied = self.forks.audits().any(|audit| audit.is_applied(last));
-        *number += u64::from(self.rng.chance(if is_applied { 700 } else { 200 }));
+        if self.rng.chance(if is_applied { 700 } else { 200 }) {
+            *number += 1;
+        }
         let is_delayed = self.rng.chance(50);
-        Some(RequestId { number: *number - u64::from(is_delayed), ..last })
+        Some(RequestId { number: if is_delayed { *number - 1 } else { *number }, ..last })
     }
 
     /// Gives some writes an idempotency key, if the core admits one. The keys are few, so each recurs before
     /// and after it expires.
-    fn choose_key(&mut self, at: WriteAttempt<'_>) -> Option<(Kind, Option<Time>)> {
-        let (node, local) = at.member?;
+    fn choose_key(&mut self, attempt: WriteAttempt<'_>) -> Option<(Kind, Option<Time>)> {
+        let (node, local) = attempt.member?;
         if !self.rng.chance(300) {
             return None;
         }
-        let core = &at.service.core;
-        let shared = &at.service.shared;
+        let core = &attempt.service.core;
+        let shared = &attempt.service.shared;
         let hash = self.rng.below(KEYS);
         let short = self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]);
         let retention = if hash < LASTING_KEYS { YEAR / 365 } else { short };
@@ -234,13 +260,13 @@ impl Population {
         let plain = core.key([hash, 0], retention, memory);
         // Mix `write_with_key` (`None`) and `write_idempotent` under one key. The latter has one of two
         // request hashes, whatever the command's fingerprint is.
-        let request = match checksum(at.payload) % 7 {
+        let request = match checksum(attempt.payload) % 7 {
             0 | 1 => None,
             2 | 3 => Some([1; 32]),
             _ => Some([2; 32]),
         };
         let mut admit =
-            |key| core.admit((0, Kind::Keyed(key)), shared, || (self.wall_time(node, at.now), local));
+            |key| core.admit((0, Kind::Keyed(key)), shared, || (self.wall_time(node, attempt.now), local));
         match admit(Key { request, ..plain }) {
             Err(TooEarly::Keys { .. }) => admit(plain).ok(),
             admitted => admitted.ok(),
@@ -248,54 +274,53 @@ impl Population {
     }
 
     /// The request of `write`, or of `checkpoint` if the payload asks for one.
-    pub(crate) fn plain(&self, at: WriteAttempt<'_>) -> Bytes {
-        let head = if at.payload.starts_with(SAVE) {
+    pub(crate) fn plain(&self, attempt: WriteAttempt<'_>) -> Bytes {
+        let head = if attempt.payload.starts_with(SAVE) {
             Kind::Checkpoint.bare(None)
         } else {
-            Kind::Command.bare(at.time)
+            Kind::Command.bare(attempt.time)
         };
-        with_payload(&head, at.payload)
+        with_payload(&head, attempt.payload)
     }
 
     /// The request of `write` or `write_once`. If the member does not submit a numbered request, a plain one
     /// takes its place.
-    pub(crate) fn write(&mut self, at: WriteAttempt<'_>, is_leader: bool) -> Result<Bytes, Violation> {
-        let Some(id) = self.choose_id() else { return Ok(self.plain(at)) };
-        let core = &at.service.core;
-        let numbered = (id, fingerprint(at.payload));
-        match core.submit_numbered((id, core.fingerprint(at.payload)), is_leader, || {
-            Kind::Numbered(id).bare(at.time)
-        }) {
-            Submission::Submitted(head) => return Ok(with_payload(&head, at.payload)),
+    pub(crate) fn write(&mut self, attempt: WriteAttempt<'_>, is_leader: bool) -> Result<Bytes, Violation> {
+        let Some(id) = self.choose_id() else { return Ok(self.plain(attempt)) };
+        let core = &attempt.service.core;
+        let numbered = (id, fingerprint(attempt.payload));
+        let head = || Kind::Numbered(id).bare(attempt.time);
+        match core.submit_numbered((id, core.fingerprint(attempt.payload)), is_leader, head) {
+            Submission::Submitted(head) => return Ok(with_payload(&head, attempt.payload)),
             Submission::Known(answer) => {
                 self.repeats_kept_out += 1;
                 let next = core.state().next_position();
-                let (audit, next) = self.forks.audit_at(at.service.state_id(), next)?;
+                let (audit, next) = self.forks.audit_at(attempt.service.state_id(), next)?;
                 audit.repeated(numbered, next, &answer)?;
             }
             Submission::NotLeader | Submission::Recovering => {}
         }
-        Ok(self.plain(at))
+        Ok(self.plain(attempt))
     }
 
     /// The request of `write_anywhere`, `write_once_anywhere`, `write_idempotent` or `write_with_key`.
     pub(crate) fn forward(
         &mut self,
-        at: WriteAttempt<'_>,
+        attempt: WriteAttempt<'_>,
         token: u64,
         timeout: Duration,
     ) -> Result<Bytes, Violation> {
         let (kind, time) =
-            self.choose_key(at).unwrap_or_else(|| (Kind::forwarded(self.choose_id()), at.time));
-        let retries = at.service.core.begin_forwarding(kind, timeout);
+            self.choose_key(attempt).unwrap_or_else(|| (Kind::forwarded(self.choose_id()), attempt.time));
+        let retries = attempt.service.core.begin_forwarding(kind, timeout);
         let retries =
             retries.map_err(|why| Violation::new("outcomes", format!("{kind:?} is refused as {why:?}")))?;
         let head = kind.bare(time);
-        self.forwarded.push(Forwarded { head, retries, begun: at.now, applied: None, is_denied: false });
-        Ok(self.attempt(self.forwarded.len() - 1, token, at.payload))
+        self.forwarded.push(Forwarded { head, retries, begun: attempt.now, applied: None, is_denied: false });
+        Ok(self.request_of_attempt(self.forwarded.len() - 1, token, attempt.payload))
     }
 
-    fn attempt(&mut self, write: usize, token: u64, payload: &[u8]) -> Bytes {
+    fn request_of_attempt(&mut self, write: usize, token: u64, payload: &[u8]) -> Bytes {
         let request = with_payload(&self.forwarded[write].head, payload);
         self.by_token.insert(token, write);
         self.by_request.insert(checksum(&request), write);
@@ -322,18 +347,22 @@ impl Population {
 
     /// The request to forward in place of the one with the token `failed`.
     pub(crate) fn retry(&mut self, failed: u64, token: u64, payload: &[u8]) -> Bytes {
-        self.attempt(self.by_token[&failed], token, payload)
+        self.request_of_attempt(self.by_token[&failed], token, payload)
+    }
+
+    /// Whether a primary has proposed the digest of a spoiled state as the agreed one.
+    pub(crate) const fn has_spoiled_digest(&self) -> bool {
+        self.is_spoiled_proposed || !self.spoiled.is_empty()
     }
 
     pub(crate) fn set_version(&self) -> u32 {
         self.forks.audits().map(Audit::version).max().unwrap_or_default()
     }
 
+    /// Records whether a primary proposes the digest of a spoiled state as the agreed one.
     pub(crate) fn proposed(&mut self, vote: &Vote) {
-        self.is_spoiled_proposed |= vote.request_slices().any(|request| {
-            matches!(Request::parse(request), Ok(Request { kind: Kind::Digest(record), .. })
-                if !matches!(record.basis, Basis::OlderBuild(_)) && is_of_spoiled_state(record.digest))
-        });
+        let mut digests = vote.request_slices().filter_map(agreed_digest_in);
+        self.is_spoiled_proposed |= digests.any(|record| is_of_spoiled_state(record.digest));
     }
 
     /// Checks the execution of a vote. Call it for every execution at every member, replays included.
@@ -344,34 +373,36 @@ impl Population {
         let branch = self.forks.follow(vote.decree(), executed.from, executed.to)?;
         branch.audit.executed(vote, executed)?;
         for ((index, request), done) in (0..).zip(vote.request_slices()).zip(&executed.outcomes) {
-            if [POISON, STRAY].iter().any(|start| payload_of(request).starts_with(*start)) {
-                self.planted.insert(Position { decree: vote.decree(), index });
+            let position = Position { decree: vote.decree(), index };
+            let payload = payload_of(request);
+            if payload.starts_with(POISON) || payload.starts_with(STRAY) {
+                self.planted.insert(position);
             }
-            if let Ok(Request { kind: Kind::Digest(record), .. }) = Request::parse(request)
-                && !matches!(record.basis, Basis::OlderBuild(_))
+            if let Some(record) = agreed_digest_in(request)
                 && !self.agreed.contains_key(&record.decree)
             {
                 self.agreed.insert(record.decree, vote.decree());
-                self.spoiled.extend(is_of_spoiled_state(record.digest).then_some(record));
+                if is_of_spoiled_state(record.digest) {
+                    self.spoiled.push(record);
+                }
             }
-            self.repeats_executed += u64::from(matches!(done, Done::Repeated(_)));
-            let at = Position { decree: vote.decree(), index };
-            if let Done::Repeated(_) = done
-                && let Ok(Request { kind: Kind::Keyed(key), .. }) = Request::parse(request)
-            {
-                self.repeats_across_resets += u64::from(branch.audit.is_reset_since_use(&key, at));
+            if let Done::Repeated(_) = done {
+                self.repeats_executed += 1;
+                if let Ok(Request { kind: Kind::Keyed(key), .. }) = Request::parse(request) {
+                    self.repeats_across_resets += u64::from(branch.audit.is_reset_since_use(&key, position));
+                }
             }
             // Of all attempts of a forwarded write, only one may be applied.
             if let Done::Applied(_) = done
                 && let Some(write) = self.by_request.get(&checksum(request))
             {
-                let first = *branch.writes.entry(*write).or_insert(at);
+                let first = *branch.writes.entry(*write).or_insert(position);
                 let write = &mut self.forwarded[*write];
-                write.applied = Some(at);
-                if first != at {
+                write.applied = Some(position);
+                if first != position {
                     return Err(Violation::new(
                         "at most once",
-                        format!("a write is applied at {first:?} and {at:?}"),
+                        format!("a write is applied at {first:?} and {position:?}"),
                     ));
                 }
                 write.check()?;
