@@ -13,10 +13,10 @@ use rsl_core::replica::{
 };
 use rsl_core::types::{Decree, Node};
 
-use crate::cancel::{is_cancelled, leave};
+use crate::cancel::{abort_restore, is_cancelled};
 use crate::codes::{RSL_E_ABI, rsl_status};
 use crate::convert::{c_node, node as rust_node};
-use crate::guard::{Fail, born, dead, no_panic};
+use crate::guard::{Fail, no_panic, register_handle, unregister_handle};
 use crate::machine::{Life, Machine};
 use crate::paths::c_path;
 use crate::process::exit_policy;
@@ -130,7 +130,7 @@ pub struct rsl_callbacks {
 }
 
 /// Checks the table. Fails with the name of a mandatory callback that is missing [CABI-17].
-pub(crate) fn check(table: &rsl_callbacks) -> Result<(), Fail> {
+pub(crate) fn check_table(table: &rsl_callbacks) -> Result<(), Fail> {
     let mandatory = [
         (table.load_state.is_some(), "load_state"),
         (table.execute_replicated.is_some(), "execute_replicated"),
@@ -166,11 +166,14 @@ fn cookie_out(cookie: Cookie) -> *mut c_void {
 /// callback is absent, or if the application takes no more callbacks.
 macro_rules! call {
     ($machine:expr, $name:ident($($argument:expr),*), else $otherwise:expr) => {
-        match $machine.table.$name.filter(|_| $machine.listens()) {
-            // SAFETY: `rsl_machine_create` requires that the callbacks can be called with this context from
-            // any thread until the machine is released. The arguments stay valid until the callback returns.
-            Some(callback) => unsafe { callback($machine.ctx.0, $($argument),*) },
-            None => $otherwise,
+        match $machine.table.$name {
+            Some(callback) if $machine.takes_callbacks() => {
+                // SAFETY: `rsl_machine_create` requires that the callbacks can be called with this context
+                // from any thread until the machine is released. The arguments stay valid until the callback
+                // returns.
+                unsafe { callback($machine.ctx.0, $($argument),*) }
+            }
+            _ => $otherwise,
         }
     };
 }
@@ -180,16 +183,20 @@ impl Machine {
         self.with(Replica::has_failed).unwrap_or(false)
     }
 
-    /// Whether the application still takes callbacks.
-    fn listens(&self) -> bool {
+    fn takes_callbacks(&self) -> bool {
         !self.is_muted() && !is_cancelled()
+    }
+
+    /// Whether the application takes callbacks, and has not reported a failure.
+    fn is_usable(&self) -> bool {
+        self.takes_callbacks() && !self.has_failed()
     }
 
     /// Aborts the restore if a callback has cancelled it. This check runs after each callback of a restore,
     /// so that the restore goes no further than the callback that cancelled it.
-    fn leave_cancelled_restore(&self) {
+    fn abort_restore_if_cancelled(&self) {
         if is_cancelled() && self.life() == Life::Starting {
-            leave();
+            abort_restore();
         }
     }
 }
@@ -203,12 +210,12 @@ impl StateMachine for Machine {
         let mut reader = checkpoint.map(Reader::borrowed);
         let handle =
             reader.as_mut().map_or(std::ptr::null_mut(), |reader| (&raw mut *reader).cast::<rsl_reader>());
-        born(handle);
+        register_handle(handle);
         // If callbacks have been turned off, the load counts as a success, so that the checkpoint is not
         // treated as damaged.
         let loaded = call!(self, load_state(handle), else 1) != 0;
-        dead(handle);
-        self.leave_cancelled_restore();
+        unregister_handle(handle);
+        self.abort_restore_if_cancelled();
         loaded
     }
 
@@ -227,20 +234,19 @@ impl StateMachine for Machine {
 
     fn after_execute(&self) {
         call!(self, after_execute(), else ());
-        self.leave_cancelled_restore();
+        self.abort_restore_if_cancelled();
     }
 
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
         let Some(store) = *self.store.lock() else { return Ok(None) };
-        let answers = || self.listens() && !self.has_failed();
-        // SAFETY: this method is called only while the replica is starting or running, and `answers` checks
+        // SAFETY: this method is called only while the replica is starting or running, and `is_usable` checks
         // that callbacks are still enabled.
-        let position = answers().then(|| unsafe { store.make_durable() });
-        self.leave_cancelled_restore();
+        let position = if self.is_usable() { Some(unsafe { store.make_durable() }) } else { None };
+        self.abort_restore_if_cancelled();
         // Discard the position if the application failed or was released during the call. A wrong position is
         // dangerous, because the library may delete the log up to it.
         match position {
-            Some(position) if answers() => Ok(Some(position)),
+            Some(position) if self.is_usable() => Ok(Some(position)),
             _ => Err(io::Error::other("the application has failed or is gone")),
         }
     }
@@ -260,13 +266,13 @@ impl StateMachine for Machine {
     fn save_state(&self, sink: &mut dyn Write) -> SaveAnswer {
         let mut writer = Writer::borrowed(sink);
         let handle = (&raw mut writer).cast::<rsl_writer>();
-        born(handle);
+        register_handle(handle);
         let saved = call!(self, try_save_state(handle), else 0) != 0;
-        dead(handle);
-        self.leave_cancelled_restore();
+        unregister_handle(handle);
+        self.abort_restore_if_cancelled();
         // Discard the checkpoint also if callbacks were disabled or the application failed, because the
         // application may then have destroyed its state during the save.
-        if !saved || !self.listens() || self.has_failed() {
+        if !saved || !self.is_usable() {
             return SaveAnswer::Refused;
         }
         // A failed write does not suspend later checkpoints. They are suspended only if the save is
@@ -277,7 +283,7 @@ impl StateMachine for Machine {
     fn state_saved(&self, decree: Decree, file: &Path) {
         let file = c_path(file);
         call!(self, state_saved(decree.0, file.as_ptr()), else ());
-        self.leave_cancelled_restore();
+        self.abort_restore_if_cancelled();
     }
 
     fn state_copied(&self, decree: Decree, file: Option<&Path>, cookie: Cookie) {
@@ -296,7 +302,7 @@ impl StateMachine for Machine {
 
     fn notify_configuration_changed(&self, cookie: Cookie) {
         call!(self, notify_configuration_changed(cookie_out(cookie)), else ());
-        self.leave_cancelled_restore();
+        self.abort_restore_if_cancelled();
     }
 
     fn abort_change_configuration(&self, why: Refused, cookie: Cookie) {
@@ -305,10 +311,10 @@ impl StateMachine for Machine {
 
     fn can_become_primary(&self, sink: &mut CookieSink) -> bool {
         let handle = (&raw mut *sink).cast::<rsl_cookie_sink>();
-        born(handle);
-        let yes = call!(self, can_become_primary(handle), else 1) != 0 && self.listens();
-        dead(handle);
-        yes
+        register_handle(handle);
+        let is_willing = call!(self, can_become_primary(handle), else 1) != 0 && self.takes_callbacks();
+        unregister_handle(handle);
+        is_willing
     }
 
     fn accept_message_from_replica(&self, from: &Node, cookie: &[u8]) -> bool {
@@ -349,7 +355,7 @@ impl StateMachine for Machine {
     }
 
     fn shut_down(&self, why: Refused) {
-        self.shuts_down.store(true, Ordering::SeqCst);
+        self.is_shutting_down.store(true, Ordering::SeqCst);
         call!(self, shut_down(why.code()), else ());
     }
 }

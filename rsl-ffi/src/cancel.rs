@@ -23,8 +23,8 @@ thread_local! {
     static REASON: Cell<*mut c_void> = const { Cell::new(ptr::null_mut()) };
 }
 
-/// The panic payload with which [`leave`] unwinds.
-struct Left;
+/// The panic payload with which [`abort_restore`] unwinds.
+struct RestoreAborted;
 
 /// Runs `body` so that the callbacks inside it can cancel it. A cancelled call returns RSL_E_CALLBACK.
 pub(crate) fn cancellable<T>(body: impl FnOnce() -> Result<T, Fail>) -> Result<T, Fail> {
@@ -33,7 +33,7 @@ pub(crate) fn cancellable<T>(body: impl FnOnce() -> Result<T, Fail>) -> Result<T
     let call = CALL.replace(outer);
     match result {
         Ok(result) if call == Call::Running => result,
-        Err(panic) if !panic.is::<Left>() => resume_unwind(panic),
+        Err(panic) if !panic.is::<RestoreAborted>() => resume_unwind(panic),
         Ok(_) | Err(_) => Err(Fail::new(RSL_E_CALLBACK, "a callback has cancelled the call")),
     }
 }
@@ -45,8 +45,8 @@ pub(crate) fn is_cancelled() -> bool {
 
 /// Aborts a restore at once by unwinding. Only the library's stack frames are unwound. The files are left as
 /// if the process had crashed.
-pub(crate) fn leave() -> ! {
-    resume_unwind(Box::new(Left));
+pub(crate) fn abort_restore() -> ! {
+    resume_unwind(Box::new(RestoreAborted));
 }
 
 /// Cancels the library call that is running the current callback on this thread. Use it in a callback that

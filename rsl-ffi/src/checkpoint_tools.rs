@@ -17,7 +17,7 @@ use crate::codes::{
     rsl_status, rsl_win32,
 };
 use crate::convert;
-use crate::guard::{Fail, born, dead};
+use crate::guard::{Fail, register_handle, unregister_handle};
 use crate::members::{MemberList, rsl_member_set};
 use crate::paths::c_path;
 use crate::streams::{Writer, rsl_writer};
@@ -27,7 +27,7 @@ use crate::types::rsl_member_view;
 pub type rsl_save_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, writer: *mut rsl_writer)>;
 
 /// Logs the error, and converts it to the caller's error code.
-fn refused(error: &RewriteError) -> Fail {
+fn report_failure(error: &RewriteError) -> Fail {
     tracing::error!(%error, "the checkpoint cannot be written or changed");
     let code = match error {
         RewriteError::Io(_) => RSL_E_IO,
@@ -66,16 +66,16 @@ pub unsafe extern "C" fn rsl_checkpoint_save(
         let fill = &mut |file: &mut CheckpointRewrite| {
             let mut writer = Writer::borrowed(file);
             let handle = (&raw mut writer).cast::<rsl_writer>();
-            born(handle);
+            register_handle(handle);
             // SAFETY: the caller guarantees that `save` can be called with `ctx`. The writer stays valid
             // until `save` returns.
             unsafe { save(ctx, handle) };
-            dead(handle);
+            unregister_handle(handle);
             let failed = |code| io::Error::other(format!("writing the state failed with {code}"));
             writer.result().map_err(|code| RewriteError::Io(failed(code)))
         };
         make_checkpoint(&disk(), &dir, version, Decree(last_seq), configuration_number, members, fill)
-            .map_err(|error| refused(&error))
+            .map_err(|error| report_failure(&error))
     })
 }
 
@@ -105,7 +105,7 @@ pub unsafe extern "C" fn rsl_checkpoint_set_members(
         // Remove any pending membership change from the configuration cookie, which the caller may have
         // copied from this file.
         let members = members.without_wish().unwrap_or(members);
-        change_checkpoint(&disk(), &path, version, members).map_err(|error| refused(&error))
+        change_checkpoint(&disk(), &path, version, members).map_err(|error| report_failure(&error))
     })
 }
 
@@ -130,9 +130,9 @@ pub unsafe extern "C" fn rsl_checkpoint_get_members(
         let reader = CheckpointReader::open(&OsDisk, &path)
             .map_err(|error| Fail::new(RSL_E_CORRUPT, format!("{}: {error}", path.display())))?;
         let configuration = reader.header().configuration.as_ref();
-        let configuration = configuration.ok_or_else(|| refused(&RewriteError::TooOld))?;
+        let configuration = configuration.ok_or_else(|| report_failure(&RewriteError::TooOld))?;
         let handle = MemberList::new(&configuration.members).into_handle();
-        born(handle);
+        register_handle(handle);
         out.set(handle);
         Ok(())
     })
@@ -156,18 +156,18 @@ pub unsafe extern "C" fn rsl_checkpoint_latest(
         if dir.as_os_str().is_empty() || buffer.is_null() {
             return Err(Fail::new(RSL_E_ARGUMENT, "is empty"));
         }
-        code = latest(&dir, target);
+        code = copy_latest_path(&dir, target);
         Ok(())
     });
     code
 }
 
-fn latest(dir: &Path, target: &mut [u8]) -> rsl_win32 {
+fn copy_latest_path(dir: &Path, target: &mut [u8]) -> rsl_win32 {
     let Ok(listing) = Listing::read(&OsDisk, dir) else { return RSL_WIN32_PATH_NOT_FOUND };
     let Some(newest) = listing.checkpoints.iter().max() else { return RSL_WIN32_FILE_NOT_FOUND };
     let path = c_path(&dir.join(Listing::checkpoint_name(*newest)));
-    let Some(room) = target.len().checked_sub(1) else { return RSL_WIN32_INSUFFICIENT_BUFFER };
-    let count = path.count_bytes().min(room);
+    let Some(capacity) = target.len().checked_sub(1) else { return RSL_WIN32_INSUFFICIENT_BUFFER };
+    let count = path.count_bytes().min(capacity);
     target[..count].copy_from_slice(&path.as_bytes()[..count]);
     target[count] = 0;
     if count < path.count_bytes() { RSL_WIN32_INSUFFICIENT_BUFFER } else { RSL_WIN32_OK }

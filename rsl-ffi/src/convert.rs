@@ -124,7 +124,7 @@ fn mib(count: i64) -> ByteSize {
 /// Converts and checks the configuration.
 pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Result<Config, ConfigError> {
     let has = |flag| config.flags & flag != 0;
-    let short = |count: u32| seconds(i64::from(count));
+    let timeout = |count: u32| seconds(i64::from(count));
     let size = |count: u32| mib(i64::from(count));
     Config::builder(working_dir)
         .new_leader_grace_period(seconds(config.new_leader_grace_period_sec))
@@ -139,8 +139,8 @@ pub(crate) fn config(config: &rsl_config, working_dir: impl Into<PathBuf>) -> Re
         .max_checkpoint_interval(seconds(config.max_checkpoint_interval_sec))
         .join_messages_interval(seconds(config.join_messages_interval_sec))
         .max_log_len(mib(config.max_log_len_mb))
-        .send_timeout(short(config.send_timeout_sec))
-        .receive_timeout(short(config.receive_timeout_sec))
+        .send_timeout(timeout(config.send_timeout_sec))
+        .receive_timeout(timeout(config.receive_timeout_sec))
         .max_cache_len(size(config.max_cache_length_mb))
         .max_votes_in_log(config.max_votes_in_log)
         .max_outstanding_per_replica(config.max_outstanding_per_replica)
@@ -259,26 +259,26 @@ pub(crate) fn health(health: &PeerHealth) -> rsl_health {
 }
 
 pub(crate) fn stats(stats: &Stats) -> rsl_stats {
-    let long = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
-    let short = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
+    let micros_u64 = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    let micros_u32 = |time: Duration| u32::try_from(time.as_micros()).unwrap_or(u32::MAX);
     let Span { count: log_reads, bytes: log_read_bytes, total: read_time, max: read_max } = stats.log_reads;
     let Span { count: log_writes, bytes: log_write_bytes, total: write_time, max: write_max } =
         stats.log_writes;
     rsl_stats {
         struct_size: 0,
         pad0: 0,
-        capture_time_us: long(stats.capture_time),
+        capture_time_us: micros_u64(stats.capture_time),
         decrees_executed: stats.decrees_executed,
         log_reads,
         log_read_bytes,
-        log_read_us: long(read_time),
+        log_read_us: micros_u64(read_time),
         log_writes,
         log_write_bytes,
-        log_write_us: long(write_time),
-        voting_time_us: long(stats.voting.total),
-        log_read_max_us: short(read_max),
-        log_write_max_us: short(write_max),
-        voting_time_max_us: short(stats.voting.max),
+        log_write_us: micros_u64(write_time),
+        voting_time_us: micros_u64(stats.voting.total),
+        log_read_max_us: micros_u32(read_max),
+        log_write_max_us: micros_u32(write_max),
+        voting_time_max_us: micros_u32(stats.voting.max),
         pad1: 0,
     }
 }

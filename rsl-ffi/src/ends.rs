@@ -13,16 +13,16 @@ use rsl_core::replica::{NativeThreads, Priority, Replica, StopReason, ThreadSpaw
 use crate::cancel::{cancellable, is_cancelled};
 use crate::codes::rsl_status;
 use crate::fatal::{exit_now, fatal, is_exiting, orderly_exit};
-use crate::guard::{Fail, dead, no_panic};
+use crate::guard::{Fail, no_panic, unregister_handle};
 use crate::machine::{Life, Machine, rsl_machine};
 use crate::waiting::Waiting;
 
 /// The time limit for a running machine to stop when its handle is released. There is a limit because a
 /// callback may hang, or wait for the caller.
-const ABANDONING: Duration = Duration::from_secs(1);
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Arranges for `attend`, which handles the end of a replica, to run when the machine's replica stops.
-pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
+/// Arranges for `handle_end` to run when the machine's replica stops.
+pub(crate) fn watch_for_end(machine: &Arc<Machine>, replica: &Replica) {
     let machine = Arc::clone(machine);
     replica.when_ended(move |reason| {
         if is_cancelled() {
@@ -30,21 +30,20 @@ pub(crate) fn watch(machine: &Arc<Machine>, replica: &Replica) {
             // caller, so the process must not end.
             machine.keep_process();
         }
-        // Run `attend`, which handles the end of the replica, on its own thread. It may end the process, and
-        // ending the process waits for other threads.
-        let attend = Box::new(move || no_panic(|| attend(&machine, reason)));
-        if let Err(error) = NativeThreads.spawn("rsl watcher", Priority::Normal, attend) {
+        // `handle_end` needs its own thread. It may end the process, and that waits for other threads.
+        let body = Box::new(move || no_panic(|| handle_end(&machine, reason)));
+        if let Err(error) = NativeThreads.spawn("rsl watcher", Priority::Normal, body) {
             fatal(&format!("cannot create a thread for the end of a replica: {error}"));
         }
     });
 }
 
 /// Handles the end of a replica: logs it, ends the process if that is due, and makes the machine idle.
-fn attend(machine: &Machine, reason: StopReason) {
+fn handle_end(machine: &Machine, reason: StopReason) {
     let keep_process = match std::mem::replace(&mut *machine.life.lock(), Life::Ending) {
-        Life::Running { own_threads, keep_process } => {
+        Life::Running { has_app_threads, keep_process } => {
             // Unloading does not end the process if the application has supplied the threads.
-            keep_process || own_threads && reason == StopReason::Unloaded
+            keep_process || (has_app_threads && reason == StopReason::Unloaded)
         }
         Life::Idle | Life::Starting | Life::Ending => true,
     };
@@ -120,24 +119,28 @@ pub(crate) fn unload(machine: &Machine) -> Result<(), Fail> {
 pub extern "C" fn rsl_unload_all() {
     guard!((), [] {
         // This thread cannot wait for a machine whose callback it is in, so that unload is only begun.
-        let (begun, awaited): (Vec<_>, Vec<_>) = Machine::all().into_iter().partition(|one| one.is_inside_callback());
-        // Whether one of the unloads would have ended the process. The exit is postponed until all are done.
-        let mut exits = false;
-        for machine in awaited {
-            exits |= matches!(machine.life(), Life::Running { own_threads: false, .. }) && !machine.is_muted();
+        let (in_callback, others): (Vec<_>, Vec<_>) =
+            Machine::all().into_iter().partition(|machine| machine.is_inside_callback());
+
+        // If one of the unloads would have ended the process, the exit is postponed until all are done.
+        let mut is_exit_pending = false;
+        for machine in others {
+            let has_native_threads = matches!(machine.life(), Life::Running { has_app_threads: false, .. });
+            is_exit_pending |= has_native_threads && !machine.is_muted();
             machine.keep_process();
             unload(&machine)?;
         }
-        for machine in begun {
+        for machine in in_callback {
             // This machine stops after all others, so it is the one that ends the process.
-            if let life @ Life::Running { .. } = &mut *machine.life.lock()
-                && std::mem::take(&mut exits)
-            {
-                *life = Life::Running { own_threads: false, keep_process: false };
+            let mut life = machine.life.lock();
+            if is_exit_pending && matches!(*life, Life::Running { .. }) {
+                *life = Life::Running { has_app_threads: false, keep_process: false };
+                is_exit_pending = false;
             }
+            drop(life);
             unload(&machine)?;
         }
-        if exits {
+        if is_exit_pending {
             orderly_exit(std::ptr::null_mut());
         }
         Ok(())
@@ -218,12 +221,12 @@ fn abandon(machine: &Machine) {
     machine.muted.store(true, Ordering::SeqCst);
     // A service may delete its machine from inside `shut_down`. In that case, let the shutdown in progress
     // continue unchanged.
-    if !machine.shuts_down.load(Ordering::SeqCst) {
+    if !machine.is_shutting_down.load(Ordering::SeqCst) {
         machine.keep_process();
         machine.with(Replica::begin_unload);
     }
     if !machine.is_inside_callback() {
-        machine.wait_until_idle(Some(ABANDONING));
+        machine.wait_until_idle(Some(ABANDON_TIMEOUT));
     }
 }
 
@@ -248,7 +251,7 @@ unsafe fn release(handle: *mut rsl_machine, end: fn(&Machine)) -> Result<(), Fai
     // Free the handle only if the machine is idle, because a running callback may still use it.
     if machine.life() == Life::Idle {
         crate::domains::forget(handle);
-        dead(handle);
+        unregister_handle(handle);
         // SAFETY: the handle was made by `Box::into_raw` in `rsl_machine_create`, and is released once, as
         // the caller promises.
         drop(unsafe { Box::from_raw(handle) });

@@ -23,19 +23,19 @@ static ENDING: Mutex<Option<ThreadId>> = Mutex::new(None);
 /// the exit policy, and exits with code 1. If the application has turned minidumps off, it aborts instead, so
 /// that the system can write a dump. A second thread that comes here waits for the first.
 pub(crate) fn fatal(what: &str) -> ! {
-    let me = thread::current().id();
-    let other = {
+    let this_thread = thread::current().id();
+    let ending_thread = {
         let mut ending = ENDING.lock();
-        *ending.get_or_insert(me)
+        *ending.get_or_insert(this_thread)
     };
-    if other != me {
+    if ending_thread != this_thread {
         loop {
             thread::sleep(Duration::from_secs(1));
         }
     }
-    static TOLD: AtomicBool = AtomicBool::new(false);
+    static HAS_REPORTED: AtomicBool = AtomicBool::new(false);
     // Report only once, because a callback below may call `fatal` again.
-    if !TOLD.swap(true, Ordering::Relaxed) {
+    if !HAS_REPORTED.swap(true, Ordering::Relaxed) {
         tracing::error!(assert = true, "{what}");
         notify(LEVEL_ASSERT, LOG_COMMON, what);
         crate::log::flush();

@@ -42,7 +42,7 @@ impl From<Refused> for Fail {
 thread_local! {
     static LAST_ERROR: RefCell<String> = const { RefCell::new(String::new()) };
     // The number of nested process-wide callbacks that this thread is in.
-    static DEPTH: Cell<u32> = const { Cell::new(0) };
+    static PROCESS_CALLBACK_DEPTH: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Returns the error message of the last call on this thread that returned a negative code or
@@ -102,7 +102,7 @@ pub(crate) fn status(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
             // Record the error text for negative codes, and also for two positive codes. The caller has no
             // other way to find out why a start has failed or why a read is stale.
             if code < 0 || code == RSL_INVALID_PARAMETER || code == crate::RSL_FAST_READ_STALE {
-                remember(fail);
+                set_last_error(fail);
             }
             code
         }
@@ -120,12 +120,12 @@ pub(crate) fn caught(body: impl FnOnce() -> Result<(), Fail>) -> rsl_status {
 /// body fails.
 pub(crate) fn value<T>(otherwise: T, body: impl FnOnce() -> Result<T, Fail>) -> T {
     no_panic(body).unwrap_or_else(|fail| {
-        remember(fail);
+        set_last_error(fail);
         otherwise
     })
 }
 
-fn remember(fail: Fail) {
+fn set_last_error(fail: Fail) {
     // `LAST_ERROR` may already be destroyed, if the application calls the library from a destructor during
     // thread or process exit.
     let _ = LAST_ERROR.try_with(|text| *text.borrow_mut() = fail.text);
@@ -149,21 +149,21 @@ pub(crate) struct Inside(());
 
 impl Inside {
     pub(crate) fn enter() -> Inside {
-        DEPTH.with(|depth| depth.set(depth.get() + 1));
+        PROCESS_CALLBACK_DEPTH.with(|depth| depth.set(depth.get() + 1));
         Inside(())
     }
 }
 
 impl Drop for Inside {
     fn drop(&mut self) {
-        DEPTH.with(|depth| depth.set(depth.get() - 1));
+        PROCESS_CALLBACK_DEPTH.with(|depth| depth.set(depth.get() - 1));
     }
 }
 
 /// Whether the calling thread is inside a process-wide callback: for a log entry, a notification or the exit
 /// policy.
 pub(crate) fn inside_process_callback() -> bool {
-    DEPTH.with(Cell::get) > 0
+    PROCESS_CALLBACK_DEPTH.with(Cell::get) > 0
 }
 
 /// Fails if the calling thread is inside a process-wide callback, such as the log callback.
@@ -331,14 +331,14 @@ impl<T> Out<T> {
 static LIVE: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 /// Records that a handle is given to the application.
-pub(crate) fn born<T>(handle: *const T) {
+pub(crate) fn register_handle<T>(handle: *const T) {
     if cfg!(debug_assertions) {
         LIVE.lock().insert(handle.addr());
     }
 }
 
 /// Records that a handle is released, or that the callback for which it was made has ended.
-pub(crate) fn dead<T>(handle: *const T) {
+pub(crate) fn unregister_handle<T>(handle: *const T) {
     if cfg!(debug_assertions) {
         LIVE.lock().remove(&handle.addr());
     }

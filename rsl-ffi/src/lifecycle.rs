@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rsl_core::replica::{
-    ByteSize, ReplayError, Replica, Setup, StartError, StateMachine, ThreadsWithStack, Tls,
+    ByteSize, ConfigError, ReplayError, Replica, Setup, StartError, StateMachine, ThreadsWithStack, Tls,
 };
-use rsl_core::types::Decree;
+use rsl_core::types::{Decree, MemberSet, ProtocolVersion};
 
-use crate::callbacks::{AppThreads, check, rsl_callbacks};
+use crate::callbacks::{AppThreads, check_table, rsl_callbacks};
 use crate::cancel::{cancellable, is_cancelled};
 use crate::codes::{
     RSL_E_ARGUMENT, RSL_E_CONFIG, RSL_E_CORRUPT, RSL_E_IO, RSL_E_NETWORK, RSL_E_STATE, RSL_E_TLS, rsl_status,
 };
 use crate::convert;
-use crate::ends::{unload, watch};
+use crate::ends::{unload, watch_for_end};
 use crate::fatal::is_exiting;
-use crate::guard::{Fail, born, outside_process_callback, reentrant};
+use crate::guard::{Fail, outside_process_callback, reentrant, register_handle};
 use crate::log::{LEVEL_ERROR, LOG_RSL, notify};
 use crate::machine::{Life, Machine, rsl_machine};
 use crate::process::LISTEN_ON_ALL;
@@ -45,9 +45,9 @@ pub unsafe extern "C" fn rsl_machine_create(
 ) -> rsl_status {
     guard!(status, [callbacks = sized(callbacks), out = out(out)] {
         crate::log::connect();
-        check(&callbacks)?;
+        check_table(&callbacks)?;
         let handle = Box::into_raw(Box::new(rsl_machine { machine: Machine::new(callbacks, ctx) }));
-        born(handle);
+        register_handle(handle);
         out.set(handle);
         Ok(())
     })
@@ -96,48 +96,28 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         if config.flags & !RSL_CFG_ALL != 0 {
             return Err(Fail::argument(format!("configuration flags {:#x} are unknown", config.flags)));
         }
-        let checked = cancellable(|| convert::config(&config, directory).map_err(|error| {
-            // If the member list is invalid too, report that instead of the configuration error, because the
-            // legacy library checks the members first.
-            let error = match &members {
-                Some(members) => members.verify(version).map_or_else(StartError::Members, |()| error.into()),
-                None if !version.has_string_ids() => StartError::NeedsMembers(version),
-                None => error.into(),
-            };
-            failed(&error, error.title())
-        }))?;
+        let checked = cancellable(|| {
+            convert::config(&config, directory).map_err(|error| {
+                let error = first_start_error(error, members.as_ref(), version);
+                report_failed_start(&error, error.title())
+            })
+        })?;
+
         let id = node.id;
-        let mut setup = Setup::new(checked, version, node)
+        let setup = Setup::new(checked, version, node)
             .serialize_fast_reads(serialize_fast_reads != 0)
             .independent_heartbeat(independent_heartbeat != 0)
             .legacy_main_thread(true)
-            .listen_on_all(LISTEN_ON_ALL.load(Ordering::Relaxed))
-            .reload_in_place(config.flags & RSL_CFG_RELOAD_IN_PLACE != 0)
-            .checkpoint_rate(ByteSize::mib(u64::from(config.checkpoint_rate_mb)))
-            .zeroed_log(config.flags & RSL_CFG_ZEROED_LOG != 0)
-            .repair_damage(config.flags & RSL_CFG_REPAIR_DAMAGE != 0)
-            .pipelining(config.flags & RSL_CFG_PIPELINING != 0)
-            .shared_callbacks(config.flags & RSL_CFG_SHARED_CALLBACKS != 0)
-            .accept_all_messages(
-                config.flags & RSL_CFG_ACCEPT_ALL_MESSAGES != 0
-                    || machine.machine.table.accept_message.is_none(),
-            );
+            .listen_on_all(LISTEN_ON_ALL.load(Ordering::Relaxed));
+        let mut setup = with_added_parameters(setup, &config, &machine.machine.table);
         if let Some(members) = members {
             setup = setup.members(members);
         }
-        if config.request_queue_limit_mb != 0 {
-            setup = setup.queue_limit(ByteSize::mib(u64::from(config.request_queue_limit_mb)));
-        }
-        if config.majority_timeout_sec != 0 {
-            setup = setup.majority_timeout(Duration::from_secs(config.majority_timeout_sec.into()));
-        }
-        if config.disk_hang_limit_sec != 0 {
-            setup = setup.disk_hang_limit(Duration::from_secs(config.disk_hang_limit_sec.into()));
-        }
+
         if spawn.is_some_and(|spawn| spawn.spawn.is_none()) {
             return Err(Fail::argument("spawn: its function is NULL"));
         }
-        let own_threads = spawn.is_some();
+        let has_app_threads = spawn.is_some();
         setup = match spawn {
             Some(spawn) => setup.spawner(Arc::new(AppThreads(spawn))),
             None => setup.spawner(Arc::new(ThreadsWithStack(stack_size()))),
@@ -146,12 +126,50 @@ pub unsafe extern "C" fn rsl_machine_initialize(
             settings::apply(&machine.machine, setup).map_err(|error| Fail::new(RSL_E_CONFIG, error.to_string()))
         })?;
         let config = setup.config().clone();
-        start(machine, setup, own_threads, |error| failed(&error, convert::title(&error, &config, id)))
+        let report = |error| report_failed_start(&error, convert::title(&error, &config, id));
+        start(machine, setup, has_app_threads, report)
     })
 }
 
+/// The error to report for an invalid configuration. If the member list is invalid too, it is that error,
+/// because the legacy library checks the members first.
+fn first_start_error(
+    error: ConfigError,
+    members: Option<&MemberSet>,
+    version: ProtocolVersion,
+) -> StartError {
+    match members.map(|members| members.verify(version)) {
+        Some(Err(invalid_members)) => StartError::Members(invalid_members),
+        None if !version.has_string_ids() => StartError::NeedsMembers(version),
+        Some(Ok(())) | None => error.into(),
+    }
+}
+
+/// Applies the flags and fields of `rsl_config` that the legacy library does not have.
+fn with_added_parameters(setup: Setup, config: &rsl_config, callbacks: &rsl_callbacks) -> Setup {
+    let has_flag = |flag: u32| config.flags & flag != 0;
+    let mut setup = setup
+        .reload_in_place(has_flag(RSL_CFG_RELOAD_IN_PLACE))
+        .checkpoint_rate(ByteSize::mib(u64::from(config.checkpoint_rate_mb)))
+        .zeroed_log(has_flag(RSL_CFG_ZEROED_LOG))
+        .repair_damage(has_flag(RSL_CFG_REPAIR_DAMAGE))
+        .pipelining(has_flag(RSL_CFG_PIPELINING))
+        .shared_callbacks(has_flag(RSL_CFG_SHARED_CALLBACKS))
+        .accept_all_messages(has_flag(RSL_CFG_ACCEPT_ALL_MESSAGES) || callbacks.accept_message.is_none());
+    if config.request_queue_limit_mb != 0 {
+        setup = setup.queue_limit(ByteSize::mib(u64::from(config.request_queue_limit_mb)));
+    }
+    if config.majority_timeout_sec != 0 {
+        setup = setup.majority_timeout(Duration::from_secs(config.majority_timeout_sec.into()));
+    }
+    if config.disk_hang_limit_sec != 0 {
+        setup = setup.disk_hang_limit(Duration::from_secs(config.disk_hang_limit_sec.into()));
+    }
+    setup
+}
+
 /// Logs why a start fails, and notifies the application [API-46].
-fn failed(error: &StartError, title: &str) -> Fail {
+fn report_failed_start(error: &StartError, title: &str) -> Fail {
     tracing::error!(%error, "{title}");
     notify(LEVEL_ERROR, LOG_RSL, title);
     let code = match error {
@@ -179,7 +197,7 @@ impl Starting<'_> {
         }
         *life = Life::Starting;
         machine.muted.store(false, Ordering::SeqCst);
-        machine.shuts_down.store(false, Ordering::SeqCst);
+        machine.is_shutting_down.store(false, Ordering::SeqCst);
         machine.replica.store(None);
         Ok(Starting(machine))
     }
@@ -196,7 +214,7 @@ impl Drop for Starting<'_> {
 fn start(
     handle: &rsl_machine,
     setup: Setup,
-    own_threads: bool,
+    has_app_threads: bool,
     fail: impl FnOnce(StartError) -> Fail,
 ) -> Result<(), Fail> {
     let machine = &Arc::clone(&handle.machine);
@@ -216,13 +234,16 @@ fn start(
         let replica = Replica::start(setup, application).map_err(fail)?;
         // A callback may have cancelled the start, or released the machine. The replica is then unloaded at
         // once, without callbacks and without ending the process.
-        let is_given_up = is_cancelled() || machine.is_muted();
-        machine.set_life(Life::Running { own_threads, keep_process: is_given_up });
-        machine.muted.fetch_or(is_given_up, Ordering::SeqCst);
-        watch(machine, &replica);
-        if is_given_up { unload(machine) } else { Ok(()) }
+        let is_abandoned = is_cancelled() || machine.is_muted();
+        machine.set_life(Life::Running { has_app_threads, keep_process: is_abandoned });
+        machine.muted.fetch_or(is_abandoned, Ordering::SeqCst);
+        watch_for_end(machine, &replica);
+        if is_abandoned { unload(machine) } else { Ok(()) }
     });
-    started.inspect_err(|_| machine.replica.store(None))
+    if started.is_err() {
+        machine.replica.store(None);
+    }
+    started
 }
 
 /// Executes the decrees that a directory's logs show to be committed, up to decree `max_seq`. The replay
@@ -284,16 +305,20 @@ fn replay(
     // If the replay fails, the machine keeps the replica that its `attach` method has stored, so that the
     // caller can query how far the replay got.
     let replayed = cancellable(|| Ok(run(&application)))?;
-    replayed.map(|replica| machine.replica.store(Some(Arc::new(replica)))).map_err(|error| {
-        tracing::error!(%error, "the directory cannot be replayed");
-        let code = match error {
-            ReplayError::Output => RSL_E_ARGUMENT,
-            ReplayError::Config(_) => RSL_E_CONFIG,
-            ReplayError::Save(_) => RSL_E_IO,
-            _ => RSL_E_CORRUPT,
-        };
-        Fail::new(code, error.to_string())
-    })
+    let replica = replayed.map_err(report_failed_replay)?;
+    machine.replica.store(Some(Arc::new(replica)));
+    Ok(())
+}
+
+fn report_failed_replay(error: ReplayError) -> Fail {
+    tracing::error!(%error, "the directory cannot be replayed");
+    let code = match error {
+        ReplayError::Output => RSL_E_ARGUMENT,
+        ReplayError::Config(_) => RSL_E_CONFIG,
+        ReplayError::Save(_) => RSL_E_IO,
+        _ => RSL_E_CORRUPT,
+    };
+    Fail::new(code, error.to_string())
 }
 
 /// Returns 1 from the end of a successful rsl_machine_initialize until the machine has stopped. Returns 0
@@ -303,8 +328,7 @@ fn replay(
 /// `machine` is NULL or a handle.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn rsl_machine_is_running(machine: *const rsl_machine) -> i32 {
-    guard!(0, [machine = handle(machine)] { Ok((machine.machine.is_running() && !is_exiting()).into())
-    })
+    guard!(0, [machine = handle(machine)] { Ok((machine.machine.is_running() && !is_exiting()).into()) })
 }
 
 /// Adopts the initial member set, sends it to the members, and waits until a primary is elected. The timeout

@@ -44,7 +44,7 @@ pub(crate) const LOG_RSL: i32 = 3;
 /// How long a thread that logs waits for the disk, or for the reader of standard error.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long the library waits for the remaining entries to be written when logging or the process ends.
-const END: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A log entry that has not yet been routed to a sink.
 pub(crate) struct Entry {
@@ -69,9 +69,9 @@ enum Sink {
     Nowhere,
     /// Entries go to the application's callback instead of log files [CABI-29].
     Callback(rsl_log_fn, Context),
-    /// Entries are written to files. The `i32` is the minimum level for entries whose `log_id` is `LOG_RSL`.
-    /// For all other entries, the minimum is `LEVEL_STATUS` [API-111].
-    Files(LogThread<Line>, i32),
+    /// Entries are written to files. `min_level` applies to entries whose `log_id` is `LOG_RSL`. For other
+    /// entries, the minimum is `LEVEL_STATUS` [API-111].
+    Files { thread: LogThread<Line>, min_level: i32 },
 }
 
 #[derive(Clone, Copy)]
@@ -91,7 +91,7 @@ static NOTIFY: RwLock<(rsl_notify_fn, Context)> = RwLock::new((None, Context(std
 static SILENT: AtomicBool = AtomicBool::new(false);
 /// Whether the process has used any interface other than `Replicated`. While this is false, the process-wide
 /// diagnostic log receives only those warnings that go to no replica's own log.
-static HAS_USERS: AtomicBool = AtomicBool::new(false);
+static IS_PROCESS_LOG_USED: AtomicBool = AtomicBool::new(false);
 /// Whether warnings, errors and alerts also go to the application's notify function [CABI-56].
 static NOTIFIES_WARNINGS: AtomicBool = AtomicBool::new(false);
 
@@ -103,7 +103,7 @@ thread_local! {
 /// Routes the library's `tracing` events to this module, and enables the process-wide log, which machines and
 /// the offline tools use.
 pub(crate) fn connect() {
-    if !HAS_USERS.swap(true, Ordering::Relaxed) {
+    if !IS_PROCESS_LOG_USED.swap(true, Ordering::Relaxed) {
         tracing::callsite::rebuild_interest_cache();
     }
     subscribe();
@@ -115,7 +115,7 @@ pub(crate) fn subscribe() {
     CONNECTED.call_once(|| {
         // A Rust program that links this crate may already have set a subscriber. The call then fails, and
         // that subscriber stays.
-        let _ = tracing::subscriber::set_global_default(Entries);
+        let _ = tracing::subscriber::set_global_default(LibrarySubscriber);
     });
 }
 
@@ -124,12 +124,12 @@ pub(crate) fn subscribe() {
 pub(crate) fn install(params: &rsl_init_params, path: Option<&Path>) -> Result<(), Fail> {
     connect();
     *NOTIFY.write() = (params.notify, Context(params.notify_ctx));
-    let least = if params.flags & RSL_INIT_DEBUG_LOG != 0 { LEVEL_DEBUG } else { LEVEL_INFO };
+    let min_level = if params.flags & RSL_INIT_DEBUG_LOG != 0 { LEVEL_DEBUG } else { LEVEL_INFO };
     let (sink, result) = match (params.log, path) {
         (Some(log), _) => (Sink::Callback(Some(log), Context(params.log_ctx)), Ok(())),
         (None, None) => (Sink::Nowhere, Ok(())),
         (None, Some(path)) => match write_files(path) {
-            Ok(thread) => (Sink::Files(thread, least), Ok(())),
+            Ok(thread) => (Sink::Files { thread, min_level }, Ok(())),
             Err(error) => {
                 (Sink::Nowhere, Err(Fail::new(RSL_E_IO, format!("log files in {}: {error}", path.display()))))
             }
@@ -151,9 +151,9 @@ fn write_files(path: &Path) -> io::Result<LogThread<Line>> {
 /// Writes the buffered entries to the log files. It is called before the process ends.
 pub(crate) fn flush() {
     // If the lock is taken, another thread is replacing the sink, and that thread flushes the old sink.
-    if let Some(Sink::Files(thread, _)) = SINK.try_read().as_deref() {
+    if let Some(Sink::Files { thread, .. }) = SINK.try_read().as_deref() {
         thread.write(Line::flush(), Duration::ZERO);
-        thread.finish(END);
+        thread.finish(FLUSH_TIMEOUT);
     }
 }
 
@@ -167,10 +167,10 @@ fn replace(sink: Sink) {
     let old = std::mem::replace(&mut *SINK.write(), sink);
     match old {
         // Stopping the log thread closes the files, which flushes their buffers.
-        Sink::Files(thread, _) => thread.join(END),
+        Sink::Files { thread, .. } => thread.join(FLUSH_TIMEOUT),
         Sink::Stderr(thread) => {
             if let Some(thread) = thread.into_inner().flatten() {
-                thread.join(END);
+                thread.join(FLUSH_TIMEOUT);
             }
         }
         // The application may free the callback's context after this call. So wait for running log callbacks,
@@ -208,9 +208,9 @@ pub(crate) fn notify_warnings(yes: bool) {
 /// Calls the application's notify function, if there is one. `texts` builds the title and the message, and is
 /// called only in that case.
 fn notify_with(level: i32, log_id: i32, texts: impl FnOnce() -> (&'static CStr, Option<CString>)) {
-    let (_notifying, of_thread) = crate::domains::notifying();
+    let (_notifying, thread_notify) = crate::domains::notifying();
     let (notify, context) = *NOTIFY.read();
-    if let Some(notify) = of_thread.or(notify) {
+    if let Some(notify) = thread_notify.or(notify) {
         let (title, message) = texts();
         let message = message.as_ref().map_or(std::ptr::null(), |text| text.as_ptr());
         let _inside = Inside::enter();
@@ -262,13 +262,13 @@ fn to_sink(entry: &Entry) {
             drop(sink);
             to_callback(log, context, entry);
         }
-        Sink::Files(files, least) => {
-            let from = if entry.log_id == LOG_RSL { *least } else { LEVEL_STATUS };
-            if entry.level >= from {
+        Sink::Files { thread, min_level } => {
+            let min_level = if entry.log_id == LOG_RSL { *min_level } else { LEVEL_STATUS };
+            if entry.level >= min_level {
                 // The process may end right after it logs an error, so the caller waits until such an entry
                 // is in the file.
-                let patience = if entry.level >= LEVEL_ERROR { WRITE_TIMEOUT } else { Duration::ZERO };
-                files.write(Line::of(entry), patience);
+                let timeout = if entry.level >= LEVEL_ERROR { WRITE_TIMEOUT } else { Duration::ZERO };
+                thread.write(Line::of(entry), timeout);
             }
         }
     }
@@ -307,36 +307,39 @@ const fn level_name(level: i32) -> &'static str {
 }
 
 /// The `tracing` subscriber that receives the library's events.
-struct Entries;
+struct LibrarySubscriber;
 
 /// The `tracing` target of the span that names a replica. The span's id encodes the replica's address, so no
 /// table of spans is needed.
 const REPLICA_SPAN: &str = "rsl_core::replica_span";
 /// If this bit is set in a span id, the id holds the number of a replica's diagnostic log. If it is clear,
 /// the id holds the replica's address.
-const OWN_LOG: u64 = 2 << 48;
+const OWN_LOG_BIT: u64 = 2 << 48;
 
 thread_local! {
     /// The ids of the `tracing` spans that this thread is in, innermost first. Spans can nest, because a
     /// callback of one replica may start another replica.
-    static ENTERED: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
+    static SPAN_STACK: Cell<[u64; 8]> = const { Cell::new([0; 8]) };
 }
 
 /// Returns the most verbose level that is enabled in any diagnostic log.
 fn wanted_level() -> LevelFilter {
-    let of_process = match (SILENT.load(Ordering::Relaxed), NOTIFIES_WARNINGS.load(Ordering::Relaxed)) {
-        (false, _) if HAS_USERS.load(Ordering::Relaxed) => LevelFilter::DEBUG,
-        (true, false) => LevelFilter::OFF,
-        _ => LevelFilter::WARN,
+    let is_silent = SILENT.load(Ordering::Relaxed);
+    let process_level = if !is_silent && IS_PROCESS_LOG_USED.load(Ordering::Relaxed) {
+        LevelFilter::DEBUG
+    } else if is_silent && !NOTIFIES_WARNINGS.load(Ordering::Relaxed) {
+        LevelFilter::OFF
+    } else {
+        LevelFilter::WARN
     };
-    of_process.max(replica_logs::wanted_level())
+    process_level.max(replica_logs::wanted_level())
 }
 
 fn is_wanted(metadata: &Metadata<'_>) -> bool {
     (metadata.is_event() || metadata.target() == REPLICA_SPAN) && *metadata.level() <= wanted_level()
 }
 
-impl Subscriber for Entries {
+impl Subscriber for LibrarySubscriber {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if is_wanted(metadata) { Interest::always() } else { Interest::never() }
     }
@@ -360,7 +363,7 @@ impl Subscriber for Entries {
                 log = format!("{value:?}").parse::<u32>().ok();
             }
         });
-        Id::from_u64(log.map_or(id, |log| OWN_LOG | u64::from(log)))
+        Id::from_u64(log.map_or(id, |log| OWN_LOG_BIT | u64::from(log)))
     }
 
     fn record(&self, _: &Id, _: &Record<'_>) {}
@@ -369,16 +372,20 @@ impl Subscriber for Entries {
 
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
-        let span = ENTERED.get()[0];
-        let has_users = HAS_USERS.load(Ordering::Relaxed);
+        let span = SPAN_STACK.get()[0];
+        let is_process_log_used = IS_PROCESS_LOG_USED.load(Ordering::Relaxed);
         // The number of the replica's own log, if the span's id holds one.
-        let number = u32::try_from(span ^ OWN_LOG).ok();
+        let number = u32::try_from(span ^ OWN_LOG_BIT).ok();
         // If the process uses only `Replicated`, entries without a replica go to the oldest replica's log, so
         // that they are not lost.
-        let own_log = (number.is_some() || !has_users).then(|| replica_logs::find(number)).flatten();
-        let least =
-            own_log.as_ref().map_or(if has_users { Level::DEBUG } else { Level::WARN }, |log| log.level());
-        if *metadata.level() > least {
+        let own_log =
+            if number.is_some() || !is_process_log_used { replica_logs::find(number) } else { None };
+        let most_verbose = match &own_log {
+            Some(log) => log.level(),
+            None if is_process_log_used => Level::DEBUG,
+            None => Level::WARN,
+        };
+        if *metadata.level() > most_verbose {
             return;
         }
         let mut fields = Fields::default();
@@ -411,13 +418,17 @@ impl Subscriber for Entries {
     }
 
     fn enter(&self, id: &Id) {
-        let [outer @ .., _] = ENTERED.get();
-        ENTERED.set(std::array::from_fn(|at| if at == 0 { id.into_u64() } else { outer[at - 1] }));
+        let mut stack = SPAN_STACK.get();
+        stack.rotate_right(1);
+        stack[0] = id.into_u64();
+        SPAN_STACK.set(stack);
     }
 
     fn exit(&self, _: &Id) {
-        let [_, outer @ ..] = ENTERED.get();
-        ENTERED.set(std::array::from_fn(|at| outer.get(at).copied().unwrap_or(0)));
+        let mut stack = SPAN_STACK.get();
+        stack[0] = 0;
+        stack.rotate_left(1);
+        SPAN_STACK.set(stack);
     }
 }
 

@@ -15,13 +15,13 @@ use crate::log::{
 use crate::standard::error_line;
 
 /// A new file begins after this many bytes.
-const MAX_FILE: u64 = 10 << 20;
+const MAX_FILE_LEN: u64 = 10 << 20;
 /// How many files are kept.
-const KEPT: usize = 10;
+const MAX_FILES: usize = 10;
 /// The longest time that an entry may stay in the buffer before it is written to the file.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 /// The delay before retrying to create a new log file. Meanwhile, entries are appended to the full file.
-const RETRY_FILE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum size of the `Name="Value"` pairs in an entry, in bytes. `MAX_ENTRY` limits the whole entry.
 const MAX_TEXT: usize = 1023;
 const MAX_ENTRY: usize = 8 << 10;
@@ -36,11 +36,11 @@ pub(crate) struct LogFiles {
     /// The current log file. `None` as long as a full disk has prevented its creation.
     file: Option<BufWriter<File>>,
     size: u64,
-    flushed: Instant,
+    flushed_at: Instant,
     /// How many entries were lost since the last entry that could be written [HARD-581].
     lost: u64,
     /// The earliest time for another attempt to create a new log file, if the last attempt has failed.
-    retry: Option<Instant>,
+    retry_at: Option<Instant>,
 }
 
 impl LogFiles {
@@ -54,7 +54,7 @@ impl LogFiles {
         let prefix = format!("rsl_{}_", program.as_deref().unwrap_or("program"));
         let newest = if directory.exists() { numbers(&directory, &prefix)?.pop().unwrap_or(1) } else { 1 };
         let path = file_path(&directory, &prefix, newest);
-        let full = fs::metadata(&path).is_ok_and(|data| data.len() >= MAX_FILE);
+        let full = fs::metadata(&path).is_ok_and(|data| data.len() >= MAX_FILE_LEN);
         let next = if full { newest + 1 } else { newest };
         // Begin as if the file before `next` were full, so that `next_file` opens `next`, now or at a later
         // write.
@@ -63,10 +63,10 @@ impl LogFiles {
             prefix,
             number: next - 1,
             file: None,
-            size: MAX_FILE,
-            flushed: Instant::now(),
+            size: MAX_FILE_LEN,
+            flushed_at: Instant::now(),
             lost: 0,
-            retry: None,
+            retry_at: None,
         };
         match unless_full(files.next_file()) {
             // A backup or a viewer may keep the newest file from being written.
@@ -82,12 +82,15 @@ impl LogFiles {
     /// Writes a line. `lost` is the number of lines that were dropped before it.
     pub(crate) fn write(&mut self, line: &Line, lost: u64) {
         self.lost += lost;
-        if self.size >= MAX_FILE
-            && self.retry.is_none_or(|at| Instant::now() >= at)
+        let needs_new_file = self.size >= MAX_FILE_LEN;
+        if needs_new_file
+            && self.retry_at.is_none_or(|time| Instant::now() >= time)
             && let Err(error) = self.next_file()
         {
             // Until a new file can be created, entries are appended to the old file.
-            if self.retry.replace(Instant::now() + RETRY_FILE).is_none() {
+            let is_first_failure = self.retry_at.is_none();
+            self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
+            if is_first_failure {
                 error_line(&format!("rsl: no new log file: {error}"), 0);
             }
         }
@@ -112,7 +115,7 @@ impl LogFiles {
         }
         file.write_all(line.text.as_bytes())?;
         self.size += line.text.len() as u64;
-        if line.urgent || self.flushed.elapsed() >= FLUSH_EVERY {
+        if line.urgent || self.flushed_at.elapsed() >= FLUSH_EVERY {
             self.flush();
         }
         Ok(())
@@ -121,7 +124,7 @@ impl LogFiles {
     /// Writes the buffer to the file. Bytes that cannot be written stay in the buffer. While the buffer is
     /// full, new lines are lost.
     pub(crate) fn flush(&mut self) {
-        self.flushed = Instant::now();
+        self.flushed_at = Instant::now();
         if let Some(file) = &mut self.file {
             let _ = file.flush();
         }
@@ -137,16 +140,16 @@ impl LogFiles {
         self.file = Some(file);
         self.size = size;
         self.number += 1;
-        self.retry = None;
-        if let Err(error) = self.clean() {
+        self.retry_at = None;
+        if let Err(error) = self.delete_old_files() {
             error_line(&format!("rsl: cannot delete an old log file: {error}"), 0);
         }
         Ok(())
     }
 
-    fn clean(&self) -> io::Result<()> {
+    fn delete_old_files(&self) -> io::Result<()> {
         let numbers = numbers(&self.directory, &self.prefix)?;
-        for old in &numbers[..numbers.len().saturating_sub(KEPT)] {
+        for old in &numbers[..numbers.len().saturating_sub(MAX_FILES)] {
             fs::remove_file(file_path(&self.directory, &self.prefix, *old))?;
         }
         Ok(())
@@ -239,7 +242,7 @@ fn text(entry: &Entry) -> String {
     let now = Local::now();
     let filetime = now.timestamp_nanos_opt().map_or(0, |nanos| nanos / 100 + FILETIME_OFFSET);
     let title = entry.title.replace([',', '\r', '\n'], ".");
-    let pairs = cut(&entry.text, MAX_TEXT);
+    let pairs = truncated(&entry.text, MAX_TEXT);
     let mut line = format!(
         "{letter},{},{area},{title},SrcFile=\"{}\" SrcFunc=\"{}\" SrcLine=\"{}\" Pid=\"{}\" Tid=\"{}\" \
          TS=\"0x{filetime:016X}\" {pairs}",
@@ -250,13 +253,13 @@ fn text(entry: &Entry) -> String {
         std::process::id(),
         thread_number(),
     );
-    line.truncate(cut(&line, MAX_ENTRY - 2).len());
+    line.truncate(truncated(&line, MAX_ENTRY - 2).len());
     line.push_str("\r\n");
     line
 }
 
 /// Truncates `text` to at most `max` bytes, at a character boundary.
-fn cut(text: &str, max: usize) -> &str {
+fn truncated(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }
 
@@ -314,7 +317,7 @@ mod tests {
         let logs = files.directory.clone();
         let prefix = files.prefix.clone();
         for number in 2..=12_u64 {
-            files.size = MAX_FILE;
+            files.size = MAX_FILE_LEN;
             files.write(&Line::of(&entry(LEVEL_ERROR, "next", "")), 0);
             assert_eq!(files.number, number);
         }
@@ -323,7 +326,12 @@ mod tests {
         let files = LogFiles::open(path).unwrap();
         assert!(files.number == 12 && files.size > 0, "appended");
         drop(files);
-        File::options().write(true).open(file_path(&logs, &prefix, 12)).unwrap().set_len(MAX_FILE).unwrap();
+        File::options()
+            .write(true)
+            .open(file_path(&logs, &prefix, 12))
+            .unwrap()
+            .set_len(MAX_FILE_LEN)
+            .unwrap();
         assert_eq!(LogFiles::open(path).unwrap().number, 13, "full");
         File::create(logs.join("rsl_svc2.exe_99.log")).unwrap();
         assert_eq!(numbers(&logs, "rsl_svc2.exe_").unwrap(), [99]);
@@ -371,11 +379,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let mut files = LogFiles::open(dir.path().to_str().unwrap()).unwrap();
         files.file = None;
-        files.size = MAX_FILE;
+        files.size = MAX_FILE_LEN;
         files.number = 0;
-        files.retry = Some(Instant::now() + Duration::from_secs(60));
+        files.retry_at = Some(Instant::now() + Duration::from_secs(60));
         files.write(&Line::of(&entry(LEVEL_ERROR, "lost", "")), 0);
-        files.retry = Some(Instant::now());
+        files.retry_at = Some(Instant::now());
         files.write(&Line::of(&entry(LEVEL_ERROR, "after", "")), 0);
         let text = fs::read_to_string(file_path(&files.directory, &files.prefix, 1)).unwrap();
         assert!(text.contains("Count=\"1\"") && text.contains(",after,"), "{text}");

@@ -55,7 +55,7 @@ pub(crate) struct Machine {
     /// The application gets no more callbacks until the machine is started again.
     pub(crate) muted: AtomicBool,
     /// The machine's last callback, `shut_down`, has begun.
-    pub(crate) shuts_down: AtomicBool,
+    pub(crate) is_shutting_down: AtomicBool,
 }
 
 /// Where a machine is in its life cycle. A machine may go through the cycle more than once.
@@ -69,7 +69,7 @@ pub(crate) enum Life {
     Running {
         /// True if the application creates the callback threads. Unloading the machine then does not end the
         /// process [API-55].
-        own_threads: bool,
+        has_app_threads: bool,
         /// Whether the caller that stops the machine has asked to keep the process running.
         keep_process: bool,
     },
@@ -93,7 +93,7 @@ impl Machine {
             changed: Condvar::new(),
             handle: AtomicUsize::new(0),
             muted: AtomicBool::new(false),
-            shuts_down: AtomicBool::new(false),
+            is_shutting_down: AtomicBool::new(false),
         });
         let mut all = ALL.lock();
         all.retain(|machine| machine.strong_count() > 0);
@@ -144,10 +144,10 @@ impl Machine {
 
     /// Waits until the machine has stopped, or until `limit` has passed.
     pub(crate) fn wait_until_idle(&self, limit: Option<Duration>) {
-        let runs = |life: &mut Life| matches!(*life, Life::Running { .. } | Life::Ending);
+        let is_active = |life: &mut Life| matches!(*life, Life::Running { .. } | Life::Ending);
         match limit {
-            Some(limit) => _ = self.changed.wait_while_for(&mut self.life.lock(), runs, limit),
-            None => self.changed.wait_while(&mut self.life.lock(), runs),
+            Some(limit) => _ = self.changed.wait_while_for(&mut self.life.lock(), is_active, limit),
+            None => self.changed.wait_while(&mut self.life.lock(), is_active),
         }
     }
 

@@ -5,7 +5,7 @@ use std::ffi::c_void;
 use rsl_core::types::MemberSet;
 
 use crate::convert::c_node;
-use crate::guard::dead;
+use crate::guard::unregister_handle;
 use crate::types::rsl_node;
 
 /// An immutable member set that the library has returned.
@@ -79,7 +79,7 @@ pub unsafe extern "C" fn rsl_member_set_free(set: *mut rsl_member_set) {
             // SAFETY: the caller passes a handle. In debug builds, this call also detects a handle that was
             // already released.
             unsafe { crate::guard::handle(set.cast::<MemberList>()) }?;
-            dead(set);
+            unregister_handle(set);
             // SAFETY: the handle was made by `into_handle`, and is released once, as the caller promises.
             drop(unsafe { Box::from_raw(set.cast::<MemberList>()) });
         }

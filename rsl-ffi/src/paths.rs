@@ -56,7 +56,9 @@ pub(crate) unsafe fn working_directory(pointer: *const c_char) -> Result<PathBuf
     let mut formatted = Vec::new();
     while let Some(byte) = bytes.next() {
         formatted.push(byte);
-        bytes.next_if(|next| byte == b'%' && *next == b'%');
+        if byte == b'%' && bytes.peek() == Some(&b'%') {
+            bytes.next();
+        }
     }
     from_bytes(&formatted)
 }
@@ -73,8 +75,8 @@ fn from_bytes(bytes: &[u8]) -> Result<PathBuf, Fail> {
     let mut converted = bytes.to_vec();
     if bytes.contains(&b'\\') {
         let existing = Path::new(OsStr::from_bytes(bytes)).ancestors().find(|part| part.exists());
-        let rest = converted.iter_mut().skip(existing.map_or(0, |part| part.as_os_str().len()));
-        for byte in rest.filter(|byte| **byte == b'\\') {
+        let prefix_len = existing.map_or(0, |part| part.as_os_str().len());
+        for byte in converted.iter_mut().skip(prefix_len).filter(|byte| **byte == b'\\') {
             *byte = b'/';
         }
     }

@@ -26,7 +26,7 @@ pub const RSL_ABI_MAJOR: u32 = 1;
 pub const RSL_ABI_MINOR: u32 = 20;
 
 /// The longest wait for idle threads to end. A thread may hang on a disk or in a name look-up.
-const THREADS_END: Duration = Duration::from_secs(5);
+const IDLE_THREADS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Machines listen on all addresses.
 pub(crate) static LISTEN_ON_ALL: AtomicBool = AtomicBool::new(false);
@@ -53,9 +53,8 @@ impl ExitPolicy {
     /// not want the process to end.
     pub(crate) fn ask(self, machine: *mut rsl_machine, reason: i32, exit_code: i32) -> i32 {
         let policy = crate::domains::policy_of(machine).unwrap_or(self).policy;
-        let Some((policy, on_exit)) = policy.and_then(|policy| Some((policy, policy.on_exit?))) else {
-            return 0;
-        };
+        let Some(policy) = policy else { return 0 };
+        let Some(on_exit) = policy.on_exit else { return 0 };
         let _inside = Inside::enter();
         // SAFETY: `rsl_set_exit_policy` requires a function that is callable with its context from any
         // thread.
@@ -122,8 +121,9 @@ pub unsafe extern "C" fn rsl_config_defaults(config: *mut rsl_config) -> rsl_sta
 pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status {
     guard!(status, [params = sized(params)] {
         // SAFETY: the caller passes a string or NULL.
-        let path = (!params.log_path.is_null()).then(|| unsafe { crate::guard::path(params.log_path) });
-        log::install(&params, path.transpose().map_err(|fail| fail.about("log_path"))?.as_deref())
+        let path = unsafe { crate::guard::path_or_null(params.log_path) };
+        let path = path.map_err(|fail| fail.about("log_path"))?;
+        log::install(&params, path.as_deref())
     })
 }
 
@@ -151,7 +151,7 @@ pub extern "C" fn rsl_shutdown() {
         crate::metrics::stop();
         if Machine::all().iter().all(|machine| machine.life() == Life::Idle) {
             Tls::process().stop_watching();
-            if let Err(threads) = end_idle_threads(THREADS_END) {
+            if let Err(threads) = end_idle_threads(IDLE_THREADS_TIMEOUT) {
                 tracing::warn!(?threads, "threads of the library are left");
             }
         }
@@ -224,13 +224,10 @@ pub unsafe extern "C" fn rsl_last_error(buffer: *mut c_char, cap: usize) -> usiz
 /// Copies as much of `text` as fits into the caller's buffer, and ends it with a NUL.
 pub(crate) fn copy_text(text: &str, buffer: *mut c_char, cap: usize) {
     guard!((), [target = buffer(buffer.cast::<u8>(), cap)] {
-        if let Some((last, room)) = target.split_last_mut() {
-            let count = text.len().min(room.len());
-            room[..count].copy_from_slice(&text.as_bytes()[..count]);
-            match room.get_mut(count) {
-                Some(end) => *end = 0,
-                None => *last = 0,
-            }
+        if let Some(max_len) = target.len().checked_sub(1) {
+            let len = text.len().min(max_len);
+            target[..len].copy_from_slice(&text.as_bytes()[..len]);
+            target[len] = 0;
         }
         Ok(())
     });

@@ -7,7 +7,7 @@ use rsl_core::types::{MemberId, SetId};
 
 use crate::codes::{RSL_E_ARGUMENT, RSL_E_BUFFER_TOO_SMALL, RSL_E_NOT_FOUND, RSL_E_STATE, rsl_status};
 use crate::convert::{self, into_array};
-use crate::guard::{Fail, born};
+use crate::guard::{Fail, register_handle};
 use crate::machine::rsl_machine;
 use crate::members::{MemberList, rsl_member_set};
 use crate::types::{rsl_engine_status, rsl_health, rsl_log_file, rsl_node, rsl_stats};
@@ -107,7 +107,7 @@ pub unsafe extern "C" fn rsl_machine_get_configuration(
     guard!(status, [machine = handle(machine), out = out(out), number_out = out_or_null(number_or_null)] {
         let (number, members) = machine.machine.require(Replica::configuration)?;
         let handle = MemberList::new(&members).into_handle();
-        born(handle);
+        register_handle(handle);
         out.set(handle);
         if let Some(target) = number_out {
             target.set(number);

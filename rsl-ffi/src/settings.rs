@@ -222,14 +222,14 @@ mod tests {
             let mut handle = rsl_machine { machine: Machine::new(std::mem::zeroed(), ctx) };
             let machine = std::sync::Arc::clone(&handle.machine);
             let position = || machine.stored_position().unwrap().map(|found| (found.set, found.decree.0));
-            crate::guard::born(&raw const handle);
+            crate::guard::register_handle(&raw const handle);
             rsl_machine_set_state_on_disk_with_id(&raw mut handle, Some(with_id), ctx);
             assert_eq!(position(), Some((SetId::from_bytes([7; 16]), 6)));
             rsl_machine_set_state_on_disk(&raw mut handle, Some(without_id), ctx);
             assert_eq!(position(), Some((None, 5)));
             rsl_machine_set_state_on_disk_with_id(&raw mut handle, None, ctx);
             assert_eq!(position(), None);
-            crate::guard::dead(&raw const handle);
+            crate::guard::unregister_handle(&raw const handle);
         }
     }
 

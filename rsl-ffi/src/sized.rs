@@ -16,12 +16,12 @@ use crate::types::{
 /// that is read, and no destructor.
 pub(crate) unsafe trait Sized32: Copy {
     /// The smallest size that any version of the struct has.
-    const LEAST: usize = 8;
+    const MIN_SIZE: usize = 8;
 }
 
 // SAFETY: these structs contain only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_member_view {
-    const LEAST: usize = size_of::<rsl_member_view>();
+    const MIN_SIZE: usize = size_of::<rsl_member_view>();
 }
 // SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_config {}
@@ -33,20 +33,20 @@ unsafe impl Sized32 for rsl_stats {}
 unsafe impl Sized32 for rsl_engine_status {}
 // SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_spawn {
-    const LEAST: usize = size_of::<rsl_spawn>();
+    const MIN_SIZE: usize = size_of::<rsl_spawn>();
 }
 // SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_init_params {}
 // SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for rsl_exit_policy {
-    const LEAST: usize = size_of::<rsl_exit_policy>();
+    const MIN_SIZE: usize = size_of::<rsl_exit_policy>();
 }
 // SAFETY: the struct contains only numbers, pointers and nullable function pointers.
 unsafe impl Sized32 for crate::callbacks::rsl_callbacks {}
 
 /// The largest `struct_size` that is accepted. No struct will ever be larger, and the limit keeps a garbage
 /// size from being used for a read.
-const MOST: usize = 64 * 1024;
+const MAX_SIZE: usize = 64 * 1024;
 
 fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
     if pointer.is_null() {
@@ -54,7 +54,7 @@ fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
     }
     // SAFETY: `pointer` is not NULL, and every `Sized32` struct starts with its size.
     let size = unsafe { pointer.cast::<u32>().read() } as usize;
-    if size < T::LEAST || size > MOST {
+    if size < T::MIN_SIZE || size > MAX_SIZE {
         return Err(Fail::new(RSL_E_ABI, format!("struct_size is {size}")));
     }
     Ok(size)
@@ -67,23 +67,30 @@ fn size_at<T: Sized32>(pointer: *const T) -> Result<usize, Fail> {
 /// `pointer` is NULL or valid for reading as many bytes as its first field says.
 pub(crate) unsafe fn sized<T: Sized32>(pointer: *const T) -> Result<T, Fail> {
     let size = size_at(pointer)?;
-    let own = size_of::<T>();
-    if size == own {
+    let own_size = size_of::<T>();
+    if size == own_size {
         // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         return Ok(unsafe { pointer.read_unaligned() });
     }
     // SAFETY: `Sized32` guarantees that `T` is valid with all bytes zero.
     let mut value: T = unsafe { std::mem::zeroed() };
-    // SAFETY: the source has `size` bytes as the caller promises, and the target has `own` bytes; they do not
-    // overlap.
+    // SAFETY: the source has `size` bytes as the caller promises, and the target has `own_size` bytes. They
+    // do not overlap.
     unsafe {
-        std::ptr::copy_nonoverlapping(pointer.cast::<u8>(), (&raw mut value).cast::<u8>(), size.min(own));
+        std::ptr::copy_nonoverlapping(
+            pointer.cast::<u8>(),
+            (&raw mut value).cast::<u8>(),
+            size.min(own_size),
+        );
     }
     // SAFETY: the caller guarantees `size` readable bytes, and the slice lies within those bytes.
-    let rest = unsafe {
-        std::slice::from_raw_parts(pointer.cast::<u8>().add(size.min(own)), size.saturating_sub(own))
+    let unknown_bytes = unsafe {
+        std::slice::from_raw_parts(
+            pointer.cast::<u8>().add(size.min(own_size)),
+            size.saturating_sub(own_size),
+        )
     };
-    if rest.iter().any(|byte| *byte != 0) {
+    if unknown_bytes.iter().any(|byte| *byte != 0) {
         return Err(Fail::new(RSL_E_ABI, "uses a field that this library does not know"));
     }
     Ok(value)
@@ -168,7 +175,7 @@ mod tests {
     /// [CABI-7] [CABI-40] Sizes 0, old, own, larger with zeroes, larger with more.
     #[test]
     fn sizes_of_older_and_newer_callers() {
-        let own = size_of::<rsl_stats>();
+        let own_size = size_of::<rsl_stats>();
         let read = |from: &rsl_stats| {
             // SAFETY: the sizes tested are at most that of `Newer`, which surrounds `from` where they are
             // larger.
@@ -176,13 +183,13 @@ mod tests {
         };
         assert_eq!(code(read(&stats(0))), RSL_E_ABI);
         assert_eq!(code(read(&stats(7))), RSL_E_ABI);
-        assert_eq!(code(read(&stats(MOST + 1))), RSL_E_ABI);
+        assert_eq!(code(read(&stats(MAX_SIZE + 1))), RSL_E_ABI);
         let mut old = stats(16);
         old.capture_time_us = 5;
         old.decrees_executed = 6;
         let seen = read(&old).unwrap();
         assert_eq!((seen.capture_time_us, seen.decrees_executed), (5, 0));
-        assert_eq!(code(read(&stats(own))), 0);
+        assert_eq!(code(read(&stats(own_size))), 0);
         let mut newer = Newer { known: stats(size_of::<Newer>()), more: 0 };
         // SAFETY: the whole of `newer` is there.
         assert_eq!(code(unsafe { sized((&raw const newer).cast::<rsl_stats>()) }), 0);

@@ -14,7 +14,7 @@ use crate::codes::{
     RSL_E_STATE, RSL_WIN32_ACCESS_DENIED, RSL_WIN32_CRC, RSL_WIN32_HANDLE_EOF, RSL_WIN32_INVALID_HANDLE,
     RSL_WIN32_INVALID_PARAMETER, RSL_WIN32_OK, RSL_WIN32_SHARING_VIOLATION, rsl_win32, win32,
 };
-use crate::guard::{Fail, born, dead};
+use crate::guard::{Fail, register_handle, unregister_handle};
 use crate::paths::{c_path, is_same_file};
 
 /// A checkpoint to be read. Used by one thread at a time.
@@ -35,9 +35,9 @@ const WINDOW: u64 = 4 << 20;
 /// How many read buffers are kept, so that pointers returned to the application stay valid. For comparison,
 /// the legacy library keeps one block, or four windows of `WINDOW` bytes plus a buffer for a read that spans
 /// two windows.
-const PIECES: usize = 5;
+const MAX_BUFFERS: usize = 5;
 /// The number of bytes that `skip` reads at a time.
-const SKIP: usize = 1 << 20;
+const SKIP_CHUNK_LEN: usize = 1 << 20;
 
 enum Source<'a> {
     /// The reader that the library passes to `load_state`.
@@ -57,10 +57,10 @@ pub(crate) struct Reader<'a> {
     header_len: u64,
     /// The buffers behind the pointers that `rsl_reader_data_pointer` has returned, oldest first. The
     /// application may write to these buffers [API-33].
-    pieces: VecDeque<Vec<u8>>,
-    /// The range of the state that the newest buffer in `pieces` holds. `None` if further reads must not use
+    buffers: VecDeque<Vec<u8>>,
+    /// The range of the state that the newest buffer in `buffers` holds. `None` if further reads must not use
     /// that buffer.
-    held: Option<Range<u64>>,
+    buffered_range: Option<Range<u64>>,
 }
 
 impl<'a> Reader<'a> {
@@ -75,7 +75,16 @@ impl<'a> Reader<'a> {
             }
             Source::File(file, path) => (c_path(path), file.len(), file.block_len(), file.header_len()),
         };
-        Reader { source, path, size, position: 0, block_len, header_len, pieces: VecDeque::new(), held: None }
+        Reader {
+            source,
+            path,
+            size,
+            position: 0,
+            block_len,
+            header_len,
+            buffers: VecDeque::new(),
+            buffered_range: None,
+        }
     }
 
     /// Reads bytes at `offset`. The read stops at the end of the current block.
@@ -107,11 +116,11 @@ impl<'a> Reader<'a> {
 
     /// Returns up to `want` bytes from one of the read buffers, and advances the position. It returns fewer
     /// bytes where a block ends [API-33].
-    fn point(&mut self, want: u64) -> io::Result<&mut [u8]> {
+    fn read_buffered(&mut self, want: u64) -> io::Result<&mut [u8]> {
         let position = self.position;
         let wanted = self.position.saturating_add(want);
         // The range of the state to buffer: the current block, or up to the end of the read's last `WINDOW`.
-        let piece = match self.block_len {
+        let to_buffer = match self.block_len {
             Some(len) => position / len * len..(position / len + 1) * len,
             // The buffered range starts at a multiple of 64, so that each byte has the same alignment in
             // memory as its offset in the state.
@@ -120,43 +129,48 @@ impl<'a> Reader<'a> {
                 position / 64 * 64..in_file.next_multiple_of(WINDOW) - self.header_len
             }
         };
-        let piece = piece.start..piece.end.min(self.size);
-        let end = wanted.min(piece.end);
-        let start = match &self.held {
-            Some(held) if held.start <= position && end <= held.end => held.start,
-            _ => self.load(piece)?,
+        let to_buffer = to_buffer.start..to_buffer.end.min(self.size);
+        let end = wanted.min(to_buffer.end);
+        let start = match &self.buffered_range {
+            Some(buffered) if buffered.start <= position && end <= buffered.end => buffered.start,
+            _ => self.fill_buffer(to_buffer)?,
         };
         self.position = end;
         let index = |offset: u64| usize::try_from(offset - start).map_err(io::Error::other);
         let range = index(position)?..index(end)?;
-        self.pieces.back_mut().and_then(|piece| piece.get_mut(range)).ok_or(io::ErrorKind::InvalidData.into())
+        self.buffers
+            .back_mut()
+            .and_then(|buffer| buffer.get_mut(range))
+            .ok_or(io::ErrorKind::InvalidData.into())
     }
 
-    /// Reads a range of the state into a buffer, and returns the offset of the range. Once there are `PIECES`
-    /// buffers, the oldest is reused.
-    fn load(&mut self, piece: Range<u64>) -> io::Result<u64> {
-        self.held = None;
-        let oldest = if self.pieces.len() == PIECES { self.pieces.pop_front() } else { None };
+    /// Reads a range of the state into a buffer, and returns the offset of the range. Once there are
+    /// `MAX_BUFFERS` buffers, the oldest is reused.
+    fn fill_buffer(&mut self, to_buffer: Range<u64>) -> io::Result<u64> {
+        self.buffered_range = None;
+        let oldest = if self.buffers.len() == MAX_BUFFERS { self.buffers.pop_front() } else { None };
         let mut bytes = oldest.unwrap_or_default();
-        let len = usize::try_from(piece.end - piece.start).map_err(io::Error::other)?;
+        let len = usize::try_from(to_buffer.end - to_buffer.start).map_err(io::Error::other)?;
         bytes.try_reserve_exact(len.saturating_sub(bytes.len())).map_err(|_| io::ErrorKind::OutOfMemory)?;
         bytes.resize(len, 0);
-        let count = self.read_at(piece.start, &mut bytes)?;
+        let count = self.read_at(to_buffer.start, &mut bytes)?;
         bytes.truncate(count);
-        self.pieces.push_back(bytes);
-        Ok(self.held.insert(piece).start)
+        self.buffers.push_back(bytes);
+        let start = to_buffer.start;
+        self.buffered_range = Some(to_buffer);
+        Ok(start)
     }
 
     /// Skips `count` bytes, and verifies every block that it passes [API-37].
     fn skip(&mut self, count: u64) -> rsl_win32 {
         let past_end = count > self.size - self.position;
-        let mut left = count.min(self.size - self.position);
-        let mut buffer = vec![0; usize::try_from(left).unwrap_or(SKIP).min(SKIP)];
-        while left > 0 {
-            let step = usize::try_from(left).unwrap_or(SKIP).min(SKIP);
+        let mut remaining = count.min(self.size - self.position);
+        let mut buffer = vec![0; usize::try_from(remaining).unwrap_or(SKIP_CHUNK_LEN).min(SKIP_CHUNK_LEN)];
+        while remaining > 0 {
+            let step = usize::try_from(remaining).unwrap_or(SKIP_CHUNK_LEN).min(SKIP_CHUNK_LEN);
             match self.read(&mut buffer[..step]) {
                 Ok(0) => return RSL_WIN32_CRC,
-                Ok(read) => left -= read as u64,
+                Ok(read) => remaining -= read as u64,
                 Err(error) => return win32(&error),
             }
         }
@@ -169,7 +183,12 @@ impl<'a> Reader<'a> {
         let target = offset.min(self.size);
         // Stop using the buffered range if the old or the new position is outside it. A later read then gets
         // the file's bytes again, not what the application wrote into the buffer.
-        self.held.take_if(|held| ![from, target].iter().all(|at| (held.start..=held.end).contains(at)));
+        if let Some(Range { start, end }) = self.buffered_range {
+            let stays_inside = (start..=end).contains(&from) && (start..=end).contains(&target);
+            if !stays_inside {
+                self.buffered_range = None;
+            }
+        }
         self.position = target;
         // Verify the block at the new position now, because the next read needs it.
         match self.read_at(target, &mut [0]) {
@@ -182,7 +201,7 @@ impl<'a> Reader<'a> {
 
 /// Stores the Win32 code of a stream function in `result`. It always returns `Ok`, because the body of
 /// `guard!` must return a `Result`.
-fn answer(code: rsl_win32, result: &mut rsl_win32) -> Result<(), Fail> {
+fn store_code(code: rsl_win32, result: &mut rsl_win32) -> Result<(), Fail> {
     *result = code;
     Ok(())
 }
@@ -191,7 +210,7 @@ fn answer(code: rsl_win32, result: &mut rsl_win32) -> Result<(), Fail> {
 macro_rules! stream {
     ([$($name:ident = $how:ident($($argument:expr),*)),* $(,)?] $body:block) => {{
         let mut code = RSL_WIN32_INVALID_PARAMETER;
-        guard!(status, [$($name = $how($($argument),*)),*] { answer($body, &mut code) });
+        guard!(status, [$($name = $how($($argument),*)),*] { store_code($body, &mut code) });
         code
     }};
 }
@@ -213,7 +232,7 @@ pub unsafe extern "C" fn rsl_reader_open(path: *const c_char, out: *mut *mut rsl
                 Ok(file) => {
                     let reader = Reader::new(Source::File(Box::new(file), path));
                     let handle = Box::into_raw(Box::new(reader)).cast::<rsl_reader>();
-                    born(handle);
+                    register_handle(handle);
                     out.set(handle);
                     RSL_WIN32_OK
                 }
@@ -239,7 +258,7 @@ pub unsafe extern "C" fn rsl_reader_close(reader: *mut rsl_reader) {
             if !matches!(found.source, Source::File(..)) {
                 return Err(Fail::new(RSL_E_STATE, "the reader of load_state belongs to the library"));
             }
-            dead(reader);
+            unregister_handle(reader);
             // SAFETY: the handle was made by `Box::into_raw` in `rsl_reader_open`, and is released once, as
             // the caller promises.
             drop(unsafe { Box::from_raw(reader.cast::<Reader<'_>>()) });
@@ -278,7 +297,7 @@ pub unsafe extern "C" fn rsl_reader_data_pointer(
             RSL_WIN32_HANDLE_EOF
         } else {
             let limit = if got.is_some() { reader.block_len.unwrap_or(WINDOW) } else { want };
-            match reader.point(want.min(limit)) {
+            match reader.read_buffered(want.min(limit)) {
                 Ok(bytes) => {
                     set_got(bytes.len() as u64);
                     data.set(bytes.as_mut_ptr().cast_const().cast());
@@ -452,7 +471,7 @@ pub unsafe extern "C" fn rsl_writer_create_like(
                     let sink = Sink::File(Box::new(rewrite));
                     let writer = Writer { sink, closed: false, failed: None };
                     let handle = Box::into_raw(Box::new(writer)).cast::<rsl_writer>();
-                    born(handle);
+                    register_handle(handle);
                     out.set(handle);
                     RSL_WIN32_OK
                 }
@@ -540,7 +559,7 @@ pub unsafe extern "C" fn rsl_writer_free(writer: *mut rsl_writer) {
             if !matches!(found.sink, Sink::File(_)) {
                 return Err(Fail::new(RSL_E_STATE, "the writer of try_save_state belongs to the library"));
             }
-            dead(writer);
+            unregister_handle(writer);
             // SAFETY: the handle was made by `Box::into_raw` in `rsl_writer_create_like`, and is released
             // once, as the caller promises.
             drop(unsafe { Box::from_raw(writer.cast::<Writer<'_>>()) });

@@ -50,12 +50,12 @@ pub(crate) fn keep_descriptors_from_children() {
 pub(crate) const fn keep_descriptors_from_children() {}
 
 /// The minimum stack size for threads that run callbacks. It equals the default of Rust's standard library.
-const LEAST_STACK: usize = 2 << 20;
+const MIN_STACK_SIZE: usize = 2 << 20;
 
 /// The stack size for threads that run callbacks. As in the legacy library, it is the default of the
 /// process [API-51].
 pub(crate) fn stack_size() -> usize {
-    default_stack_size().max(LEAST_STACK)
+    default_stack_size().max(MIN_STACK_SIZE)
 }
 
 #[cfg(unix)]
@@ -114,7 +114,7 @@ pub(crate) fn exit_process(code: i32) -> ! {
     /// The time limit for flushing the C streams. The flush can hang, because a thread that waits for input
     /// holds the lock of standard input. That stream is flushed last, so the other streams are already
     /// written.
-    const FLUSHING: std::time::Duration = std::time::Duration::from_millis(500);
+    const FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(500);
     let (flushing, flushed) = std::sync::mpsc::channel::<()>();
     let flush = move || {
         // SAFETY: NULL means all streams.
@@ -122,7 +122,7 @@ pub(crate) fn exit_process(code: i32) -> ! {
         drop(flushing);
     };
     if std::thread::Builder::new().name("rsl exit".to_owned()).spawn(flush).is_ok() {
-        let _ = flushed.recv_timeout(FLUSHING);
+        let _ = flushed.recv_timeout(FLUSH_TIMEOUT);
     }
     // SAFETY: the function has no preconditions.
     unsafe { libc::_exit(code) }

@@ -7,8 +7,12 @@ use parking_lot::Mutex;
 
 use crate::machine::Machine;
 
-/// A pair of machine pointers, `(waiter, target)`. A callback of `waiter` is waiting for `target` to stop.
-type Wait = (usize, usize);
+/// A callback of `waiter` is waiting for `target` to stop. Both are the addresses of machines.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Wait {
+    waiter: usize,
+    target: usize,
+}
 
 static WAITS: Mutex<Vec<Wait>> = Mutex::new(Vec::new());
 
@@ -24,22 +28,25 @@ impl Waiting {
     /// Registers that this thread waits for `machine` to end. Returns `None` if that would deadlock, because
     /// the machine waits, directly or through other machines, for a callback on this thread.
     pub(crate) fn for_end_of(machine: &Machine) -> Option<Waiting> {
-        let inside = Machine::all().into_iter().filter(|one| one.is_inside_callback());
-        let own: Vec<Wait> = inside.map(|one| (address(&one), address(machine))).collect();
+        let target = address(machine);
+        let in_callback = Machine::all().into_iter().filter(|waiter| waiter.is_inside_callback());
+        let new_waits: Vec<Wait> =
+            in_callback.map(|waiter| Wait { waiter: address(&waiter), target }).collect();
+
         let mut waits = WAITS.lock();
         // Collect `machine` and all machines that it waits for, directly or through others.
         let mut awaited = BTreeSet::new();
-        let mut next = vec![address(machine)];
-        while let Some(one) = next.pop() {
-            if awaited.insert(one) {
-                next.extend(waits.iter().filter(|(waiter, _)| *waiter == one).map(|(_, other)| other));
+        let mut to_visit = vec![target];
+        while let Some(current) = to_visit.pop() {
+            if awaited.insert(current) {
+                to_visit.extend(waits.iter().filter(|wait| wait.waiter == current).map(|wait| wait.target));
             }
         }
-        if own.iter().any(|(waiter, _)| awaited.contains(waiter)) {
+        if new_waits.iter().any(|wait| awaited.contains(&wait.waiter)) {
             return None;
         }
-        waits.extend(&own);
-        Some(Waiting(own))
+        waits.extend(&new_waits);
+        Some(Waiting(new_waits))
     }
 }
 
@@ -49,8 +56,8 @@ impl Drop for Waiting {
         for wait in &self.0 {
             // Remove only one entry, because another callback of the same machine may have registered an
             // equal one.
-            if let Some(place) = waits.iter().position(|known| known == wait) {
-                waits.swap_remove(place);
+            if let Some(index) = waits.iter().position(|other| other == wait) {
+                waits.swap_remove(index);
             }
         }
     }

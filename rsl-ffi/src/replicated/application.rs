@@ -34,11 +34,19 @@ pub(super) fn time_of(microseconds: u64) -> Option<SystemTime> {
 
 /// Signals that the application's last callback has returned.
 #[derive(Debug, Default)]
-pub(super) struct Released(Mutex<bool>, Condvar);
+pub(super) struct Released {
+    is_released: Mutex<bool>,
+    changed: Condvar,
+}
 
 impl Released {
+    fn signal(&self) {
+        *self.is_released.lock() = true;
+        self.changed.notify_all();
+    }
+
     pub(super) fn wait(&self) {
-        self.1.wait_while(&mut self.0.lock(), |is_released| !*is_released);
+        self.changed.wait_while(&mut self.is_released.lock(), |is_released| !*is_released);
     }
 }
 
@@ -60,8 +68,7 @@ impl Drop for Table {
             // SAFETY: this is the only call of `release`, and no other callback follows.
             Inside::Log.call(|| unsafe { release(self.application.ctx) });
         }
-        *self.released.0.lock() = true;
-        self.released.1.notify_all();
+        self.released.signal();
     }
 }
 
@@ -70,28 +77,30 @@ impl Table {
     /// the check fails.
     pub(super) fn new(application: rsl_application) -> Result<Arc<Table>, Fail> {
         let table = Arc::new(Table { application, released: Arc::default() });
-        let has = application;
+        let callbacks = application;
         let is_on_disk = table.is_on_disk();
-        let has_snapshots = has.snapshot.is_some();
+        let has_snapshots = callbacks.snapshot.is_some();
+        let has_store_callbacks =
+            callbacks.begin.is_some() || callbacks.sync.is_some() || callbacks.note.is_some();
         let missing = [
-            ("create", has.create.is_none()),
-            ("destroy", has.destroy.is_none()),
-            ("apply", has.apply.is_none()),
-            ("load", has.load.is_none()),
+            ("create", callbacks.create.is_none()),
+            ("destroy", callbacks.destroy.is_none()),
+            ("apply", callbacks.apply.is_none()),
+            ("load", callbacks.load.is_none()),
             ("snapshot", is_on_disk && !has_snapshots),
-            ("save", !has_snapshots && has.save.is_none()),
-            ("save_snapshot", has_snapshots && has.save_snapshot.is_none()),
-            ("destroy_snapshot", has_snapshots && has.destroy_snapshot.is_none()),
-            ("advance", has.alarm.is_some() && has.advance.is_none()),
-            ("commit", !is_on_disk && (has.begin.is_some() || has.sync.is_some() || has.note.is_some())),
-            ("begin", is_on_disk && has.begin.is_none()),
-            ("rollback", is_on_disk && has.rollback.is_none()),
-            ("sync", is_on_disk && has.sync.is_none()),
-            ("note", is_on_disk && has.note.is_none()),
+            ("save", !has_snapshots && callbacks.save.is_none()),
+            ("save_snapshot", has_snapshots && callbacks.save_snapshot.is_none()),
+            ("destroy_snapshot", has_snapshots && callbacks.destroy_snapshot.is_none()),
+            ("advance", callbacks.alarm.is_some() && callbacks.advance.is_none()),
+            ("commit", !is_on_disk && has_store_callbacks),
+            ("begin", is_on_disk && callbacks.begin.is_none()),
+            ("rollback", is_on_disk && callbacks.rollback.is_none()),
+            ("sync", is_on_disk && callbacks.sync.is_none()),
+            ("note", is_on_disk && callbacks.note.is_none()),
         ];
         match missing.into_iter().find(|(_, is_missing)| *is_missing) {
             Some((name, _)) => Err(Fail::argument(format!("application: the callback {name} is missing"))),
-            None if has.states > RSL_STATES_SEPARATE => {
+            None if callbacks.states > RSL_STATES_SEPARATE => {
                 Err(Fail::argument("application: states is no RSL_STATES code"))
             }
             None => Ok(table),
@@ -140,23 +149,26 @@ impl Drop for Object {
     }
 }
 
-/// The application's pointer to a snapshot, and the state, which is kept alive because the snapshot may refer
-/// to it.
-struct Taken(Opaque, Arc<Object>);
+/// A snapshot that the application has taken.
+struct ForeignSnapshot {
+    pointer: Opaque,
+    /// Keeps the state alive, because the snapshot may refer to it.
+    object: Arc<Object>,
+}
 
-impl Taken {
+impl ForeignSnapshot {
     fn save(&self, into: &mut dyn Write) -> io::Result<()> {
-        let save = self.1.table.application.save_snapshot.expect("it was checked");
+        let save = self.object.table.application.save_snapshot.expect("it was checked");
         // SAFETY: the pointer comes from the application's `snapshot` callback.
-        writing("save_snapshot", into, |into| unsafe { save(self.0.get(), into) })
+        writing("save_snapshot", into, |into| unsafe { save(self.pointer.get(), into) })
     }
 }
 
-impl Drop for Taken {
+impl Drop for ForeignSnapshot {
     fn drop(&mut self) {
-        let destroy = self.1.table.application.destroy_snapshot.expect("it was checked");
+        let destroy = self.object.table.application.destroy_snapshot.expect("it was checked");
         // SAFETY: the pointer comes from the application's `snapshot` callback, and nothing uses it any more.
-        Inside::State.call(|| unsafe { destroy(self.0.get()) });
+        Inside::State.call(|| unsafe { destroy(self.pointer.get()) });
     }
 }
 
@@ -174,11 +186,11 @@ impl Drop for Transaction<'_> {
 }
 
 /// A command up to this length needs no allocation.
-pub(super) const SHORT: usize = 128;
+pub(super) const INLINE_COMMAND_LEN: usize = 128;
 
 /// A command, with the service version that the set must have reached before the command can be applied.
 pub(super) struct Command {
-    pub(super) bytes: SmallVec<[u8; SHORT]>,
+    pub(super) bytes: SmallVec<[u8; INLINE_COMMAND_LEN]>,
     pub(super) required_version: u32,
 }
 
@@ -318,8 +330,8 @@ impl Replicable for Foreign {
         let mut snapshot = null_mut();
         let into = &raw mut snapshot;
         call!(self, snapshot, into)?;
-        let taken = Taken(Opaque::new(snapshot), Arc::clone(self.object()?));
-        Ok(Some(Box::new(move |into| taken.save(into))))
+        let snapshot = ForeignSnapshot { pointer: Opaque::new(snapshot), object: Arc::clone(self.object()?) };
+        Ok(Some(Box::new(move |into| snapshot.save(into))))
     }
 
     fn write_state(&self, into: &mut dyn Write) -> io::Result<()> {

@@ -197,14 +197,26 @@ pub(super) fn reading(
 }
 
 /// Runs one read or write, unless an earlier one has failed. An error or a panic is recorded in `failure`.
-fn step<T>(failure: &mut Option<io::Error>, step: impl FnOnce() -> io::Result<T>) -> Result<T, Fail> {
-    // Store an error in advance, which remains if `step` panics.
+fn unless_failed<T>(
+    failure: &mut Option<io::Error>,
+    operation: impl FnOnce() -> io::Result<T>,
+) -> Result<T, Fail> {
+    // Store an error in advance, which remains if `operation` panics.
     let result = match failure.replace(io::ErrorKind::Other.into()) {
         Some(earlier) => Err(earlier),
-        None => step(),
+        None => operation(),
     };
-    *failure = None;
-    result.map_err(|error| Fail::new(RSL_E_IO, failure.insert(error).to_string()))
+    match result {
+        Ok(value) => {
+            *failure = None;
+            Ok(value)
+        }
+        Err(error) => {
+            let fail = Fail::new(RSL_E_IO, error.to_string());
+            *failure = Some(error);
+            Err(fail)
+        }
+    }
 }
 
 /// Writes all of these bytes. After RSL_E_IO the callback should return, because the callback counts as
@@ -222,7 +234,7 @@ pub unsafe extern "C" fn rsl_output_write(
         // SAFETY: the function `writing`, which created `output`, is still running and still borrows the
         // writer.
         let into = unsafe { &mut *output.into };
-        step(&mut output.failure, || into.write_all(bytes))
+        unless_failed(&mut output.failure, || into.write_all(bytes))
     })
 }
 
@@ -244,7 +256,7 @@ pub unsafe extern "C" fn rsl_input_read(
         // reader.
         let from = unsafe { &mut *input.from };
         let mut filled = 0;
-        step(&mut input.failure, || {
+        unless_failed(&mut input.failure, || {
             while filled < cap {
                 match from.read(&mut buffer[filled..]) {
                     Ok(0) => break,

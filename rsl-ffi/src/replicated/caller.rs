@@ -35,36 +35,41 @@ struct Thread {
 }
 
 /// The completion callback of one call, and its context.
-pub(super) struct Done(unsafe extern "C" fn(*mut c_void, *const rsl_outcome), Opaque);
+pub(super) struct Done {
+    callback: unsafe extern "C" fn(*mut c_void, *const rsl_outcome),
+    ctx: Opaque,
+}
 
 impl Done {
     pub(super) fn new(done: rsl_done_fn, ctx: *mut c_void) -> Result<Done, Fail> {
         // Every asynchronous call creates a `Done`, so this is the place to reset the id that `rsl_last_wait`
         // returns. A cancellable call stores its own id afterwards.
         LAST_WAIT.set(0);
-        Ok(Done(done.ok_or_else(|| Fail::argument("done: is NULL"))?, Opaque::new(ctx)))
+        let callback = done.ok_or_else(|| Fail::argument("done: is NULL"))?;
+        Ok(Done { callback, ctx: Opaque::new(ctx) })
     }
 
     /// Calls the completion callback with an `rsl_outcome` that borrows from `outcome`.
     pub(super) fn complete(self, outcome: &Outcome) {
-        let owned = |text: &str| Some(text).filter(|text| !text.is_empty()).map(c_text);
-        let lent = |text: &Option<CString>| text.as_deref().unwrap_or(c"").as_ptr();
-        let text = owned(&outcome.text);
+        // An empty text gets no C string of its own, which saves an allocation in most calls.
+        let to_c_string = |text: &str| if text.is_empty() { None } else { Some(c_text(text)) };
+        let text_pointer = |text: &Option<CString>| text.as_deref().unwrap_or(c"").as_ptr();
+        let text = to_c_string(&outcome.text);
         let leader = outcome.leader.as_ref();
-        let id = leader.and_then(|leader| owned(&leader.id.to_string()));
-        let address = leader.and_then(|leader| owned(&leader.client_address));
-        let lend = |applied: &Applied<Command>| rsl_command {
+        let id = leader.and_then(|leader| to_c_string(&leader.id.to_string()));
+        let address = leader.and_then(|leader| to_c_string(&leader.client_address));
+        let to_c_command = |applied: &Applied<Command>| rsl_command {
             bytes: applied.command.as_ref().map_or(std::ptr::null(), |command| command.bytes.as_ptr()),
             len: applied.command.as_ref().map_or(0, |command| command.bytes.len()),
             position: applied.position.into(),
             time_us: microseconds(applied.time),
         };
-        let commands: Vec<_> = outcome.commands.iter().map(lend).collect();
-        let lend = |answer: &Option<AnswerBytes>| rsl_slice {
+        let commands: Vec<_> = outcome.commands.iter().map(to_c_command).collect();
+        let to_c_answer = |answer: &Option<AnswerBytes>| rsl_slice {
             bytes: answer.as_ref().map_or(std::ptr::null(), |answer| answer.0.as_ptr()),
             len: answer.as_ref().map_or(0, |answer| answer.0.len()),
         };
-        let answers: Vec<_> = outcome.answers.iter().map(lend).collect();
+        let answers: Vec<_> = outcome.answers.iter().map(to_c_answer).collect();
         let outcome = rsl_outcome {
             answers: answers.as_ptr(),
             answer_count: answers.len(),
@@ -72,19 +77,19 @@ impl Done {
             progress: outcome.progress.as_deref().map_or(std::ptr::null(), std::ptr::from_ref),
             code: outcome.code,
             is_not_executed: outcome.is_not_executed.into(),
-            text: lent(&text),
+            text: text_pointer(&text),
             answer: outcome.answer.0.as_ptr(),
             answer_len: outcome.answer.0.len(),
             commands: commands.as_ptr(),
             command_count: commands.len(),
             position: outcome.position,
             number: outcome.number,
-            leader: lent(&id),
-            leader_address: lent(&address),
+            leader: text_pointer(&id),
+            leader_address: text_pointer(&address),
         };
         // SAFETY: the application has supplied the function and its context for this one call. The outcome's
         // data lives until the function returns.
-        Inside::Completion.call(|| unsafe { (self.0)(self.1.get(), &raw const outcome) });
+        Inside::Completion.call(|| unsafe { (self.callback)(self.ctx.get(), &raw const outcome) });
     }
 }
 
@@ -96,7 +101,7 @@ fn poll<F: Future<Output = Outcome>>(call: Pin<&mut F>, context: &mut Context<'_
 }
 
 /// Yields once, and continues at the next poll.
-async fn give_way() {
+async fn yield_once() {
     let mut has_waited = false;
     poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {
@@ -117,10 +122,10 @@ impl Caller {
         let (_alive, ended) = oneshot::channel();
         let (woken, mut calls) = mpsc::unbounded_channel::<Runnable>();
         let stopwatch = Arc::<Stopwatch>::default();
-        let own = Arc::clone(&stopwatch);
+        let task_stopwatch = Arc::clone(&stopwatch);
         runtime.spawn(async move {
             while let Some(call) = calls.recv().await {
-                own.time(|| {
+                task_stopwatch.time(|| {
                     call.run();
                 });
             }
@@ -168,7 +173,7 @@ impl Caller {
             // The first poll may run inside the exported function that started the call. The completion
             // callback must not run there, so yield first.
             if polls == 1 {
-                give_way().await;
+                yield_once().await;
             }
             done.complete(&outcome);
             drop(self);

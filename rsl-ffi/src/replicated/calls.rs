@@ -5,9 +5,9 @@ use std::io;
 use std::time::Duration;
 
 use rsl_core::replica::StopReason;
-use rsl_core::replicated::{ReadError, Replicated, RequestId, bindings};
+use rsl_core::replicated::{ReadError, Replicated, RequestId, WriteError, bindings};
 
-use super::application::{Command, Foreign, SHORT};
+use super::application::{Command, Foreign, INLINE_COMMAND_LEN};
 use super::callback::{Inside, Opaque};
 use super::caller::{Done, Outcome};
 use super::rsl_replica;
@@ -17,7 +17,7 @@ use crate::codes::{RSL_E_STATE, RSL_FAST_READ_STALE, rsl_status};
 use crate::guard::{self, Fail};
 
 /// The default time limit of a write.
-const USUAL_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl rsl_replica {
     /// Runs an asynchronous call on the thread that completes this replica's calls.
@@ -68,30 +68,21 @@ pub unsafe extern "C" fn rsl_replica_write(
     guard!(caught, [replica = borrow(replica), write = sized(write)] {
         // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let bytes = unsafe { guard::items(write.bytes, write.len) }.map_err(|fail| fail.about("bytes"))?;
-        let has_key = write.flags & RSL_WRITE_KEY != 0;
-        let has_request = write.flags & RSL_WRITE_REQUEST != 0;
-        if write.flags & !(RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER | RSL_WRITE_KEY | RSL_WRITE_REQUEST) != 0 {
-            return Err(Fail::argument("flags: has an unknown one"));
-        } else if has_key && write.flags & (RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER) != 0 {
-            return Err(Fail::argument("flags: a write with a key has no number, and works at any member"));
-        } else if has_request && !has_key {
-            return Err(Fail::argument("flags: RSL_WRITE_REQUEST needs RSL_WRITE_KEY"));
-        }
+        check_write_flags(write.flags)?;
+        let has_flag = |flag: u32| write.flags & flag != 0;
         let done = Done::new(done, ctx)?;
         let (member, caller) = replica.running(Inside::State)?;
-        let id = (write.flags & RSL_WRITE_ONCE != 0).then_some(RequestId { client: write.client, number: write.number });
-        let is_at_leader = write.flags & RSL_WRITE_AT_LEADER != 0;
-        let required_version = write.required_version;
-        let timeout = if write.timeout_ms == 0 { USUAL_TIMEOUT } else { Duration::from_millis(write.timeout_ms.into()) };
-        // Check for room in the queue before copying a long command. For a short command, the check would
-        // cost more than the copy.
-        let room = if bytes.len() <= SHORT { Ok(()) } else { bindings::budget(&member).check([bytes.len() as u64]) };
-        let command = room.map(|()| Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version });
-        if has_key {
+        let timeout = match write.timeout_ms {
+            0 => DEFAULT_WRITE_TIMEOUT,
+            millis => Duration::from_millis(millis.into()),
+        };
+        let command = copy_command(&member, bytes, write.required_version);
+
+        if has_flag(RSL_WRITE_KEY) {
             // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
             let key = unsafe { guard::items(write.key.bytes, write.key.len) }.map_err(|fail| fail.about("key"))?;
             let mut key = bindings::key(&member, key, Duration::from_millis(write.retention_ms));
-            if has_request {
+            if has_flag(RSL_WRITE_REQUEST) {
                 // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
                 let request = unsafe { guard::items(write.request.bytes, write.request.len) };
                 let request = request.map_err(|fail| fail.about("request"))?;
@@ -107,6 +98,9 @@ pub unsafe extern "C" fn rsl_replica_write(
             caller.begin(call, done);
             return Ok(());
         }
+        let id = RequestId { client: write.client, number: write.number };
+        let id = has_flag(RSL_WRITE_ONCE).then_some(id);
+        let is_at_leader = has_flag(RSL_WRITE_AT_LEADER);
         let call = move || async move {
             let Ok(command) = &command else { return command.map(drop).into() };
             match (id, is_at_leader) {
@@ -122,6 +116,35 @@ pub unsafe extern "C" fn rsl_replica_write(
         caller.begin(call, done);
         Ok(())
     })
+}
+
+fn check_write_flags(flags: u32) -> Result<(), Fail> {
+    let has_flag = |flag: u32| flags & flag != 0;
+    let known_flags = RSL_WRITE_ONCE | RSL_WRITE_AT_LEADER | RSL_WRITE_KEY | RSL_WRITE_REQUEST;
+    if flags & !known_flags != 0 {
+        return Err(Fail::argument("flags: has an unknown one"));
+    }
+    if has_flag(RSL_WRITE_KEY) {
+        if has_flag(RSL_WRITE_ONCE) || has_flag(RSL_WRITE_AT_LEADER) {
+            return Err(Fail::argument("flags: a write with a key has no number, and works at any member"));
+        }
+    } else if has_flag(RSL_WRITE_REQUEST) {
+        return Err(Fail::argument("flags: RSL_WRITE_REQUEST needs RSL_WRITE_KEY"));
+    }
+    Ok(())
+}
+
+/// Copies the caller's bytes. A long command is copied only if the queue has space for it. For a short one,
+/// that check would cost more than the copy.
+fn copy_command(
+    member: &Replicated<Foreign>,
+    bytes: &[u8],
+    required_version: u32,
+) -> Result<Command, WriteError> {
+    if bytes.len() > INLINE_COMMAND_LEN {
+        bindings::budget(member).check([bytes.len() as u64])?;
+    }
+    Ok(Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version })
 }
 
 /// Writes to *bytes the size limit for the commands of one rsl_replica_write_many. Each command counts as its
@@ -171,13 +194,17 @@ pub unsafe extern "C" fn rsl_replica_write_many(
             Ok(()) => Ok(commands.iter().map(copy).collect::<Result<Vec<_>, Fail>>()?),
             Err(refusal) => Err(refusal),
         };
-        caller.begin(async move || async { member.write_many(&commands?).await }.await.into(), done);
+        let call = async move || {
+            let answers = async { member.write_many(&commands?).await };
+            answers.await.into()
+        };
+        caller.begin(call, done);
         Ok(())
     })
 }
 
 /// Calls the callback `read` with a pointer to the application's state.
-pub(super) fn lend(
+pub(super) fn call_reader(
     read: unsafe extern "C" fn(*mut c_void, *const c_void),
     ctx: Opaque,
     foreign: &Foreign,
@@ -204,8 +231,9 @@ pub unsafe extern "C" fn rsl_replica_read(
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
         let context = Opaque::new(ctx);
         replica.spawn_wait((done, ctx), async move |member| {
-            let (lent, position) = bindings::read(&member, |foreign| lend(read, context, foreign)).await?;
-            lent.map(|()| position).map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))
+            let reader = |foreign: &Foreign| call_reader(read, context, foreign);
+            let (result, position) = bindings::read(&member, reader).await?;
+            result.map(|()| position).map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))
         })
     })
 }
@@ -228,8 +256,8 @@ pub unsafe extern "C" fn rsl_replica_read_recent(
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
         let (member, _) = replica.running(Inside::Completion)?;
         let max_age = Duration::from_millis(max_age_ms.into());
-        match member.read_recent(max_age, |foreign| lend(read, Opaque::new(ctx), foreign)) {
-            Ok(lent) => lent.map_err(super::replica::failed),
+        match member.read_recent(max_age, |foreign| call_reader(read, Opaque::new(ctx), foreign)) {
+            Ok(result) => result.map_err(super::replica::failed),
             Err(error @ ReadError::Stale) => Err(Fail::new(RSL_FAST_READ_STALE, error.to_string())),
             Err(error) => Err(Fail::new(RSL_E_STATE, error.to_string())),
         }
@@ -251,7 +279,8 @@ pub unsafe extern "C" fn rsl_replica_read_local(
     guard!(caught, [replica = borrow(replica)] {
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
         let (member, _) = replica.running(Inside::Completion)?;
-        member.read_local(|foreign| lend(read, Opaque::new(ctx), foreign)).map_err(super::replica::failed)
+        let result = member.read_local(|foreign| call_reader(read, Opaque::new(ctx), foreign));
+        result.map_err(super::replica::failed)
     })
 }
 

@@ -58,10 +58,10 @@ impl Table {
         }
     }
 
-    /// Writes an entry to this replica's log. `of_process` is the entry's level, as a `LEVEL_*` constant of
+    /// Writes an entry to this replica's log. `process_level` is its level, as a `LEVEL_*` constant of
     /// the process-wide log.
-    pub(crate) fn write(&self, of_process: i32, title: &str, fields: &str) {
-        let level = match of_process {
+    pub(crate) fn write(&self, process_level: i32, title: &str, fields: &str) {
+        let level = match process_level {
             LEVEL_DEBUG => RSL_ENTRY_DEBUG,
             LEVEL_INFO => RSL_ENTRY_INFO,
             LEVEL_WARNING => RSL_ENTRY_WARNING,
@@ -72,7 +72,7 @@ impl Table {
             return;
         }
         let Some(log) = self.application.log else {
-            return to_standard_error(&STANDARD_ERROR, of_process, title, fields);
+            return to_standard_error(&STANDARD_ERROR, process_level, title, fields);
         };
         let text = c_text(format!("{title} {fields}").trim_end());
         // SAFETY: the context lives until `release`, which is called when this table is dropped.

@@ -19,7 +19,7 @@ use crate::system;
 
 /// The minimum stack of a callback. `rsl_replicated.h` saves and loads a state by recursion, up to its
 /// `max_depth`.
-const STACK_FOR_STATES: usize = 8 << 20;
+const MIN_CALLBACK_STACK_SIZE: usize = 8 << 20;
 
 /// A running member, and a handle to the thread that runs its completion callbacks.
 pub(super) type Running = (Replicated<Foreign>, Caller);
@@ -80,12 +80,15 @@ pub(super) fn starting<T>(
     check_process()?;
     system::notice_forks();
     system::keep_descriptors_from_children();
-    bindings::set_service_stack(system::stack_size().max(STACK_FOR_STATES));
+    bindings::set_service_stack(system::stack_size().max(MIN_CALLBACK_STACK_SIZE));
     let released = Arc::clone(&table.released);
     let start = std::panic::AssertUnwindSafe(|| start(table, Arc::clone(&released)));
     let started =
         std::panic::catch_unwind(start).unwrap_or_else(|payload| Err(failed(guard::panic_text(&*payload))));
-    started.inspect_err(|_| released.wait())
+    if started.is_err() {
+        released.wait();
+    }
+    started
 }
 
 fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
@@ -94,12 +97,12 @@ fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
     let store = if table.is_on_disk() { named.make_store().map_err(failed)? } else { PathBuf::new() };
     let caller = Caller::start(table)?;
     let first = table.create(&store);
-    let again = Arc::clone(table);
+    let shared_table = Arc::clone(table);
     first.state().map_err(failed)?;
     let settings = bindings::with_completions(settings, caller.stopwatch());
     // A state in memory is created anew for each load. A state on disk is opened only once.
     let create =
-        (!table.is_on_disk()).then(|| (Arc::new(move || again.create(&store)) as _, table.objects()));
+        (!table.is_on_disk()).then(|| (Arc::new(move || shared_table.create(&store)) as _, table.objects()));
     // The replica is started in a task, because this thread may be the completion thread of another replica.
     // Such a thread cannot enter a second tokio runtime.
     let (sender, started) = mpsc::channel();

@@ -38,9 +38,9 @@ pub struct rsl_test_set {
 
 /// A guard that restores the running members to `rsl_test_set::slots` when it is dropped, even if the test
 /// operation has failed.
-struct Emptied<'a>(&'a rsl_test_set);
+struct RefillSlots<'a>(&'a rsl_test_set);
 
-impl Drop for Emptied<'_> {
+impl Drop for RefillSlots<'_> {
     fn drop(&mut self) {
         let set = self.0.set.read();
         for (member, slot) in self.0.slots.iter().enumerate() {
@@ -53,9 +53,12 @@ impl rsl_test_set {
     fn index(&self, member: u32) -> Result<usize, Fail> {
         let member = member as usize;
         let count = self.slots.len();
-        (member < count).then_some(member).ok_or_else(|| {
-            Fail::argument(format!("there is no member {member}: the set has {count}, from 0 on"))
-        })
+        if member >= count {
+            return Err(Fail::argument(format!(
+                "there is no member {member}: the set has {count}, from 0 on"
+            )));
+        }
+        Ok(member)
     }
 
     fn shared(&self) -> Result<RwLockReadGuard<'_, TestSet<Foreign>>, Fail> {
@@ -75,9 +78,13 @@ impl rsl_test_set {
         step: impl AsyncFnOnce(&mut TestSet<Foreign>) -> T,
     ) -> Result<T, Fail> {
         Inside::Nothing.at_most()?;
-        let _emptied = Emptied(self);
+        let _refill = RefillSlots(self);
         let mut set = self.set.write();
-        for slot in member.map_or(&self.slots[..], |member| &self.slots[member..=member]).iter() {
+        let affected_slots = match member {
+            Some(member) => &self.slots[member..=member],
+            None => &self.slots[..],
+        };
+        for slot in affected_slots {
             *slot.write() = None;
         }
         Ok(self.run(step(&mut set)))
@@ -137,7 +144,7 @@ pub unsafe extern "C" fn rsl_test_set_start(
             let set = RwLock::new(caller.runtime().block_on(start));
             let set = rsl_test_set { set, slots: (0..members).map(|_| Slot::default()).collect(), caller, released };
             // Dropping the guard fills the slots for the first time.
-            drop(Emptied(&set));
+            drop(RefillSlots(&set));
             out.set(Box::into_raw(Box::new(set)));
             Ok(())
         })
@@ -156,7 +163,9 @@ pub unsafe extern "C" fn rsl_test_set_free(set: *mut rsl_test_set) {
         super::replica::check_process()?;
         // SAFETY: `Box::into_raw` has made the handle, and the caller gives it up.
         let rsl_test_set { set, slots, caller, released } = *unsafe { Box::from_raw(set) };
-        slots.iter().for_each(|slot| *slot.write() = None);
+        for slot in &slots {
+            *slot.write() = None;
+        }
         let end = move || drop((set, caller));
         if Inside::now() > Inside::Nothing {
             return std::thread::Builder::new().name("rsl end".to_owned()).spawn(end).map(drop).map_err(failed);

@@ -18,12 +18,12 @@ use super::replica::check_process;
 
 /// The pending calls that can be cancelled. The id of each call maps to the sender of a channel. Dropping the
 /// sender cancels the call.
-struct Open {
-    last: u64,
+struct PendingWaits {
+    last_number: u64,
     waits: BTreeMap<u64, oneshot::Sender<()>>,
 }
 
-static OPEN: Mutex<Open> = Mutex::new(Open { last: 0, waits: BTreeMap::new() });
+static PENDING: Mutex<PendingWaits> = Mutex::new(PendingWaits { last_number: 0, waits: BTreeMap::new() });
 
 thread_local! {
     /// The id of this thread's last asynchronous call, or 0 if that call cannot be cancelled. See
@@ -32,7 +32,7 @@ thread_local! {
 }
 
 fn close(number: u64) {
-    let sender = OPEN.lock().waits.remove(&number);
+    let sender = PENDING.lock().waits.remove(&number);
     // Dropping the sender wakes the call, which must not happen under the lock.
     drop(sender);
 }
@@ -53,10 +53,10 @@ impl Drop for Wait {
 impl Wait {
     pub(super) fn open() -> Wait {
         let (sender, cancelled) = oneshot::channel();
-        let mut open = OPEN.lock();
-        open.last += 1;
-        let number = open.last;
-        open.waits.insert(number, sender);
+        let mut pending = PENDING.lock();
+        pending.last_number += 1;
+        let number = pending.last_number;
+        pending.waits.insert(number, sender);
         Wait { number, cancelled }
     }
 

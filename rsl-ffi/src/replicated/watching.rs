@@ -9,17 +9,17 @@ use rsl_core::replicated::{Position, Progress, Replicated, Stream, StreamError, 
 use super::application::{AnswerBytes, Foreign};
 use super::callback::Opaque;
 use super::caller::Outcome;
-use super::calls::lend;
+use super::calls::call_reader;
 use super::rsl_replica;
 use super::types::*;
 use crate::codes::rsl_status;
 use crate::guard::Fail;
 
 /// The maximum number of commands that one call returns from a stream.
-const PORTION: usize = 1024;
+const MAX_COMMANDS_PER_CALL: usize = 1024;
 
 /// Collects the next commands of a stream. `position` computes the position from which the caller continues.
-async fn portion(
+async fn next_commands(
     member: &Replicated<Foreign>,
     from: Position,
     timeout_ms: u32,
@@ -39,7 +39,7 @@ async fn portion(
         next_positions.push(bindings::named_position(&stream).into());
         // Add further commands that are ready. A stream error is ignored here, because the next call will
         // return the same error.
-        if outcome.commands.len() < PORTION
+        if outcome.commands.len() < MAX_COMMANDS_PER_CALL
             && let Poll::Ready(Ok(more)) =
                 std::pin::pin!(bindings::next(&mut stream)).poll(&mut Context::from_waker(Waker::noop()))
         {
@@ -66,7 +66,9 @@ pub unsafe extern "C" fn rsl_replica_next(
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica), from = borrow(from)] {
         let from = Position::from(*from);
-        replica.spawn_wait((done, ctx), async move |member| portion(&member, from, timeout_ms, Stream::position).await)
+        replica.spawn_wait((done, ctx), async move |member| {
+            next_commands(&member, from, timeout_ms, Stream::position).await
+        })
     })
 }
 
@@ -95,13 +97,13 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
             if let Some(from) = from
                 && bindings::has_reached(&member, from).await?
             {
-                match portion(&member, from, timeout_ms, bindings::named_position).await {
+                match next_commands(&member, from, timeout_ms, bindings::named_position).await {
                     Err(StreamError::FellBehind { .. }) => {}
                     result => return result.map_err(Outcome::from),
                 }
             }
-            let (lent, stream) = member.follow(|foreign| lend(read, context, foreign)).await?;
-            lent.map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))?;
+            let (result, stream) = member.follow(|foreign| call_reader(read, context, foreign)).await?;
+            result.map_err(|error| Outcome::failure(RSL_OUTCOME_FAILED, error, true))?;
             Ok(Outcome::from(bindings::named_position(&stream)))
         })
     })
@@ -160,7 +162,9 @@ pub unsafe extern "C" fn rsl_replica_progress_changed(
             loop {
                 let seen = *progress.borrow_and_update();
                 let now = progress_of(&member, seen);
-                if seen.has_ended || fields(&now) != fields(&known) || progress.changed().await.is_err() {
+                let has_changed = seen.has_ended || fields(&now) != fields(&known);
+                // The wait fails if the member is gone.
+                if has_changed || progress.changed().await.is_err() {
                     return Outcome { progress: Some(Box::new(now)), ..Outcome::default() };
                 }
             }
