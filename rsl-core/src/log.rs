@@ -48,7 +48,7 @@ pub fn to(output: impl Write + Send + 'static, level: Level) -> io::Result<()> {
 #[derive(Clone, Debug)]
 pub struct Writer {
     thread: Arc<LogThread<String>>,
-    patience: Duration,
+    max_wait: Duration,
 }
 
 impl Writer {
@@ -57,14 +57,14 @@ impl Writer {
     /// # Errors
     /// When the process can create no thread.
     pub fn start(output: impl Write + Send + 'static) -> io::Result<Writer> {
-        let mut lines = Lines { output, lost: 0, is_torn: false };
+        let mut lines = LossCountingOutput { output, lost_lines: 0, is_torn: false };
         let thread = LogThread::start(move |work: LogWork<String>| {
-            if let LogWork::Line(line, lost) = work {
-                lines.lost += lost;
+            if let LogWork::Line(line, lost_lines) = work {
+                lines.lost_lines += lost_lines;
                 lines.add(&line);
             }
         })?;
-        Ok(Writer { thread: Arc::new(thread), patience: Duration::ZERO })
+        Ok(Writer { thread: Arc::new(thread), max_wait: Duration::ZERO })
     }
 
     /// Waits up to five seconds until all lines are written.
@@ -81,15 +81,15 @@ impl<'a> MakeWriter<'a> for Writer {
     }
 
     fn make_writer_for(&'a self, metadata: &tracing::Metadata<'_>) -> Writer {
-        let patience = if *metadata.level() == Level::ERROR { ERROR_WAIT } else { Duration::ZERO };
-        Writer { patience, ..self.clone() }
+        let max_wait = if *metadata.level() == Level::ERROR { ERROR_WAIT } else { Duration::ZERO };
+        Writer { max_wait, ..self.clone() }
     }
 }
 
 impl Write for Writer {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
-        self.thread.write(format!("{}\n", Escaped(text.strip_suffix('\n').unwrap_or(&text))), self.patience);
+        self.thread.write(format!("{}\n", Escaped(text.strip_suffix('\n').unwrap_or(&text))), self.max_wait);
         Ok(line.len())
     }
 
@@ -99,39 +99,47 @@ impl Write for Writer {
 }
 
 /// An output that counts the lines that it fails to write, and reports their number when writing works again.
-struct Lines<W> {
+struct LossCountingOutput<W> {
     output: W,
-    lost: u64,
+    lost_lines: u64,
     /// Whether the last line was only partly written.
     is_torn: bool,
 }
 
-impl<W: Write> Lines<W> {
+impl<W: Write> LossCountingOutput<W> {
     fn add(&mut self, line: &str) {
-        if self.lost > 0 {
-            let end = if self.is_torn { "\n" } else { "" };
-            if self
-                .write(&format!("{end}{} log lines could not be written and are missing here\n", self.lost))
-            {
-                self.lost = 0;
-            }
+        if self.lost_lines > 0 && !self.report_lost_lines() {
+            self.lost_lines += 1;
+            return;
         }
-        if self.lost > 0 || !self.write(line) {
-            self.lost += 1;
+        if !self.write(line) {
+            self.lost_lines += 1;
         }
+    }
+
+    /// Returns whether the report was written.
+    fn report_lost_lines(&mut self) -> bool {
+        let line_end = if self.is_torn { "\n" } else { "" };
+        let report =
+            format!("{line_end}{} log lines could not be written and are missing here\n", self.lost_lines);
+        let is_written = self.write(&report);
+        if is_written {
+            self.lost_lines = 0;
+        }
+        is_written
     }
 
     /// Writes a line, and returns whether the whole line was written.
     fn write(&mut self, line: &str) -> bool {
-        let mut left = line.as_bytes();
-        while !left.is_empty() {
-            match self.output.write(left) {
+        let mut unwritten = line.as_bytes();
+        while !unwritten.is_empty() {
+            match self.output.write(unwritten) {
                 Ok(0) => return false,
-                Ok(written) => left = &left[written..],
+                Ok(written) => unwritten = &unwritten[written..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(_) => return false,
             }
-            self.is_torn = !left.is_empty();
+            self.is_torn = !unwritten.is_empty();
         }
         self.output.flush().is_ok()
     }
@@ -168,7 +176,11 @@ mod tests {
     /// [HARD-581]
     #[test]
     fn lost_log_lines_are_counted() {
-        let mut lines = Lines { output: Disk { room: 8, text: String::new() }, lost: 0, is_torn: false };
+        let mut lines = LossCountingOutput {
+            output: Disk { room: 8, text: String::new() },
+            lost_lines: 0,
+            is_torn: false,
+        };
         ["first\n", "second\n", "third\n"].into_iter().for_each(|line| lines.add(line));
         lines.output.room = 1000;
         ["fourth\n", "fifth\n"].into_iter().for_each(|line| lines.add(line));

@@ -11,8 +11,7 @@ use prometheus_client::encoding::{
 use prometheus_client::metrics::MetricType;
 
 use crate::replica::Role;
-use crate::replica::shared::Histogram;
-use crate::replica::shared::{Life, LoopReading, Reading};
+use crate::replica::shared::{Histogram, Life, LoopReading, PeerHealth, Reading};
 
 /// The metrics of all replicas, ready to be encoded.
 #[derive(Debug)]
@@ -20,19 +19,20 @@ pub(super) struct Readings(pub(super) Vec<Reading>);
 
 impl Collector for Readings {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result {
-        let mut out = Families { encoder, readings: &self.0 };
+        let mut out = MetricWriter { encoder, readings: &self.0 };
         out.replicas()?;
         out.service()?;
         out.requests()?;
         out.storage()?;
-        out.network()
+        out.network()?;
+        out.peers()
     }
 }
 
 type Label = (&'static str, String);
 
 /// A function that selects one histogram from the metrics of a replica.
-type Distribution<'a, const LOWEST: u32, const BUCKETS: usize> =
+type HistogramOf<'a, const LOWEST: u32, const BUCKETS: usize> =
     &'a dyn Fn(&Reading) -> Histogram<LOWEST, BUCKETS>;
 
 #[derive(Clone, Copy)]
@@ -84,7 +84,7 @@ impl EncodeCounterValue for Value {
 }
 
 /// Writes metrics, each with the values of all replicas.
-struct Families<'e, 'r> {
+struct MetricWriter<'e, 'r> {
     encoder: DescriptorEncoder<'e>,
     readings: &'r [Reading],
 }
@@ -95,7 +95,7 @@ fn labels(reading: &Reading) -> [Label; 2] {
     [("replica", node.id.to_string()), ("address", crate::settings::forms::address_of(node))]
 }
 
-impl Families<'_, '_> {
+impl MetricWriter<'_, '_> {
     /// Writes a metric that has any number of values per replica. An extra label distinguishes the values of
     /// one replica.
     fn metric<V: Into<Value>>(
@@ -130,15 +130,17 @@ impl Families<'_, '_> {
 
     /// Writes a gauge whose value comes from the replica's event loop. A replica that is not running, or has
     /// no such value, is left out.
-    fn gauge_of_loop<V: Into<Value>>(
+    fn loop_gauge<V: Into<Value>>(
         &mut self,
         name: &str,
         help: &str,
         value: impl Fn(&LoopReading) -> Option<V>,
     ) -> Result {
         self.metric(MetricType::Gauge, name, help, |reading| {
-            let value = reading.of_loop.as_deref().and_then(&value);
-            value.map(|value| (None, value)).into_iter().collect()
+            match reading.from_loop.as_deref().and_then(&value) {
+                Some(value) => vec![(None, value)],
+                None => Vec::new(),
+            }
         })
     }
 
@@ -157,7 +159,7 @@ impl Families<'_, '_> {
     }
 
     /// Like `labelled`, for values that only the replica's event loop knows.
-    fn labelled_of_loop<V: Into<Value>>(
+    fn loop_labelled<V: Into<Value>>(
         &mut self,
         kind: MetricType,
         name: &str,
@@ -166,7 +168,7 @@ impl Families<'_, '_> {
         values: impl Fn(&LoopReading) -> Vec<(String, V)>,
     ) -> Result {
         self.labelled(kind, name, help, label, |reading| {
-            reading.of_loop.as_deref().map(&values).unwrap_or_default()
+            reading.from_loop.as_deref().map(&values).unwrap_or_default()
         })
     }
 
@@ -176,16 +178,17 @@ impl Families<'_, '_> {
         name: &str,
         help: &str,
         unit: f64,
-        values: &[(Option<&str>, Distribution<'_, LOWEST, BUCKETS>)],
+        values: &[(Option<&str>, HistogramOf<'_, LOWEST, BUCKETS>)],
     ) -> Result {
         let mut metric = self.encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for reading in self.readings {
             for (stage, histogram) in values {
                 let histogram = histogram(reading);
-                let bound = |(bound, count)| (bound as f64 * unit, count);
-                let mut buckets: Vec<(f64, u64)> = histogram.buckets().map(bound).collect();
-                let counted: u64 = buckets.iter().map(|(_, count)| count).sum();
-                buckets.push((f64::INFINITY, histogram.count - counted));
+                let scale = |(bound, count)| (bound as f64 * unit, count);
+                let mut buckets: Vec<(f64, u64)> = histogram.buckets().map(scale).collect();
+                let in_buckets: u64 = buckets.iter().map(|(_, count)| count).sum();
+                buckets.push((f64::INFINITY, histogram.count - in_buckets));
+
                 let labels =
                     (labels(reading), Vec::from_iter(stage.map(|stage| ("stage", stage.to_owned()))));
                 let sum = histogram.sum as f64 * unit;
@@ -200,10 +203,9 @@ impl Families<'_, '_> {
         let help = "Version, protocol version and identity of the replica's set";
         let mut metric = self.encoder.encode_descriptor("replica", help, None, MetricType::Info)?;
         for reading in self.readings {
-            let protocol = reading
-                .of_loop
-                .as_ref()
-                .map(|part| if part.is_pipelining { 7 } else { part.status.version.number() }.to_string());
+            let protocol = reading.from_loop.as_ref().map(|sample| {
+                if sample.is_pipelining { 7 } else { sample.status.version.number() }.to_string()
+            });
             let set = reading.set_identity.map(|set| set.to_string());
             let facts = [
                 ("version", env!("CARGO_PKG_VERSION").to_owned()),
@@ -216,15 +218,15 @@ impl Families<'_, '_> {
         self.gauge("running", "1 while the replica runs, 0 after its end", |r| {
             matches!(r.life, Life::Running)
         })?;
-        self.gauge_of_loop("ready", "1 while the set can count on the replica", |part| {
-            Some(part.unready.is_none())
+        self.loop_gauge("ready", "1 while the set can count on the replica", |sample| {
+            Some(sample.unready.is_none())
         })?;
         let help = "1 while the replica has executed other requests than another member, and no majority agrees with it";
-        self.gauge_of_loop("history_differs", help, |part| Some(part.differs))?;
+        self.loop_gauge("history_differs", help, |sample| Some(sample.differs))?;
         let help = "1 while files are missing that a restart needs";
-        self.gauge_of_loop("files_missing", help, |part| Some(part.has_lost_files))?;
+        self.loop_gauge("files_missing", help, |sample| Some(sample.has_lost_files))?;
         let help = "1 while the set is on its way to other members";
-        self.gauge_of_loop("member_change_unfinished", help, |part| Some(part.has_unfinished_change))?;
+        self.loop_gauge("member_change_unfinished", help, |sample| Some(sample.has_unfinished_change))?;
         let help = "1 for the current role, 0 for the others";
         self.labelled(MetricType::Gauge, "role", help, "role", |reading| {
             let roles = [
@@ -239,46 +241,49 @@ impl Families<'_, '_> {
         self.counter("elections", "Elections that this replica started, without planned ones", |r| {
             r.totals.elections
         })?;
-        self.gauge_of_loop("ballot", "The highest ballot number promised", |part| {
-            Some(u64::from(part.status.promised.id))
+        self.loop_gauge("ballot", "The highest ballot number promised", |sample| {
+            Some(u64::from(sample.status.promised.id))
         })?;
         let help = "The newest decree that is accepted, known to be committed, or executed";
         self.labelled(MetricType::Gauge, "decree", help, "state", |reading| {
-            let accepted = reading.of_loop.as_ref().map(|part| ("accepted", part.status.accepted.decree));
-            let others = [("committed", reading.passed), ("executed", reading.executed)];
-            let all = accepted.into_iter().chain(others);
-            all.map(|(state, decree)| (state.to_owned(), decree.0)).collect()
+            let mut decrees = Vec::new();
+            if let Some(sample) = &reading.from_loop {
+                decrees.push(("accepted".to_owned(), sample.status.accepted.decree.0));
+            }
+            decrees.push(("committed".to_owned(), reading.passed.0));
+            decrees.push(("executed".to_owned(), reading.executed.0));
+            decrees
         })?;
-        self.gauge_of_loop("pipelining", "1 once the set has several votes in flight", |part| {
-            Some(part.is_pipelining)
+        self.loop_gauge("pipelining", "1 once the set has several votes in flight", |sample| {
+            Some(sample.is_pipelining)
         })?;
-        self.gauge_of_loop("configuration", "The number of the configuration", |part| {
-            Some(u64::from(part.status.configuration))
+        self.loop_gauge("configuration", "The number of the configuration", |sample| {
+            Some(u64::from(sample.status.configuration))
         })?;
-        self.gauge_of_loop("members", "The number of members", |part| {
-            Some(part.status.state_members.nodes.len() as u64)
+        self.loop_gauge("members", "The number of members", |sample| {
+            Some(sample.status.state_members.nodes.len() as u64)
         })
     }
 
     /// Writes the metrics that only a `Replicated` has.
     fn service(&mut self) -> Result {
         let help = "1 while members are known to have given different answers";
-        self.gauge_of_loop("answers_differ", help, |part| Some(part.service?.answers_differ))?;
+        self.loop_gauge("answers_differ", help, |sample| Some(sample.service?.answers_differ))?;
         let help = "1 while members are known to have different states";
-        self.gauge_of_loop("states_differ", help, |part| Some(part.service?.states_differ))?;
+        self.loop_gauge("states_differ", help, |sample| Some(sample.service?.states_differ))?;
         let help = "The version of the service at this member, and that of the set";
-        self.labelled(MetricType::Gauge, "service_version", help, "of", |reading| {
-            let service = reading.of_loop.as_ref().and_then(|part| part.service);
-            let versions = service
-                .into_iter()
-                .flat_map(|service| [("member", service.own_version), ("set", service.set_version)]);
-            versions.map(|(of, version)| (of.to_owned(), u64::from(version))).collect()
+        self.loop_labelled(MetricType::Gauge, "service_version", help, "of", |sample| {
+            let Some(service) = sample.service else { return Vec::new() };
+            vec![
+                ("member".to_owned(), u64::from(service.own_version)),
+                ("set".to_owned(), u64::from(service.set_version)),
+            ]
         })?;
         let help =
             "How far the clock of this member is ahead of those of a majority; negative if it is behind";
-        self.gauge_of_loop("clock_skew_seconds", help, |part| part.service?.skew)?;
+        self.loop_gauge("clock_skew_seconds", help, |sample| sample.service?.skew)?;
         let help = "How far the time of the set is ahead of the clocks of a majority";
-        self.gauge_of_loop("set_time_ahead_seconds", help, |part| part.service?.time_ahead)
+        self.loop_gauge("set_time_ahead_seconds", help, |sample| sample.service?.time_ahead)
     }
 
     fn requests(&mut self) -> Result {
@@ -288,7 +293,7 @@ impl Families<'_, '_> {
         })?;
         self.gauge("pending_decrees", "Committed decrees that are not executed yet", |r| r.pending_decrees)?;
         let help = "For how long the oldest committed decree has waited for the end of its execution";
-        self.gauge_of_loop("execution_lag_seconds", help, |part| Some(part.execution_lag))?;
+        self.loop_gauge("execution_lag_seconds", help, |sample| Some(sample.execution_lag))?;
         let help = "Time that a decree spends in each stage: waiting for a vote, write and sync of the log, answers \
                     of a majority, waiting for execution, execution";
         self.histogram(
@@ -316,61 +321,60 @@ impl Families<'_, '_> {
             "For how long the current write to the log has been running",
             |r| r.writing_for,
         )?;
-        self.gauge_of_loop(
+        self.loop_gauge(
             "log_bytes",
             "Size of the logs that a restart or a lagging member needs",
-            |part| Some(part.status.logs.iter().map(|log| log.len).sum::<u64>()),
+            |sample| Some(sample.status.logs.iter().map(|log| log.len).sum::<u64>()),
         )?;
         self.metric(MetricType::Gauge, "disk_free_bytes", "Free space for the directory", |reading| {
             reading.free_space.map(|bytes| (None, bytes)).into_iter().collect()
         })?;
-        self.gauge_of_loop("checkpoint_decree", "The decree of the newest checkpoint", |part| {
-            part.checkpoints.newest.map(|(decree, ..)| decree.0)
+        self.loop_gauge("checkpoint_decree", "The decree of the newest checkpoint", |sample| {
+            sample.checkpoints.newest.map(|(decree, ..)| decree.0)
         })?;
-        self.gauge_of_loop("checkpoint_bytes", "Size of the newest checkpoint", |part| {
-            part.checkpoints.newest.map(|(_, size, _)| size)
+        self.loop_gauge("checkpoint_bytes", "Size of the newest checkpoint", |sample| {
+            sample.checkpoints.newest.map(|(_, size, _)| size)
         })?;
-        self.gauge_of_loop("checkpoint_timestamp_seconds", "When the newest checkpoint was made", |part| {
-            let (.., at) = part.checkpoints.newest?;
+        self.loop_gauge("checkpoint_timestamp_seconds", "When the newest checkpoint was made", |sample| {
+            let (.., at) = sample.checkpoints.newest?;
             at.duration_since(UNIX_EPOCH).ok()
         })?;
-        self.gauge_of_loop("checkpoint_saving", "1 while a checkpoint is being saved", |part| {
-            Some(part.status.saving)
+        self.loop_gauge("checkpoint_saving", "1 while a checkpoint is being saved", |sample| {
+            Some(sample.status.saving)
         })?;
-        self.gauge_of_loop("damaged_files", "Damaged logs and checkpoints at the last check", |part| {
-            Some(part.checkpoints.damaged_files)
+        self.loop_gauge("damaged_files", "Damaged logs and checkpoints at the last check", |sample| {
+            Some(sample.checkpoints.damaged_files)
         })?;
         let help = "Checkpoints by result";
-        self.labelled_of_loop(MetricType::Counter, "checkpoints", help, "result", |part| {
-            let made = &part.checkpoints;
+        self.loop_labelled(MetricType::Counter, "checkpoints", help, "result", |sample| {
+            let counts = &sample.checkpoints;
             let results = [
-                ("saved", made.saved),
-                ("copied", made.copied),
-                ("refused", made.refused),
-                ("failed", made.failed),
+                ("saved", counts.saved),
+                ("copied", counts.copied),
+                ("refused", counts.refused),
+                ("failed", counts.failed),
             ];
             results.map(|(result, count)| (result.to_owned(), count)).into()
         })?;
         let help = "Time spent on saving and copying checkpoints";
         self.metric(MetricType::Counter, "checkpoint_seconds", help, |reading| {
-            let part = reading.of_loop.iter();
-            part.map(|part| (None, part.checkpoints.time)).collect()
+            reading.from_loop.iter().map(|sample| (None, sample.checkpoints.time)).collect()
         })
     }
 
     fn network(&mut self) -> Result {
-        self.gauge_of_loop("tls", "1 if new connections use TLS", |part| Some(part.tls.is_enabled()))?;
+        self.loop_gauge("tls", "1 if new connections use TLS", |sample| Some(sample.tls.is_enabled()))?;
         let help = "When the own certificate expires";
-        self.gauge_of_loop("tls_certificate_expiry_timestamp_seconds", help, |part| {
-            part.tls.certificate_expires()?.duration_since(UNIX_EPOCH).ok()
+        self.loop_gauge("tls_certificate_expiry_timestamp_seconds", help, |sample| {
+            sample.tls.certificate_expires()?.duration_since(UNIX_EPOCH).ok()
         })?;
         let help = "1 if the certificate that a restart would present is missing, invalid or refused";
-        self.gauge_of_loop("tls_certificate_flawed", help, |part| Some(part.tls.is_flawed()))?;
+        self.loop_gauge("tls_certificate_flawed", help, |sample| Some(sample.tls.is_flawed()))?;
         self.counter("messages_received", "Messages from other replicas", |r| r.totals.messages_in)?;
         self.counter("messages_sent", "Messages to other replicas", |r| r.totals.messages_out)?;
         let help = "Messages and packets that were dropped";
-        self.labelled_of_loop(MetricType::Counter, "messages_dropped", help, "reason", |part| {
-            let net = &part.net;
+        self.loop_labelled(MetricType::Counter, "messages_dropped", help, "reason", |sample| {
+            let net = &sample.net;
             let reasons = [
                 ("malformed", net.malformed_messages + net.malformed_packets),
                 ("unexpected", net.unexpected_messages),
@@ -380,52 +384,42 @@ impl Families<'_, '_> {
             ];
             reasons.map(|(reason, count)| (reason.to_owned(), count)).into()
         })?;
-        self.gauge_of_loop("connections", "Open connections from other replicas", |part| {
-            Some(part.net.inbound)
+        self.loop_gauge("connections", "Open connections from other replicas", |sample| {
+            Some(sample.net.inbound)
         })?;
-        self.gauge_of_loop("lanes", "Connections whose packets take a lane, such as RDMA", |part| {
-            Some(part.lanes)
+        self.loop_gauge("lanes", "Connections whose packets take a lane, such as RDMA", |sample| {
+            Some(sample.lanes)
         })?;
         let help = "Connections that failed, or were refused because of a limit or a certificate";
-        self.labelled_of_loop(MetricType::Counter, "connection_failures", help, "direction", |part| {
-            vec![("in".to_owned(), part.net.refused), ("out".to_owned(), part.net.connect_failures)]
-        })?;
-        let peers = |value: fn(&LoopReading, usize) -> u64| {
-            move |part: &LoopReading| {
-                let others = part.health.iter().enumerate().filter(|(_, peer)| !peer.is_primary);
-                others.map(|(at, peer)| (peer.member.to_string(), value(part, at))).collect()
-            }
-        };
-        let gauge = MetricType::Gauge;
+        self.loop_labelled(MetricType::Counter, "connection_failures", help, "direction", |sample| {
+            vec![("in".to_owned(), sample.net.refused), ("out".to_owned(), sample.net.connect_failures)]
+        })
+    }
+
+    /// Writes the metrics that a primary has for each of its peers.
+    fn peers(&mut self) -> Result {
         let help = "On a primary: 1 while the peer is connected";
-        self.labelled_of_loop(
-            gauge,
-            "peer_connected",
-            help,
-            "peer",
-            peers(|part, at| part.health[at].connected.into()),
-        )?;
+        self.peer_gauge("peer_connected", help, |_, peer| peer.connected.into())?;
         let help = "On a primary: 1 while the peer acknowledges its votes";
-        self.labelled_of_loop(gauge, "peer_acknowledging", help, "peer", |part| {
-            part.acknowledging.iter().map(|(member, yes)| (member.to_string(), *yes)).collect()
+        self.loop_labelled(MetricType::Gauge, "peer_acknowledging", help, "peer", |sample| {
+            sample
+                .acknowledging
+                .iter()
+                .map(|(member, acknowledges)| (member.to_string(), *acknowledges))
+                .collect()
         })?;
         let help = "On a primary: how many decrees the peer has not accepted yet";
-        self.labelled_of_loop(
-            gauge,
-            "peer_lag_decrees",
-            help,
-            "peer",
-            peers(|part, at| {
-                part.status.accepted.decree.0.saturating_sub(part.health[at].last_request_voted_decree.0)
-            }),
-        )?;
+        self.peer_gauge("peer_lag_decrees", help, |sample, peer| {
+            sample.status.accepted.decree.0.saturating_sub(peer.last_request_voted_decree.0)
+        })?;
         let help = "On a primary: failed sends to the peer since the last one that worked";
-        self.labelled_of_loop(
-            gauge,
-            "peer_failures",
-            help,
-            "peer",
-            peers(|part, at| part.health[at].consecutive_failures.into()),
-        )
+        self.peer_gauge("peer_failures", help, |_, peer| peer.consecutive_failures.into())
+    }
+
+    fn peer_gauge(&mut self, name: &str, help: &str, value: fn(&LoopReading, &PeerHealth) -> u64) -> Result {
+        self.loop_labelled(MetricType::Gauge, name, help, "peer", |sample| {
+            let peers = sample.health.iter().filter(|peer| !peer.is_primary);
+            peers.map(|peer| (peer.member.to_string(), value(sample, peer))).collect()
+        })
     }
 }

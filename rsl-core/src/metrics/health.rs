@@ -1,7 +1,7 @@
 //! Health checks for the replicas of a runtime, with a line of text for each problem.
 
 use crate::replica::StopReason;
-use crate::replica::shared::{Life, Reading, STUCK};
+use crate::replica::shared::{Life, Reading, STUCK_AFTER};
 use crate::runtime::Runtime;
 use crate::settings::forms::address_of;
 use crate::types::Escaped;
@@ -28,7 +28,7 @@ impl Runtime {
     /// Like [`health`], for the replicas of this runtime.
     #[must_use]
     pub fn health(&self) -> Health {
-        Health::of(&self.0.replicas.read())
+        Health::of(&self.resources.replicas.read())
     }
 }
 
@@ -43,8 +43,8 @@ impl Health {
             let line = |why| Escaped(format_args!("{who}: {why}")).to_string();
             match state(reading) {
                 State::Ready => {}
-                State::Waits(why) => health.not_ready.push(line(why)),
-                State::Fails(why) => health.faults.push(line(why)),
+                State::NotReady(why) => health.not_ready.push(line(why)),
+                State::NeedsRestart(why) => health.faults.push(line(why)),
             }
         }
         health.not_ready.extend(health.faults.iter().cloned());
@@ -55,38 +55,42 @@ impl Health {
 enum State {
     Ready,
     /// The replica is not ready, but a restart would not help.
-    Waits(String),
-    Fails(String),
+    NotReady(String),
+    NeedsRestart(String),
 }
 
 fn state(reading: &Reading) -> State {
     match &reading.life {
         Life::Starting if let Some(address) = reading.awaited_port => {
-            return State::Waits(format!(
+            return State::NotReady(format!(
                 "it cannot listen on {address} yet: another process uses that port, or this machine does not have that address"
             ));
         }
-        Life::Starting | Life::Reloaded => return State::Waits("it restores its state".to_owned()),
+        Life::Starting | Life::Reloaded => return State::NotReady("it restores its state".to_owned()),
         Life::Ended { reason: StopReason::Unloaded, .. } => {
-            return State::Waits("it was unloaded".to_owned());
+            return State::NotReady("it was unloaded".to_owned());
         }
         Life::Ended { reason, .. } => {
-            return State::Fails(format!(
+            return State::NeedsRestart(format!(
                 "it has ended and must be started again ({reason:?}; see docs/RECOVERY.md#a-member-is-down)"
             ));
         }
         Life::Running => {}
     }
     if let Some(why) = reading.stall() {
-        return State::Fails(why);
+        return State::NeedsRestart(why);
     }
-    match reading.of_loop.as_ref().map(|part| &part.unready) {
-        Some(None) => State::Ready,
-        Some(Some(why)) => State::Waits(why.clone()),
-        None if reading.silent_for >= STUCK => State::Fails(format!(
-            "it has not answered for {} s (see docs/RECOVERY.md#a-member-is-down)",
-            reading.silent_for.as_secs()
-        )),
-        None => State::Waits("it does not answer".to_owned()),
+    let Some(from_loop) = &reading.from_loop else {
+        if reading.silent_for < STUCK_AFTER {
+            return State::NotReady("it does not answer".to_owned());
+        }
+        let seconds = reading.silent_for.as_secs();
+        return State::NeedsRestart(format!(
+            "it has not answered for {seconds} s (see docs/RECOVERY.md#a-member-is-down)"
+        ));
+    };
+    match &from_loop.unready {
+        Some(why) => State::NotReady(why.clone()),
+        None => State::Ready,
     }
 }

@@ -34,18 +34,18 @@ impl Runtime {
     /// Like [`text`], for the replicas of this runtime.
     #[must_use]
     pub fn metrics_text(&self) -> String {
-        self.written(prometheus_text::encode)
+        self.encode_metrics(prometheus_text::encode)
     }
 
     /// Like [`openmetrics_text`], for the replicas of this runtime.
     #[must_use]
     pub fn openmetrics_text(&self) -> String {
-        self.written(openmetrics::encode)
+        self.encode_metrics(openmetrics::encode)
     }
 
-    fn written(&self, encode: fn(&mut String, &Registry) -> std::fmt::Result) -> String {
+    fn encode_metrics(&self, encode: fn(&mut String, &Registry) -> std::fmt::Result) -> String {
         let mut registry = Registry::with_prefix("rsl");
-        registry.register_collector(Box::new(encode::Readings(self.0.replicas.read())));
+        registry.register_collector(Box::new(encode::Readings(self.resources.replicas.read())));
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing to a string succeeds");
         text

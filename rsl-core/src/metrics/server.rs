@@ -25,13 +25,13 @@ use crate::runtime::Runtime;
 
 /// The maximum number of open connections. At this limit, a new connection replaces the oldest one, so that a
 /// health probe never has to wait.
-const MOST_CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 /// A connection on which no request arrives for this time is closed.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Every connection is closed after this time, so that a slow reader cannot occupy a connection slot forever.
-const LONGEST: Duration = Duration::from_secs(60);
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
 /// The pause after a failed accept, usually for lack of file descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Serves `GET /metrics`, `/healthz` and `/readyz` on a thread of its own until it is dropped.
 ///
@@ -154,29 +154,35 @@ async fn accept(listener: TcpListener, site: Site) {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "the metrics server cannot accept a connection");
-                open.pop_front().inspect(AbortHandle::abort);
-                tokio::time::sleep(PAUSE).await;
+                close_oldest(&mut open);
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
         let site = site.clone();
         open.retain(|task| !task.is_finished());
-        if open.len() >= MOST_CONNECTIONS {
-            open.pop_front().inspect(AbortHandle::abort);
+        if open.len() >= MAX_CONNECTIONS {
+            close_oldest(&mut open);
         }
         let task = tokio::spawn(async move {
             let mut connection = http1::Builder::new();
-            connection.timer(TokioTimer::new()).header_read_timeout(IDLE).max_buf_size(16 * 1024);
+            connection.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(16 * 1024);
             // A vectored write to a client that has hung up raises SIGPIPE. A plain one does not.
             connection.writev(false);
             let answers = connection
                 .serve_connection(TokioIo::new(stream), service_fn(|request| answer(request, &site)));
             // The result is ignored, because a broken connection or a bad request affects only that client.
-            let _ = tokio::time::timeout(LONGEST, answers).await;
+            let _ = tokio::time::timeout(MAX_CONNECTION_AGE, answers).await;
         });
         open.push_back(task.abort_handle());
         // Let the accepted connections run before a burst of new connections can evict them.
         tokio::task::yield_now().await;
+    }
+}
+
+fn close_oldest(connections: &mut VecDeque<AbortHandle>) {
+    if let Some(oldest) = connections.pop_front() {
+        oldest.abort();
     }
 }
 
@@ -209,10 +215,12 @@ async fn answer(request: Request<Incoming>, site: &Site) -> Result<Response<Full
                 replicas.metrics_text(),
             )
         },
-        "/readyz" => |replicas| verdict(&replicas.health().not_ready),
+        "/readyz" => |replicas| health_response(&replicas.health().not_ready),
         // This check waits neither for an event loop nor for a disk.
         "/healthz" => {
-            return Ok(verdict(&Health::of(&replicas.0.replicas.read_within(Duration::ZERO)).faults));
+            return Ok(health_response(
+                &Health::of(&replicas.resources.replicas.read_within(Duration::ZERO)).faults,
+            ));
         }
         _ => {
             return Ok(response(
@@ -227,7 +235,7 @@ async fn answer(request: Request<Incoming>, site: &Site) -> Result<Response<Full
     Ok(page.unwrap_or_else(|error| response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n"))))
 }
 
-fn verdict(problems: &[String]) -> Response<Full<Bytes>> {
+fn health_response(problems: &[String]) -> Response<Full<Bytes>> {
     let (status, text) = match problems {
         [] => (StatusCode::OK, "ok".to_owned()),
         problems => (StatusCode::SERVICE_UNAVAILABLE, problems.join("\n")),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::calls::before;
+use super::calls::with_deadline;
 use super::handle::answer_of;
 use super::machine::cookie_of;
 use super::{Replicable, Replicated, RequestId, WriteError};
@@ -55,41 +55,45 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        let machine = &self.0.machine;
+        let machine = &self.inner.machine;
         let begun = Instant::now();
         let until = timer::deadline_after(begun, timeout);
         // Reserve the command's bytes of `queue_limit` until the call returns.
-        let _share = self.share([command])?;
-        let request = self.request(kind, command, Some(until)).await?;
+        let _reservation = self.reserve([command])?;
+        let request = self.encode_request(kind, command, Some(until)).await?;
         let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
+
         loop {
             let call = machine.calls.begin_until(until + REFUSAL_TIMEOUT);
             // Submit only to a running replica. One that is restoring its state would hold the request until
             // the restore ends, so the call could not report `NotTaken` at its timeout.
-            let submitted = match self.0.replica.shared() {
+            let submitted = match self.inner.replica.shared() {
                 run if run.is_running() && !machine.is_closing() => {
                     run.forward_until(request.clone(), cookie_of(call.number()), until)
                 }
                 _ => Err(Refused::ShuttingDown),
             };
+
             let (failure, error) = match submitted {
-                Ok(()) => match call
-                    .in_time()
-                    .await
-                    .map_or_else(|| Err(WriteError::Unknown(self.leader())), answer_of)
-                {
-                    Err(error @ WriteError::NotTaken) => (Failure::NotTaken, error),
-                    Err(error @ WriteError::Unknown(_)) => (Failure::Unknown, error),
-                    Err(error) if error.is_not_executed() => (Failure::Refused, error),
-                    result => return result,
-                },
+                Ok(()) => {
+                    let result = match call.answer_or_timeout().await {
+                        Some(outcome) => answer_of(outcome),
+                        None => Err(WriteError::Unknown(self.leader())),
+                    };
+                    match result {
+                        Err(error @ WriteError::NotTaken) => (Failure::NotTaken, error),
+                        Err(error @ WriteError::Unknown(_)) => (Failure::Unknown, error),
+                        Err(error) if error.is_not_executed() => (Failure::Refused, error),
+                        result => return result,
+                    }
+                }
                 // The replica is restarting in place, so pause before the next attempt.
                 Err(Refused::ShuttingDown) if !self.is_ending() => {
                     call.withdraw();
                     let poll_at = until.min(Instant::now() + RESTORE_POLL_INTERVAL);
                     // This rare wait is boxed. Otherwise it would enlarge the future of every call, which
                     // wastes processor cache.
-                    Box::pin(before(poll_at, std::future::pending::<()>())).await;
+                    Box::pin(with_deadline(poll_at, std::future::pending::<()>())).await;
                     (Failure::NotTaken, WriteError::NotTaken)
                 }
                 Err(refused) => {
@@ -97,6 +101,7 @@ impl<A: Replicable> Replicated<A> {
                     (Failure::Refused, self.refusal(refused))
                 }
             };
+
             match retries.failed(failure, begun.elapsed()) {
                 Next::Retry => {}
                 Next::Fail => return Err(error),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::handle::blocking;
+use super::handle::run_blocking;
 use super::machine::{Reply, cookie_of};
 use super::settings::member_set;
 use super::{Member, Position, Replicable, Replicated, Until, WriteError};
@@ -41,24 +41,33 @@ impl<A: Replicable> Replicated<A> {
         let Reply::Checkpoint(decree, term) = call.await.map_err(|error| *error)? else {
             unreachable!("only commands have an answer")
         };
-        // Dropping this future drops `_caller` and closes the channel. That stops the thread that runs
-        // `watch_checkpoint`.
-        let (_caller, waits) = mpsc::channel();
-        let replica = self.0.replica.clone();
-        let (fails, mut failure) = oneshot::channel();
-        let watch = move || watch_checkpoint(&replica, decree, &waits).map(|why| fails.send(why));
+
+        // Dropping this future drops `_caller` and closes the channel, which stops the watching thread.
+        let (_caller, caller_gone) = mpsc::channel();
+        let replica = self.inner.replica.clone();
+        let (failure_sender, mut failure) = oneshot::channel();
+        let watch = move || {
+            if let Some(why) = watch_checkpoint(&replica, decree, &caller_gone) {
+                let _ = failure_sender.send(why);
+            }
+        };
         if let Err(error) = std::thread::Builder::new().name("rsl call".to_owned()).spawn(watch) {
             tracing::error!(%error, "no thread to watch the copy of a checkpoint");
         }
+
         // Wait for the checkpoint, or for a failure from that thread. The thread may also end without one.
-        let mut saved = pin!(self.0.machine.checkpoint_of(decree, term));
-        let mut is_watched = true;
+        let mut saved = pin!(self.inner.machine.checkpoint_of(decree, term));
+        let mut is_watching = true;
         let outcome = poll_fn(|context| {
             if let Poll::Ready(path) = saved.as_mut().poll(context) {
                 return Poll::Ready(Ok(path));
-            } else if is_watched && let Poll::Ready(ended) = Pin::new(&mut failure).poll(context) {
-                is_watched = false;
-                return ended.map_or(Poll::Pending, |why| Poll::Ready(Err(WriteError::Unproven(why))));
+            }
+            if is_watching {
+                match Pin::new(&mut failure).poll(context) {
+                    Poll::Ready(Ok(why)) => return Poll::Ready(Err(WriteError::Unproven(why))),
+                    Poll::Ready(Err(_)) => is_watching = false,
+                    Poll::Pending => {}
+                }
             }
             Poll::Pending
         });
@@ -78,11 +87,11 @@ impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), and when the file cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), WriteError> {
         let path = path.into();
-        if self.0.replica.shared().stored.is_on() {
+        if self.inner.replica.shared().stored.is_on() {
             return self.back_up_store(path).await.map_err(WriteError::Backup);
         }
         let checkpoint = self.checkpoint().await?;
-        let copied = blocking(move || write_backup(&mut File::open(checkpoint)?, &path).map(drop)).await;
+        let copied = run_blocking(move || write_backup(&mut File::open(checkpoint)?, &path).map(drop)).await;
         copied.and_then(|copied| copied).map_err(WriteError::Backup)
     }
 
@@ -90,34 +99,39 @@ impl<A: Replicable> Replicated<A> {
         self.read(|_| ()).await.map_err(std::io::Error::other)?;
         let this = self.clone();
         let write = move || {
-            let shared = this.0.replica.run();
+            let shared = this.inner.replica.current_run();
             let WholeState { decree, configuration, write } =
-                shared.executor(&*this.0.machine).whole_state(Recipient::Backup)?;
+                shared.executor(&*this.inner.machine).whole_state(Recipient::Backup)?;
             write_state_backup((decree, configuration.number, (*configuration.members).clone()), write, &path)
                 .map(drop)
         };
-        blocking(write).await?
+        run_blocking(write).await?
     }
 }
 
 /// Requests a checkpoint of `decree` repeatedly, until this leader has one or the caller stops waiting.
 /// Retries are needed because the engine forgets the request after a failed copy. Returns an error message if
 /// no checkpoint can be saved.
-fn watch_checkpoint(replica: &Replica, decree: Decree, waits: &mpsc::Receiver<()>) -> Option<String> {
-    while waits.recv_timeout(CHECKPOINT_POLL_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
+fn watch_checkpoint(replica: &Replica, decree: Decree, caller_gone: &mpsc::Receiver<()>) -> Option<String> {
+    while caller_gone.recv_timeout(CHECKPOINT_POLL_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
         let status = replica.status()?;
         if !replica.is_primary() || status.log_range.checkpointed_decree >= decree {
             return None;
         }
-        let is_alone = replica.configuration().1.nodes.iter().filter(|node| node.is_voting()).count() == 1;
-        if let Some(why) = replica.shared().service.failed_save(is_alone) {
+
+        let (_, members) = replica.configuration();
+        let is_only_voter = members.nodes.iter().filter(|node| node.is_voting()).count() == 1;
+        if let Some(why) = replica.shared().service.failed_save(is_only_voter) {
             return Some(why);
-        } else if replica.shared().service.is_disputed() && !replica.shared().stored.is_on() {
+        }
+        let is_on_disk = replica.shared().stored.is_on();
+        if replica.shared().service.is_disputed() && !is_on_disk {
             return Some(
                 "an older and a newer build disagree about the state, until `rsl choose-state` settles that"
                     .to_owned(),
             );
-        } else if status.copy_at.is_none() {
+        }
+        if status.copy_at.is_none() {
             replica.want_checkpoint(decree);
         }
     }

@@ -56,7 +56,7 @@ impl<Command, Answer: Codec> Batch<'_, Command, Answer> {
     ) -> Result<Notes, E> {
         let time = self.untyped.time().system();
         let version = self.untyped.version();
-        let _outer = Outer(APPLYING.get());
+        let _restore = RestoreApplying(APPLYING.get());
         self.untyped.run(|command, position| {
             APPLYING.set(Some(Applying { position, time, version }));
             apply(command, position).map(Typed)
@@ -91,9 +91,9 @@ impl Applying {
 }
 
 /// Restores the value that `APPLYING` had before a batch, even after a panic.
-struct Outer(Option<Applying>);
+struct RestoreApplying(Option<Applying>);
 
-impl Drop for Outer {
+impl Drop for RestoreApplying {
     fn drop(&mut self) {
         APPLYING.set(self.0);
     }

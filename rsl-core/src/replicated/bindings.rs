@@ -57,7 +57,7 @@ pub fn with_completions(settings: Settings, stopwatch: Arc<Stopwatch>) -> Settin
 /// The greatest length of a command, in bytes. Bindings that were written for release 1.1.0 call this.
 #[must_use]
 pub fn longest_command<A: Replicable>(member: &Replicated<A>) -> u64 {
-    member.0.budget.longest_command
+    member.inner.budget.longest_command
 }
 
 /// Returns true if the commands of `batch` can be decoded without checking for unknown fields.
@@ -123,7 +123,7 @@ pub fn named_position<A: Replicable>(stream: &Stream<A>) -> Position {
 /// [`StreamError::TimedOut`].
 #[must_use]
 pub fn is_cut_off<A: Replicable>(member: &Replicated<A>) -> bool {
-    member.0.machine.freshness.is_cut_off()
+    member.inner.machine.freshness.is_cut_off()
 }
 
 /// Returns whether the set has applied all decrees before `position`. If so, a
@@ -160,11 +160,11 @@ pub async fn read<A: Replicable, R>(
 /// The memory budget for the writes of a member. A binding checks the budget before it copies a command.
 #[must_use]
 pub fn budget<A: Replicable>(member: &Replicated<A>) -> &Budget {
-    &member.0.budget
+    &member.inner.budget
 }
 
 /// The health of this member alone. Waits at most a second.
 #[must_use]
 pub fn health<A: Replicable>(member: &Replicated<A>) -> Health {
-    Health::of(&Replicas::read_one(member.0.replica.run()))
+    Health::of(&Replicas::read_one(member.inner.replica.current_run()))
 }

@@ -14,36 +14,41 @@ use crate::node::RequestQueue;
 /// The number of bytes that the pending writes of a member may occupy.
 #[derive(Debug)]
 pub struct Budget {
-    taken: AtomicU64,
+    reserved: AtomicU64,
     limit: u64,
     pub(super) longest_command: u64,
 }
 
-/// The bytes that one call has reserved. Dropping the share returns them to the budget.
+/// The bytes that one call has reserved. Dropping the reservation returns them to the budget.
 #[derive(Debug)]
 #[must_use]
-pub(super) struct Share<'a>(&'a Budget, u64);
+pub(super) struct Reservation<'a> {
+    budget: &'a Budget,
+    bytes: u64,
+}
 
-impl Drop for Share<'_> {
+impl Drop for Reservation<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.0.taken.fetch_sub(self.1, Ordering::Relaxed);
+        self.budget.reserved.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
-/// A writer that counts the bytes of a command and discards them. Its fields are the count so far and the
-/// maximum length.
-struct Length(u64, u64);
+/// A writer that counts the bytes of a command and discards them.
+struct ByteCounter {
+    count: u64,
+    limit: u64,
+}
 
-impl Write for Length {
+impl Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_all(bytes).map(|()| bytes.len())
     }
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.0 += bytes.len() as u64;
-        if self.0 > self.1 { Err(too_large()) } else { Ok(()) }
+        self.count += bytes.len() as u64;
+        if self.count > self.limit { Err(too_large()) } else { Ok(()) }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -53,7 +58,7 @@ impl Write for Length {
 
 impl Budget {
     pub(super) const fn new(limit: u64, longest_command: u64) -> Budget {
-        Budget { taken: AtomicU64::new(0), limit, longest_command }
+        Budget { reserved: AtomicU64::new(0), limit, longest_command }
     }
 
     /// Returns the maximum number of bytes that one call may reserve. This can exceed `limit`, because the
@@ -66,16 +71,16 @@ impl Budget {
     /// The bytes that a call has to reserve for commands of these lengths.
     fn size_of(&self, lengths: impl IntoIterator<Item = io::Result<u64>>) -> Result<u64, WriteError> {
         let mut size = 0;
-        let most = self.largest_call();
+        let largest_call = self.largest_call();
         for length in lengths {
             let length = length.map_err(WriteError::Invalid)?;
             if length > self.longest_command {
                 return Err(WriteError::Invalid(too_large()));
             }
             size += RequestQueue::size_of(length);
-            if size > most {
+            if size > largest_call {
                 let why = format!(
-                    "the commands of one call may count {most} bytes: split them, or raise queue_limit"
+                    "the commands of one call may count {largest_call} bytes: split them, or raise queue_limit"
                 );
                 return Err(WriteError::Invalid(io::Error::other(why)));
             }
@@ -84,8 +89,9 @@ impl Budget {
     }
 
     /// The reserved total with `size` more bytes, or `None` if they do not fit. A sole call always fits.
-    fn after(&self, taken: u64, size: u64) -> Option<u64> {
-        Some(taken + size).filter(|sum| taken == 0 || *sum <= self.limit)
+    fn total_with(&self, reserved: u64, size: u64) -> Option<u64> {
+        let total = reserved + size;
+        if reserved == 0 || total <= self.limit { Some(total) } else { None }
     }
 
     /// Checks whether a call with commands of these lengths would fit into the budget now.
@@ -94,22 +100,27 @@ impl Budget {
     /// [`WriteError::Busy`], or [`WriteError::Invalid`] if the call can never fit.
     pub fn check(&self, lengths: impl IntoIterator<Item = u64>) -> Result<(), WriteError> {
         let size = self.size_of(lengths.into_iter().map(Ok))?;
-        self.after(self.taken.load(Ordering::Relaxed), size).map(drop).ok_or(WriteError::Busy)
+        match self.total_with(self.reserved.load(Ordering::Relaxed), size) {
+            Some(_) => Ok(()),
+            None => Err(WriteError::Busy),
+        }
     }
 
     /// Reserves the bytes that these commands need from the memory budget.
     pub(super) fn take<'a, C: Codec>(
         &self,
         commands: impl IntoIterator<Item = &'a C>,
-    ) -> Result<Share<'_>, WriteError> {
+    ) -> Result<Reservation<'_>, WriteError> {
         let measure = |command: &C| {
-            let mut length = Length(0, self.longest_command);
-            command.encode(&mut length).map(|()| length.0)
+            let mut counter = ByteCounter { count: 0, limit: self.longest_command };
+            command.encode(&mut counter).map(|()| counter.count)
         };
         let size = self.size_of(commands.into_iter().map(measure))?;
-        let taken =
-            self.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |taken| self.after(taken, size));
-        taken.map(|_| Share(self, size)).map_err(|_| WriteError::Busy)
+        let add = |reserved| self.total_with(reserved, size);
+        match self.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
+            Ok(_) => Ok(Reservation { budget: self, bytes: size }),
+            Err(_) => Err(WriteError::Busy),
+        }
     }
 }
 
@@ -129,6 +140,6 @@ mod tests {
         assert!(matches!(budget.take([&vec![0_u8; 1001]]), Err(WriteError::Invalid(_))));
         assert!(matches!(budget.take(std::iter::repeat(&short)), Err(WriteError::Invalid(_))));
         assert!(matches!(budget.check([u64::MAX]), Err(WriteError::Invalid(_))));
-        assert_eq!(budget.taken.load(Ordering::Relaxed), 0);
+        assert_eq!(budget.reserved.load(Ordering::Relaxed), 0);
     }
 }

@@ -13,19 +13,19 @@ use tokio::sync::oneshot;
 use crate::replica::timer::Timer;
 
 /// The shortest time between two searches for calls that have timed out.
-const SWEEP: Duration = Duration::from_millis(10);
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The deadline of a call. `Over` means that it has passed.
+/// The deadline of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Limit {
+enum Deadline {
     None,
     Until(Instant),
-    Over,
+    Passed,
 }
 
 #[derive(Debug)]
 enum Call<T> {
-    Waiting(Option<Waker>, Limit),
+    Waiting(Option<Waker>, Deadline),
     Answered(T),
     /// The caller has stopped waiting for the answer, but the request is still being processed.
     Abandoned,
@@ -42,25 +42,26 @@ struct Table<T> {
     /// A single timer for the earliest deadline of all calls. This is cheaper than one timer per call.
     timer: Option<Timer>,
     /// Whether other calls were pending at the most recent `begin_until`.
-    has_had_company: bool,
+    last_call_was_concurrent: bool,
 }
 
 impl<T> Default for Calls<T> {
     fn default() -> Calls<T> {
-        Calls(Mutex::new(Table { calls: Slab::new(), timer: None, has_had_company: false }))
+        Calls(Mutex::new(Table { calls: Slab::new(), timer: None, last_call_was_concurrent: false }))
     }
 }
 
 impl<T: Send + 'static> Calls<T> {
-    /// Like [`begin`](Self::begin), with a deadline for [`AnswerFuture::in_time`].
+    /// Like [`begin`](Self::begin), with a deadline for [`AnswerFuture::answer_or_timeout`].
     pub(super) fn begin_until(self: &Arc<Self>, until: Instant) -> AnswerFuture<'_, T> {
         let mut table = self.0.lock();
         if table.timer.as_ref().is_none_or(|timer| until < timer.at()) {
             table.timer = Some(self.sweep_at(until));
         }
-        let number = table.calls.insert(Call::Waiting(None, Limit::Until(until)));
-        let is_alone = table.calls.len() == 1 && !table.has_had_company;
-        table.has_had_company = table.calls.len() > 1;
+
+        let number = table.calls.insert(Call::Waiting(None, Deadline::Until(until)));
+        let is_alone = table.calls.len() == 1 && !table.last_call_was_concurrent;
+        table.last_call_was_concurrent = table.calls.len() > 1;
         AnswerFuture { number, calls: self, is_alone, has_ended: false }
     }
 
@@ -80,17 +81,17 @@ impl<T: Send + 'static> Calls<T> {
         let mut callers = Vec::new();
         let mut next: Option<Instant> = None;
         for (_, call) in &mut table.calls {
-            let Call::Waiting(caller, limit) = call else { continue };
-            match *limit {
-                Limit::Until(until) if until <= now => {
-                    *limit = Limit::Over;
+            let Call::Waiting(caller, deadline) = call else { continue };
+            match *deadline {
+                Deadline::Until(until) if until <= now => {
+                    *deadline = Deadline::Passed;
                     callers.extend(caller.take());
                 }
-                Limit::Until(until) => next = Some(next.map_or(until, |next| next.min(until))),
-                Limit::None | Limit::Over => {}
+                Deadline::Until(until) => next = Some(next.map_or(until, |next| next.min(until))),
+                Deadline::None | Deadline::Passed => {}
             }
         }
-        table.timer = next.map(|next| self.sweep_at(next.max(now + SWEEP)));
+        table.timer = next.map(|next| self.sweep_at(next.max(now + MIN_SWEEP_INTERVAL)));
         drop(table);
         for caller in callers {
             caller.wake();
@@ -101,14 +102,14 @@ impl<T: Send + 'static> Calls<T> {
 impl<T> Calls<T> {
     /// Begins a call. The caller attaches the number of the call to its request.
     pub(super) fn begin(&self) -> AnswerFuture<'_, T> {
-        let number = self.0.lock().calls.insert(Call::Waiting(None, Limit::None));
+        let number = self.0.lock().calls.insert(Call::Waiting(None, Deadline::None));
         AnswerFuture { number, calls: self, is_alone: false, has_ended: false }
     }
 
     pub(super) fn begin_many(&self, count: usize) -> Vec<AnswerFuture<'_, T>> {
         let calls = &mut self.0.lock().calls;
         let begin = |_| AnswerFuture {
-            number: calls.insert(Call::Waiting(None, Limit::None)),
+            number: calls.insert(Call::Waiting(None, Deadline::None)),
             calls: self,
             is_alone: false,
             has_ended: false,
@@ -141,12 +142,12 @@ impl<T> Calls<T> {
 
     /// Completes each pending call with the result of `answer`.
     pub(super) fn end_all(&self, answer: impl Fn() -> T) {
-        let left: Vec<usize> = self.0.lock().calls.iter().map(|(number, _)| number).collect();
-        self.end(left.into_iter().map(|number| (number, answer())));
+        let pending: Vec<usize> = self.0.lock().calls.iter().map(|(number, _)| number).collect();
+        self.end(pending.into_iter().map(|number| (number, answer())));
     }
 
     /// Whether any caller is still waiting for an answer.
-    pub(super) fn are_awaited(&self) -> bool {
+    pub(super) fn has_waiting_callers(&self) -> bool {
         self.0.lock().calls.iter().any(|(_, call)| matches!(call, Call::Waiting(..)))
     }
 
@@ -183,16 +184,18 @@ impl<T> AnswerFuture<'_, T> {
     }
 
     /// Waits for the answer. Returns `None` if the call times out first, in which case its request continues.
-    pub(super) async fn in_time(mut self) -> Option<T> {
+    pub(super) async fn answer_or_timeout(mut self) -> Option<T> {
         std::future::poll_fn(|context| self.poll_in_time(context)).await
     }
 
     fn poll_in_time(&mut self, context: &Context<'_>) -> Poll<Option<T>> {
         assert!(!self.has_ended, "a call has one answer");
         let calls = &mut self.calls.0.lock().calls;
-        if let Call::Waiting(caller, limit) = &mut calls[self.number] {
+        if let Call::Waiting(caller, deadline) = &mut calls[self.number] {
+            if *deadline == Deadline::Passed {
+                return Poll::Ready(None);
+            }
             match caller {
-                _ if *limit == Limit::Over => return Poll::Ready(None),
                 Some(caller) => caller.clone_from(context.waker()),
                 None => *caller = Some(context.waker().clone()),
             }
@@ -213,13 +216,13 @@ impl<T> Future for AnswerFuture<'_, T> {
 }
 
 /// Awaits `future`. Returns `None` if the deadline `until` passes first.
-pub(super) async fn before<T>(until: Instant, future: impl Future<Output = T>) -> Option<T> {
-    let (ring, mut rung) = oneshot::channel::<()>();
-    let _timer = Timer::start(until, move || drop(ring));
+pub(super) async fn with_deadline<T>(until: Instant, future: impl Future<Output = T>) -> Option<T> {
+    let (on_timeout, mut timed_out) = oneshot::channel::<()>();
+    let _timer = Timer::start(until, move || drop(on_timeout));
     let mut future = std::pin::pin!(future);
     let either = |context: &mut Context<'_>| match future.as_mut().poll(context) {
         Poll::Ready(result) => Poll::Ready(Some(result)),
-        Poll::Pending => Pin::new(&mut rung).poll(context).map(|_| None),
+        Poll::Pending => Pin::new(&mut timed_out).poll(context).map(|_| None),
     };
     std::future::poll_fn(either).await
 }
@@ -263,10 +266,10 @@ mod tests {
         let limits = [after(3_600_000), after(60), after(20)];
         let [patient, second, first] = limits.map(|until| calls.begin_until(until));
         let numbers = [patient.number(), second.number(), first.number()];
-        assert_eq!((first.in_time().await, second.in_time().await), (None, None));
+        assert_eq!((first.answer_or_timeout().await, second.answer_or_timeout().await), (None, None));
         assert!(Instant::now() >= limits[1]);
         calls.end(numbers.map(|number| (number, 7)));
-        assert_eq!((patient.in_time().await, calls.len()), (Some(7), 0));
+        assert_eq!((patient.answer_or_timeout().await, calls.len()), (Some(7), 0));
     }
 
     /// Nothing is left of a caller that gives up, and its number is not used again before its request has

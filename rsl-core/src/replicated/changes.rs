@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
 
-use super::handle::blocking;
+use super::handle::run_blocking;
 use super::settings::{member_set, members_of};
 use super::{ChangeError, Member, Replicable, Replicated, WriteError};
 use crate::engine::Absence;
 use crate::node::replicated::{LeaderTransfer, TransferStep};
 use crate::node::{Wish, WishState};
-use crate::replica::{ChangeRefused, Refused};
+use crate::replica::{ChangeRefused, Refused, Replica};
 use crate::types::{MemberId, MemberSet};
 use crate::wire::Obstacle;
 use crate::wire::admin::Edit;
@@ -23,7 +23,7 @@ const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a membership change waits for an unresponsive member that is catching up. The timeout is long,
 /// because a member does not reply while it loads its state.
-const LOADING: Duration = Duration::from_secs(600);
+const CATCH_UP_SILENCE_LIMIT: Duration = Duration::from_secs(600);
 /// The pause between two steps of a transfer of the leadership.
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -92,7 +92,7 @@ impl<A: Replicable> Replicated<A> {
     pub async fn transfer_leadership_to(&self, id: MemberId) -> bool {
         let member = self.clone();
         let transfer = move || {
-            let replica = &member.0.replica;
+            let replica = &member.inner.replica;
             let begun = Instant::now();
             let mut transfer = LeaderTransfer::new(id);
             loop {
@@ -101,93 +101,82 @@ impl<A: Replicable> Replicated<A> {
                 match transfer.step(begun.elapsed(), leader, shown_leader) {
                     TransferStep::Done => return true,
                     TransferStep::TimedOut => return false,
-                    _ if !replica.shared().takes_reads() => return false,
+                    _ if !replica.shared().accepts_reads() => return false,
                     TransferStep::HandOver(successor) => replica.hand_over_to(successor),
                     TransferStep::Wait => std::thread::sleep(TRANSFER_POLL_INTERVAL),
                 }
             }
         };
-        blocking(transfer).await.unwrap_or(false)
+        run_blocking(transfer).await.unwrap_or(false)
     }
 
-    /// Requests a change of the members, and waits for it. `given` supplies the client addresses to store in
-    /// the list of members.
-    async fn wish(&self, edit: Edit, given: Vec<Member>) -> Result<(), ChangeError> {
-        self.wish_with(edit, given, LOADING).await
+    /// Requests a change of the members, and waits for it. `given_members` supplies the client addresses to
+    /// store in the list of members.
+    async fn wish(&self, edit: Edit, given_members: Vec<Member>) -> Result<(), ChangeError> {
+        self.wish_with(edit, given_members, CATCH_UP_SILENCE_LIMIT).await
     }
 
     /// Requests a membership change, and waits until it is complete. Returns an error if a member that is
-    /// catching up does not respond for the duration `silence`. That error does not cancel the change.
+    /// catching up does not respond for `silence_limit`. That error does not cancel the change.
     pub(super) async fn wish_with(
         &self,
         edit: Edit,
-        given: Vec<Member>,
-        silence: Duration,
+        given_members: Vec<Member>,
+        silence_limit: Duration,
     ) -> Result<(), ChangeError> {
-        let replica = self.0.replica.clone();
-        let asked = Instant::now();
-        let is_forced = !replica.shared().config.check_changes;
-        // First submit the request. That blocks while the new members are asked for their status.
-        let submit = move || loop {
-            let (sender, ended) = mpsc::channel(2);
-            let given = given.clone();
-            let watch = Box::new(watcher(sender, silence / 100));
-            let cookie = Box::new(move |members: &MemberSet| with_clients(members, &given).cookie);
-            let wish = Wish {
-                edit: edit.clone(),
-                cookie: Some(cookie),
-                is_repeated: false,
-                is_forced,
-                newcomers: Vec::new(),
-                watch,
-            };
-            match replica.wish(wish) {
-                // The process of the new member may have only just started, so try again.
-                Err(ChangeRefused::Newcomers(absent))
-                    if absent.iter().all(|(_, why)| *why == Absence::Silent)
-                        && asked.elapsed() < STEP_TIMEOUT
-                        && replica.shared().takes_reads() =>
-                {
-                    std::thread::sleep(MEMBER_POLL_INTERVAL)
-                }
-                submitted => return submitted.map(|()| ended),
-            }
-        };
-        let refused = |why: &dyn std::fmt::Display| ChangeError::Member(why.to_string());
-        let mut news = match blocking(submit).await.map_err(|error| refused(&error))? {
+        let replica = self.inner.replica.clone();
+        let begun = Instant::now();
+        let submit = move || submit_wish(&replica, &edit, &given_members, begun, silence_limit / 100);
+        let states = match run_blocking(submit).await.map_err(refused)? {
+            Ok(states) => states,
             Err(ChangeRefused::Refused(Refused::ShuttingDown)) => {
                 return Err(WriteError::Unknown(self.leader()).into());
             }
-            submitted => submitted.map_err(|why| refused(&why))?,
+            Err(why) => return Err(refused(why)),
         };
-        // Then follow its progress. `silent` says since when each member that catches up has not answered.
-        let mut silent = BTreeMap::new();
+        self.wait_for_change(states, silence_limit).await
+    }
+
+    /// Follows the `states` of a change until it ends, and meanwhile checks that the members that are
+    /// catching up still answer.
+    async fn wait_for_change(
+        &self,
+        mut states: mpsc::Receiver<WishState>,
+        silence_limit: Duration,
+    ) -> Result<(), ChangeError> {
+        let mut silent_since = BTreeMap::new();
         loop {
-            let behind = match news.recv().await {
+            let catching_up = match states.recv().await {
                 Some(WishState::Done) => return Ok(()),
                 Some(WishState::Refused(Obstacle::EarlierPrimary(_))) => {
                     return Err(WriteError::NotLeader(self.leader()).into());
                 }
-                Some(WishState::Refused(why)) => return Err(refused(&why)),
-                Some(WishState::Invalid(why)) => return Err(refused(&why)),
+                Some(WishState::Refused(why)) => return Err(refused(why)),
+                Some(WishState::Invalid(why)) => return Err(refused(why)),
                 Some(
-                    WishState::Offered(Obstacle::CatchUp(behind))
-                    | WishState::Recorded(Obstacle::CatchUp(behind)),
-                ) => behind,
+                    WishState::Offered(Obstacle::CatchUp(catching_up))
+                    | WishState::Recorded(Obstacle::CatchUp(catching_up)),
+                ) => catching_up,
                 Some(WishState::Offered(_) | WishState::Recorded(_)) | None => {
                     return Err(WriteError::Unknown(self.leader()).into());
                 }
             };
-            for node in
-                self.members().into_iter().map(|member| member.node).filter(|node| behind.contains(&node.id))
-            {
-                let replica = self.0.replica.clone();
+
+            for Member { node, .. } in self.members() {
+                if !catching_up.contains(&node.id) {
+                    continue;
+                }
+                let replica = self.inner.replica.clone();
                 let id = node.id;
                 let port = node.effective_learn_port();
-                if blocking(move || replica.gets_answer(&node)).await.unwrap_or(false) {
-                    silent.remove(&id);
-                } else if silent.entry(id).or_insert_with(Instant::now).elapsed() >= silence {
-                    return Err(refused(&format_args!(
+                let answers = run_blocking(move || replica.is_answering(&node)).await.unwrap_or(false);
+                if answers {
+                    silent_since.remove(&id);
+                    continue;
+                }
+                let silent_for = silent_since.entry(id).or_insert_with(Instant::now).elapsed();
+                if silent_for >= silence_limit {
+                    return Err(refused(format_args!(
                         "member {id} does not answer at its learn port {port}: start it, or state other members"
                     )));
                 }
@@ -196,35 +185,93 @@ impl<A: Replicable> Replicated<A> {
     }
 }
 
-/// Returns a callback that forwards the state of a membership change to `sender`. The state is sent when the
-/// change ends, when the set has had no primary for too long, and once per `period` while members are
-/// catching up. The callback returns whether it wants further states.
-fn watcher(sender: mpsc::Sender<WishState>, period: Duration) -> impl FnMut(&WishState) -> bool + Send {
-    let mut last = None::<(WishState, Instant)>;
-    move |state| {
-        last.take_if(|(known, _)| known != state);
-        let lasted = last.get_or_insert_with(|| (state.clone(), Instant::now())).1.elapsed();
-        let (is_sent, is_over) = match state {
-            WishState::Offered(obstacle) | WishState::Recorded(obstacle) => match obstacle {
-                Obstacle::NoPrimary => (lasted >= 3 * STEP_TIMEOUT, lasted >= 3 * STEP_TIMEOUT),
-                // The last slot of the channel is reserved for the final state.
-                Obstacle::CatchUp(_) => (lasted >= period && sender.capacity() > 1, false),
-                _ => (false, false),
-            },
-            WishState::Done | WishState::Refused(_) | WishState::Invalid(_) => (true, true),
+fn refused(why: impl std::fmt::Display) -> ChangeError {
+    ChangeError::Member(why.to_string())
+}
+
+/// Submits a change, and returns the channel of its states. Blocks while the new members are asked for their
+/// status.
+fn submit_wish(
+    replica: &Replica,
+    edit: &Edit,
+    given_members: &[Member],
+    begun: Instant,
+    report_interval: Duration,
+) -> Result<mpsc::Receiver<WishState>, ChangeRefused> {
+    let is_forced = !replica.shared().config.check_changes;
+    loop {
+        let (sender, states) = mpsc::channel(2);
+        let given_members = given_members.to_vec();
+        let cookie =
+            Box::new(move |members: &MemberSet| with_client_addresses(members, &given_members).cookie);
+        let wish = Wish {
+            edit: edit.clone(),
+            cookie: Some(cookie),
+            is_repeated: false,
+            is_forced,
+            newcomers: Vec::new(),
+            watch: Box::new(forward_states(sender, report_interval)),
         };
-        if is_sent {
-            last = None;
-            // A failed send is ignored, because the caller may have stopped waiting.
-            let _ = sender.try_send(state.clone());
+        let Err(refusal) = replica.wish(wish) else { return Ok(states) };
+
+        // The process of a silent new member may have only just started, so try again.
+        let are_newcomers_silent = match &refusal {
+            ChangeRefused::Newcomers(absent) => absent.iter().all(|(_, why)| *why == Absence::Silent),
+            _ => false,
+        };
+        let may_retry =
+            are_newcomers_silent && begun.elapsed() < STEP_TIMEOUT && replica.shared().accepts_reads();
+        if !may_retry {
+            return Err(refusal);
         }
-        !is_over && !sender.is_closed()
+        std::thread::sleep(MEMBER_POLL_INTERVAL);
     }
 }
 
-/// Returns a copy of `members` in which the client addresses from `given` replace the stored addresses.
-fn with_clients(members: &MemberSet, given: &[Member]) -> MemberSet {
-    let stated = |id| given.iter().find(|member| member.id() == id && !member.client_address().is_empty());
-    let own = |known: Member| stated(known.id()).cloned().unwrap_or(known);
-    member_set(&members_of(members).into_iter().map(own).collect::<Vec<_>>())
+/// Returns a callback that forwards the state of a membership change to `sender`. The state is sent when the
+/// change ends, when the set has had no primary for too long, and once per `period` while members are
+/// catching up. The callback returns whether it wants further states.
+fn forward_states(
+    sender: mpsc::Sender<WishState>,
+    period: Duration,
+) -> impl FnMut(&WishState) -> bool + Send {
+    // The newest state that has not been sent, and when it first appeared.
+    let mut unsent: Option<(WishState, Instant)> = None;
+    move |state| {
+        let since = match &unsent {
+            Some((known, since)) if known == state => *since,
+            _ => {
+                let now = Instant::now();
+                unsent = Some((state.clone(), now));
+                now
+            }
+        };
+        let obstacle = match state {
+            WishState::Offered(obstacle) | WishState::Recorded(obstacle) => Some(obstacle),
+            WishState::Done | WishState::Refused(_) | WishState::Invalid(_) => None,
+        };
+
+        let is_final = match obstacle {
+            None => true,
+            Some(Obstacle::NoPrimary) => since.elapsed() >= 3 * STEP_TIMEOUT,
+            Some(_) => false,
+        };
+        let is_report_due = matches!(obstacle, Some(Obstacle::CatchUp(_))) && since.elapsed() >= period;
+        // The last slot of the channel is reserved for the final state.
+        if is_final || (is_report_due && sender.capacity() > 1) {
+            unsent = None;
+            // A failed send is ignored, because the caller may have stopped waiting.
+            let _ = sender.try_send(state.clone());
+        }
+        !is_final && !sender.is_closed()
+    }
+}
+
+/// Returns a copy of `members` in which the client addresses from `given_members` replace the stored
+/// addresses.
+fn with_client_addresses(members: &MemberSet, given_members: &[Member]) -> MemberSet {
+    let stated =
+        |id| given_members.iter().find(|member| member.id() == id && !member.client_address().is_empty());
+    let updated = |known: Member| stated(known.id()).cloned().unwrap_or(known);
+    member_set(&members_of(members).into_iter().map(updated).collect::<Vec<_>>())
 }

@@ -28,7 +28,7 @@ pub(super) enum CommandHasher<'a> {
     /// collections such as `HashSet` is ignored.
     Whole,
     /// Like `Whole`, and also collects the hashed names of the fields that appear to have default values.
-    NotingBlanks(&'a RefCell<HashSet<u64>>),
+    CollectingBlanks(&'a RefCell<HashSet<u64>>),
     /// Like `Whole`, but ignores the value of each field whose hashed name is in this set.
     Without(&'a HashSet<u64>),
     /// For each scalar other than `null`, collects the hash of its key and the hash of its value. The
@@ -86,52 +86,63 @@ impl<'a> CommandHasher<'a> {
     }
 
     /// Begins a compound value. `variant` is empty unless the value is a variant of an enum.
-    fn parts(self, variant: &str, has_order: bool) -> Result<CompoundHasher<'a>, Error> {
-        let print =
+    fn begin_compound(self, variant: &str, order: Order) -> Result<CompoundHasher<'a>, Error> {
+        let hashed =
             CommandHash { hash: key(variant), is_blank: variant.is_empty(), ..CommandHash::default() };
-        Ok(CompoundHasher { printer: self, print, has_order, key: 0 })
+        Ok(CompoundHasher { hasher: self, hashed, order, key: 0 })
     }
+}
+
+/// Whether the order of the elements of a compound value affects its hash.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    Significant,
+    Ignored,
 }
 
 /// Hashes a compound value, such as a struct, a list or a map, one element at a time.
 pub(super) struct CompoundHasher<'a> {
     /// Hashes each element.
-    printer: CommandHasher<'a>,
+    hasher: CommandHasher<'a>,
     /// The combined hash of the elements so far.
-    print: CommandHash,
-    has_order: bool,
+    hashed: CommandHash,
+    order: Order,
     /// The hash of the map key whose value comes next.
     key: u64,
 }
 
 impl CompoundHasher<'_> {
     fn add(&mut self, hash: u64, part: CommandHash) {
-        let print = &mut self.print;
-        print.hash =
-            if self.has_order { mix(print.hash, hash) } else { print.hash.wrapping_add(mix(1, hash)) };
-        print.is_blank &= part.is_blank;
-        print.is_lost |= part.is_lost;
+        let hashed = &mut self.hashed;
+        hashed.hash = match self.order {
+            Order::Significant => mix(hashed.hash, hash),
+            Order::Ignored => hashed.hash.wrapping_add(mix(1, hash)),
+        };
+        hashed.is_blank &= part.is_blank;
+        hashed.is_lost |= part.is_lost;
     }
 
     fn item(&mut self, item: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        let item = item.serialize(self.printer)?;
+        let item = item.serialize(self.hasher)?;
         self.add(item.hash, CommandHash { is_blank: false, ..item });
         Ok(())
     }
 
     fn value(&self, key: u64, value: &(impl Serialize + ?Sized)) -> Result<CommandHash, Error> {
-        value.serialize(if let CommandHasher::Scalars(all, _) = self.printer {
-            CommandHasher::Scalars(all, key)
-        } else {
-            self.printer
-        })
+        let hasher = match self.hasher {
+            CommandHasher::Scalars(all, _) => CommandHasher::Scalars(all, key),
+            other => other,
+        };
+        value.serialize(hasher)
     }
 
     fn entry(&mut self, key: u64, value: CommandHash) {
-        if let CommandHasher::NotingBlanks(keys) = self.printer {
-            keys.borrow_mut().extend(value.is_blank.then_some(key));
+        if let CommandHasher::CollectingBlanks(keys) = self.hasher
+            && value.is_blank
+        {
+            keys.borrow_mut().insert(key);
         }
-        let is_left_out = matches!(self.printer, CommandHasher::Without(keys) if keys.contains(&key));
+        let is_left_out = matches!(self.hasher, CommandHasher::Without(keys) if keys.contains(&key));
         self.add(mix(key, if is_left_out { 0 } else { value.hash }), value);
     }
 }
@@ -174,10 +185,10 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         // Hash all NaNs alike, because their bit patterns differ between processors.
         let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
         let is_null = !number.is_finite();
-        self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0).map(|print| CommandHash {
+        self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0).map(|hashed| CommandHash {
             is_null,
             is_lost: is_null,
-            ..print
+            ..hashed
         })
     }
 
@@ -240,20 +251,20 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         variant: &'static str,
         value: &T,
     ) -> Result<CommandHash, Error> {
-        let mut parts = self.parts(variant, true)?;
-        parts.item(value).map(|()| parts.print)
+        let mut compound = self.begin_compound(variant, Order::Significant)?;
+        compound.item(value).map(|()| compound.hashed)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<CompoundHasher<'a>, Error> {
-        self.parts("", false)
+        self.begin_compound("", Order::Ignored)
     }
 
     fn serialize_tuple(self, _: usize) -> Result<CompoundHasher<'a>, Error> {
-        self.parts("", true)
+        self.begin_compound("", Order::Significant)
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<CompoundHasher<'a>, Error> {
-        self.parts("", true)
+        self.begin_compound("", Order::Significant)
     }
 
     fn serialize_tuple_variant(
@@ -263,15 +274,15 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         variant: &'static str,
         _: usize,
     ) -> Result<CompoundHasher<'a>, Error> {
-        self.parts(variant, true)
+        self.begin_compound(variant, Order::Significant)
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<CompoundHasher<'a>, Error> {
-        self.parts("", false)
+        self.begin_compound("", Order::Ignored)
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<CompoundHasher<'a>, Error> {
-        self.parts("", false)
+        self.begin_compound("", Order::Ignored)
     }
 
     fn serialize_struct_variant(
@@ -281,11 +292,11 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         variant: &'static str,
         _: usize,
     ) -> Result<CompoundHasher<'a>, Error> {
-        self.parts(variant, false)
+        self.begin_compound(variant, Order::Ignored)
     }
 }
 
-macro_rules! parts {
+macro_rules! impl_compound {
     ($($trait:ident { $($methods:tt)* })*) => {$(
         impl ser::$trait for CompoundHasher<'_> {
             type Ok = CommandHash;
@@ -294,19 +305,19 @@ macro_rules! parts {
             $($methods)*
 
             fn end(self) -> Result<CommandHash, Error> {
-                Ok(self.print)
+                Ok(self.hashed)
             }
         }
     )*};
     (lists: $($trait:ident::$method:ident),*) => {
-        parts!($($trait {
+        impl_compound!($($trait {
             fn $method<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
                 self.item(item)
             }
         })*);
     };
     (structs: $($trait:ident),*) => {
-        parts!($($trait {
+        impl_compound!($($trait {
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
                 self.value(key(name), value).map(|value| self.entry(key(name), value))
             }
@@ -319,10 +330,10 @@ macro_rules! parts {
     };
 }
 
-parts!(lists: SerializeSeq::serialize_element, SerializeTuple::serialize_element);
-parts!(lists: SerializeTupleStruct::serialize_field, SerializeTupleVariant::serialize_field);
-parts!(structs: SerializeStruct, SerializeStructVariant);
-parts!(SerializeMap {
+impl_compound!(lists: SerializeSeq::serialize_element, SerializeTuple::serialize_element);
+impl_compound!(lists: SerializeTupleStruct::serialize_field, SerializeTupleVariant::serialize_field);
+impl_compound!(structs: SerializeStruct, SerializeStructVariant);
+impl_compound!(SerializeMap {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         key.serialize(CommandHasher::Whole).map(|key| self.key = key.hash)
     }
@@ -330,7 +341,7 @@ parts!(SerializeMap {
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let value = self.value(self.key, value)?;
         self.entry(self.key, value);
-        self.print.is_blank = false;
+        self.hashed.is_blank = false;
         Ok(())
     }
 });

@@ -30,19 +30,19 @@ pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
 /// When the bytes do not decode to the same value.
 pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -> io::Result<&'static [u8]> {
     let copy = C::decode(bytes)?;
-    let print = |value: &C, printer: CommandHasher<'_>| value.serialize(printer).map_err(io::Error::other);
-    let written = print(command, CommandHasher::Whole)?;
+    let hash_with = |value: &C, hasher: CommandHasher<'_>| value.serialize(hasher).map_err(io::Error::other);
+    let written = hash_with(command, CommandHasher::Whole)?;
     if discriminant(command) == discriminant(&copy) {
-        if written.hash == print(&copy, CommandHasher::Whole)?.hash {
+        if written.hash == hash_with(&copy, CommandHasher::Whole)?.hash {
             return Ok(if wants_seal { SEAL } else { b"" });
         }
         // Compare again without the fields that were decoded as defaults, because the type may skip them on
         // purpose. Do not append the `SEAL` suffix to such a command, because that suffix makes decoding fail
         // if any field is dropped.
         let blanks = RefCell::default();
-        print(&copy, CommandHasher::NotingBlanks(&blanks))?;
+        hash_with(&copy, CommandHasher::CollectingBlanks(&blanks))?;
         let without = CommandHasher::Without(&blanks.borrow());
-        if !written.is_lost && print(command, without)?.hash == print(&copy, without)?.hash {
+        if !written.is_lost && hash_with(command, without)?.hash == hash_with(&copy, without)?.hash {
             return Ok(b"");
         }
     }
@@ -63,40 +63,46 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     parse: Parse<Value>,
 ) -> io::Result<()> {
     let Some(bytes) = bytes.strip_suffix(SEAL) else { return Ok(()) };
-    let mut again = Vec::with_capacity(bytes.len());
+    let mut encoded_again = Vec::with_capacity(bytes.len());
     // Skip the check if re-encoding gives the same bytes, or if it fails. It fails for a variant that the
     // type can still deserialize but no longer serializes.
-    if command.encode(&mut again).is_err() || again == bytes {
+    if command.encode(&mut encoded_again).is_err() || encoded_again == bytes {
         return Ok(());
     }
+
     let scalars = |bytes| {
         let all = RefCell::default();
         parse(bytes)?.serialize(CommandHasher::Scalars(&all, 0)).ok().map(|_| all.into_inner())
     };
-    let Some((written, kept)) = scalars(bytes).zip(scalars(&again)) else { return Ok(()) };
+    let Some((written, kept)) = scalars(bytes).zip(scalars(&encoded_again)) else { return Ok(()) };
     let lost = lost_keys(&written, &kept);
     if lost.is_empty() {
         return Ok(());
     }
+
     // A field also appears to be lost if the type deserializes it but never serializes it. To detect this
     // case, replace the field's value with one that is invalid for every Rust type, and decode again.
     // Decoding fails only if the type reads the field.
-    let kept: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
-    let mut spoiled = Vec::new();
-    let mut name = None;
-    for (piece, text) in pieces(bytes) {
-        spoiled.extend_from_slice(piece);
-        let Some(text) = text.filter(|text| lost.contains(&key(text))) else { continue };
-        name.get_or_insert(text);
-        if !kept.contains(&key(text)) {
+    let kept_keys: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
+    let mut poisoned = Vec::new();
+    let mut first_lost_name = None;
+    for (piece, name) in split_after_colons(bytes) {
+        poisoned.extend_from_slice(piece);
+        let Some(name) = name.filter(|name| lost.contains(&key(name))) else { continue };
+        first_lost_name.get_or_insert(name);
+        if !kept_keys.contains(&key(name)) {
             // The invalid value, and a dummy key that takes the original value.
-            spoiled.extend_from_slice(br#"[[{}],0],"\u0000":"#);
+            poisoned.extend_from_slice(br#"[[{}],0],"\u0000":"#);
         }
     }
-    if C::decode(&spoiled).is_err() {
+    let is_field_read = C::decode(&poisoned).is_err();
+    if is_field_read {
         return Ok(());
     }
-    Err(io::Error::other(format!("this version does not know its field {:?}", name.unwrap_or_default())))
+    Err(io::Error::other(format!(
+        "this version does not know its field {:?}",
+        first_lost_name.unwrap_or_default()
+    )))
 }
 
 /// Returns the keys of the (key, value) pairs that are in `written` but missing from `kept`. A pair does not
@@ -109,19 +115,23 @@ fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
     for scalar in kept {
         *surplus.entry(*scalar).or_default() += 1;
     }
+
     let (new_keys, new_values): (HashSet<u64>, HashSet<u64>) =
         surplus.iter().filter(|(_, count)| **count > 0).map(|(scalar, _)| *scalar).unzip();
-    let gone = surplus.into_iter().filter(|(_, count)| *count < 0).map(|(scalar, _)| scalar);
-    gone.filter(|(key, value)| !new_keys.contains(key) && !new_values.contains(value))
+    let missing = surplus.into_iter().filter(|(_, count)| *count < 0).map(|(scalar, _)| scalar);
+    missing
+        .filter(|(key, value)| !new_keys.contains(key) && !new_values.contains(value))
         .map(|(key, _)| key)
         .collect()
 }
 
 /// Splits compact JSON after each colon. Yields each piece together with the quoted string before its colon,
 /// if any. That string is an object key, unless it contains an escape.
-fn pieces(bytes: &[u8]) -> impl Iterator<Item = (&[u8], Option<&str>)> {
+fn split_after_colons(bytes: &[u8]) -> impl Iterator<Item = (&[u8], Option<&str>)> {
     bytes.split_inclusive(|byte| *byte == b':').map(|piece| {
-        let text = piece.strip_suffix(b"\":").and_then(|rest| rest.rsplit(|byte| *byte == b'"').next());
+        let text = piece
+            .strip_suffix(b"\":")
+            .and_then(|before_quote| before_quote.rsplit(|byte| *byte == b'"').next());
         (piece, text.and_then(|text| str::from_utf8(text).ok()))
     })
 }

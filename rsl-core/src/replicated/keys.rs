@@ -94,8 +94,8 @@ impl<A: Replicable> Replicated<A> {
 
     pub(super) fn key(&self, key: &[u8], retention: Duration) -> Result<Key, WriteError> {
         let (hash, retention) = encoded(key, retention)?;
-        let memory = self.0.replica.shared().config.key_memory;
-        Ok(self.0.machine.core.key(hash, retention, memory.as_bytes()))
+        let memory = self.inner.replica.shared().config.key_memory;
+        Ok(self.inner.machine.core.key(hash, retention, memory.as_bytes()))
     }
 }
 

@@ -61,7 +61,7 @@ pub(super) struct Machine<A: Replicable> {
     pub(super) calls: Arc<Calls<Outcome<A::Answer>>>,
     /// The channel to the task that completes the waiting calls after a decree is applied. Without that task,
     /// the execution thread completes them.
-    ends_calls: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
+    answer_sender: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
     /// A copy of [`Progress::run`], which every read needs, and gets here without a lock.
     pub(super) run: AtomicU64,
@@ -94,7 +94,7 @@ impl<A: Replicable> Machine<A> {
             created: std::time::Instant::now(),
             numbered_slots: Semaphore::new(NUMBERED_SLOTS),
             replica: OnceLock::new(),
-            ends_calls: None,
+            answer_sender: None,
             calls: Arc::default(),
             run: AtomicU64::new(0),
             watchers: Watchers::default(),
@@ -106,8 +106,8 @@ impl<A: Replicable> Machine<A> {
         }
     }
 
-    pub(super) fn ending_calls_on(self, runtime: Option<&Handle>) -> Machine<A> {
-        Machine { ends_calls: runtime.map(|runtime| end_calls(&self.calls, runtime)), ..self }
+    pub(super) fn completing_calls_on(self, runtime: Option<&Handle>) -> Machine<A> {
+        Machine { answer_sender: runtime.map(|runtime| spawn_answer_task(&self.calls, runtime)), ..self }
     }
 
     pub(super) fn attach(self: &Arc<Self>, replica: &Replica) -> Arc<dyn ReplicaHost> {
@@ -143,11 +143,14 @@ impl<A: Replicable> Machine<A> {
     /// first, because only a leader copies the checkpoints of other members.
     pub(super) async fn checkpoint_of(&self, decree: Decree, term: Term) -> Option<PathBuf> {
         let mut checkpoint = self.checkpoint.subscribe();
-        let has_ended = |newest: &Option<(Decree, PathBuf)>| {
-            newest.as_ref().is_some_and(|(at, _)| *at >= decree) || self.core.term() != term
-        };
-        let newest = checkpoint.wait_for(has_ended).await.ok()?.clone();
-        newest.filter(|(at, _)| *at >= decree).map(|(_, path)| path)
+        let is_new_enough =
+            |newest: &Option<(Decree, PathBuf)>| newest.as_ref().is_some_and(|(saved, _)| *saved >= decree);
+        let newest = checkpoint
+            .wait_for(|newest| is_new_enough(newest) || self.core.term() != term)
+            .await
+            .ok()?
+            .clone();
+        if is_new_enough(&newest) { newest.map(|(_, path)| path) } else { None }
     }
 
     /// Returns the number of the call that submitted a finished request. If the request holds a permit of
@@ -166,20 +169,22 @@ impl<A: Replicable> Machine<A> {
         self.checkpoint.send_modify(|_| ());
     }
 
-    fn end_calls(&self, answers: Answers<A::Answer>) {
+    fn end_calls(&self, mut answers: Answers<A::Answer>) {
         if answers.is_empty() {
             return;
         }
         // If there is only one caller, wake it directly, because waking the helper task would take just as
         // long.
-        let unsent = match self.ends_calls.as_ref() {
-            // Sending fails if the async runtime has ended. This thread then completes the calls itself.
-            Some(ends_calls) if answers.len() > 1 => ends_calls.send(answers).err().map(|unsent| unsent.0),
-            _ => Some(answers),
-        };
-        if let Some(answers) = unsent {
-            self.calls.end(answers);
+        if answers.len() > 1
+            && let Some(sender) = &self.answer_sender
+        {
+            match sender.send(answers) {
+                Ok(()) => return,
+                // The async runtime has ended, so this thread completes the calls itself.
+                Err(mpsc::error::SendError(unsent)) => answers = unsent,
+            }
         }
+        self.calls.end(answers);
     }
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {
@@ -204,13 +209,13 @@ impl<A: Replicable> Machine<A> {
             self.end_term();
         }
         self.change_progress(|progress| progress.is_leader &= is_primary);
-        self.leader_may_differ();
+        self.leader_may_have_changed();
     }
 
     fn notify_primary_recovered(&self) {
         self.core.recovered();
         self.change_progress(|progress| progress.is_leader = true);
-        self.leader_may_differ();
+        self.leader_may_have_changed();
     }
 
     fn fail(&self, error: &dyn std::error::Error) {
@@ -241,14 +246,14 @@ impl<A: Replicable> CoreHost for Machine<A> {
 }
 
 /// The calls that wait for the requests of one decree.
-struct Waiting<'a, A: Replicable> {
+struct WaitingCalls<'a, A: Replicable> {
     machine: &'a Machine<A>,
     decree: Decree,
     cookies: &'a mut dyn FnMut() -> Cookie,
     held: Answers<A::Answer>,
 }
 
-impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
+impl<A: Replicable> Callers<Typed<A::Answer>> for WaitingCalls<'_, A> {
     #[inline]
     fn hold(&mut self, done: Done<Typed<A::Answer>>) {
         let machine = self.machine;
@@ -282,15 +287,15 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for Waiting<'_, A> {
 
 /// Spawns a task that delivers answers to the pending calls. Waking the callers from inside the async runtime
 /// is much cheaper than waking them from another thread.
-fn end_calls<T: Send + 'static>(
+fn spawn_answer_task<T: Send + 'static>(
     calls: &Arc<Calls<Outcome<T>>>,
     runtime: &Handle,
 ) -> mpsc::UnboundedSender<Answers<T>> {
     let (sender, answers) = mpsc::unbounded_channel();
-    let mut given = Given { answers, calls: Arc::clone(calls) };
+    let mut queued = QueuedAnswers { answers, calls: Arc::clone(calls) };
     runtime.spawn(async move {
-        while let Some(answers) = given.answers.recv().await {
-            given.calls.end(answers);
+        while let Some(answers) = queued.answers.recv().await {
+            queued.calls.end(answers);
         }
     });
     sender
@@ -298,12 +303,12 @@ fn end_calls<T: Send + 'static>(
 
 /// The answers that are queued for the task that completes calls. If the async runtime shuts down, dropping
 /// this value delivers the remaining answers.
-struct Given<T> {
+struct QueuedAnswers<T> {
     answers: mpsc::UnboundedReceiver<Answers<T>>,
     calls: Arc<Calls<Outcome<T>>>,
 }
 
-impl<T> Drop for Given<T> {
+impl<T> Drop for QueuedAnswers<T> {
     fn drop(&mut self) {
         self.answers.close();
         while let Ok(answers) = self.answers.try_recv() {
@@ -337,7 +342,7 @@ impl<A: Replicable> node::Host for Machine<A> {
         });
         let _closed = self.turnstile.close();
         let loaded = self.core.load(saved, run, self);
-        if let Some(error) = loaded.as_ref().err()
+        if let Err(error) = &loaded
             && !self.service().is_abandoned()
         {
             tracing::error!(%error, "the application cannot load its state");
@@ -345,6 +350,7 @@ impl<A: Replicable> node::Host for Machine<A> {
                 self.fail(error);
             }
         }
+
         // Publish `run`, which counts how often the state has been loaded. Reads that the restart interrupted
         // wait for this count to change, and then retry.
         let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
@@ -355,28 +361,25 @@ impl<A: Replicable> node::Host for Machine<A> {
             self.run.store(run, Ordering::SeqCst);
             progress.applied = applied;
         });
-        self.leader_may_differ();
+        self.leader_may_have_changed();
         loaded.is_ok()
     }
 
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
-        let mut waiting = Waiting { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
+        let mut waiting = WaitingCalls { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
         let _closed = self.turnstile.close();
-        match self.core.execute(vote, self, &mut waiting) {
-            // Propagate the application's panic, except during startup. Startup runs on the caller's thread,
-            // so the failure is returned as an error instead.
-            Err(ended)
-                if ended.is_panic
-                    && self.replica.get().is_some_and(|replica| !replica.shared().is_starting()) =>
-            {
-                // Log the reason here: the panic message lacks the command's position, and the service may
-                // never print why its replica has ended.
-                tracing::error!(why = ended.why, "the application cannot continue: the replica stops");
-                std::panic::resume_unwind(Box::new(ended.why))
-            }
-            Err(ended) => self.fail(&ended),
-            Ok(()) => {}
+        let Err(failure) = self.core.execute(vote, self, &mut waiting) else { return false };
+
+        // Propagate the application's panic, except during startup. Startup runs on the caller's thread, so
+        // the failure is returned as an error instead.
+        let has_started = self.replica.get().is_some_and(|replica| !replica.shared().is_starting());
+        if failure.is_panic && has_started {
+            // Log the reason here: the panic message lacks the command's position, and the service may never
+            // print why its replica has ended.
+            tracing::error!(why = failure.why, "the application cannot continue: the replica stops");
+            std::panic::resume_unwind(Box::new(failure.why));
         }
+        self.fail(&failure);
         false
     }
 
@@ -423,15 +426,15 @@ impl<A: Replicable> node::Host for Machine<A> {
 }
 
 impl<A: Replicable> ReplicaHost for Machine<A> {
-    fn leader_may_differ(&self) {
+    fn leader_may_have_changed(&self) {
         self.leader.send_replace(());
     }
 
     fn is_watched(&self) -> bool {
-        self.progress.receiver_count() > 0 || self.watchers.exist()
+        self.progress.receiver_count() > 0 || self.watchers.are_present()
     }
 
-    fn abort_at_once(&self, why: Refused, cookie: Cookie) -> bool {
+    fn try_abort_on_loop(&self, why: Refused, cookie: Cookie) -> bool {
         self.abort_request(why, cookie);
         true
     }
@@ -447,7 +450,7 @@ impl<A: Replicable> ReplicaHost for Machine<A> {
             progress.is_leader = false;
             progress.has_ended = true;
         });
-        self.leader_may_differ();
+        self.leader_may_have_changed();
         self.end_term();
     }
 }

@@ -15,16 +15,16 @@ impl<A: Replicable> Replicated<A> {
     /// any prefix of `commands` may be executed. The commands count against `queue_limit` together, and are
     /// [`WriteError::Invalid`] if they exceed both that limit and `max_message_size`.
     pub async fn write_many(&self, commands: &[A::Command]) -> Result<Vec<A::Answer>, WriteError> {
-        let _share = self.share(commands)?;
+        let _reservation = self.reserve(commands)?;
         let mut requests = Vec::with_capacity(commands.len());
         for command in commands {
-            requests.push(self.request(Kind::Command, command, None).await?);
+            requests.push(self.encode_request(Kind::Command, command, None).await?);
         }
-        let calls = self.0.machine.calls.begin_many(requests.len());
+        let calls = self.inner.machine.calls.begin_many(requests.len());
         let cookies = calls.iter().map(|call| cookie_of(call.number()));
         let requests = requests.into_iter().zip(cookies).collect();
         if let Err(refused) =
-            self.0.machine.check_open().and_then(|()| self.0.replica.replicate_all(requests))
+            self.inner.machine.check_open().and_then(|()| self.inner.replica.replicate_all(requests))
         {
             for call in calls {
                 call.withdraw();

@@ -4,11 +4,11 @@ use std::fmt::Display;
 use std::path::PathBuf;
 
 use super::{Member, Settings};
-use crate::settings::{ALL, Group, Setting, check, letters};
+use crate::settings::{ALL, Group, Setting, check, normalized};
 use crate::types::MemberId;
 
 /// The names of the settings that are specific to one member. A test set chooses their values itself.
-const OWN: [&str; 7] =
+const PER_MEMBER: [&str; 7] =
     ["directory", "store", "id", "members", "address", "client_address", BINDING_STOPS_HOST];
 
 /// The .NET binding passes a setting with this name if it implements `stop_host` itself. The library then
@@ -22,7 +22,7 @@ const BINDING_STOPS_HOST: &str = "binding_stops_host";
 pub struct Named(Vec<(String, String)>);
 
 fn is_among(names: &[&str], name: &str) -> bool {
-    names.iter().any(|known| letters(known) == letters(name))
+    names.iter().any(|known| normalized(known) == normalized(name))
 }
 
 impl Named {
@@ -32,20 +32,20 @@ impl Named {
     /// When a name is unknown, or a setting from the settings table has an invalid value.
     pub fn new(pairs: Vec<(String, String)>) -> Result<Named, String> {
         let named = Named(pairs);
-        for (name, value) in named.of_setup().chain(named.of_replicated()) {
+        for (name, value) in named.setup_pairs().chain(named.replicated_pairs()) {
             check(name, value).map_err(|error| error.to_string())?;
         }
         Ok(named)
     }
 
-    /// The pairs that `Setup::set` takes: all but those in `OWN` and those of `Replicated` itself.
-    fn of_setup(&self) -> impl Iterator<Item = &(String, String)> {
-        let is_of_replicated =
+    /// The pairs that `Setup::set` takes: all but those in `PER_MEMBER` and those of `Replicated` itself.
+    fn setup_pairs(&self) -> impl Iterator<Item = &(String, String)> {
+        let is_for_replicated =
             |name: &str| Setting::find(name).is_some_and(|setting| setting.group == Group::Replicated);
-        self.0.iter().filter(move |(name, _)| !is_among(&OWN, name) && !is_of_replicated(name))
+        self.0.iter().filter(move |(name, _)| !is_among(&PER_MEMBER, name) && !is_for_replicated(name))
     }
 
-    fn of_replicated(&self) -> impl Iterator<Item = &(String, String)> {
+    fn replicated_pairs(&self) -> impl Iterator<Item = &(String, String)> {
         ALL.iter()
             .filter(|setting| setting.group == Group::Replicated)
             .filter_map(|setting| self.last(setting.name))
@@ -123,19 +123,25 @@ impl Named {
         let directory = self.directory()?;
         let id = self.id()?.to_string();
         let members = self.members()?;
-        let settings = match (self.get("address", |address| Member::new(&id, address))?, members.is_empty()) {
-            (None, false) => Settings::new(directory, &id, &members).map_err(|error| error.to_string())?,
-            (Some(own), true) => Settings::joining(
-                directory,
-                own.with_client_address(self.text("client_address").unwrap_or_default()),
-            ),
+        let joining = self.get("address", |address| Member::new(&id, address))?;
+        let has_founders = !members.is_empty();
+        let settings = match joining {
+            None if has_founders => {
+                Settings::new(directory, &id, &members).map_err(|error| error.to_string())?
+            }
+            Some(own) if !has_founders => {
+                let client_address = self.text("client_address").unwrap_or_default();
+                Settings::joining(directory, own.with_client_address(client_address))
+            }
             _ => {
                 return Err("set either members, to found a set (1@HOST:PORT,2@HOST:PORT), or address, to join one (HOST:PORT)"
                     .to_owned());
             }
         };
+
+        let apply_pairs = self.applier();
         let settings =
-            self.adjust()(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment);
+            apply_pairs(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment);
         if self.last(BINDING_STOPS_HOST).is_none() {
             return Ok(settings);
         }
@@ -170,25 +176,27 @@ impl Named {
     /// # Errors
     /// When a setting is specific to one member. A test set chooses such settings itself.
     pub fn for_test_set(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
-        match self.0.iter().find(|(name, _)| is_among(&OWN, name)) {
+        match self.0.iter().find(|(name, _)| is_among(&PER_MEMBER, name)) {
             Some((name, _)) => Err(format!("{name}: a test set chooses this itself")),
-            None => Ok(self.adjust()),
+            None => Ok(self.applier()),
         }
     }
 
-    fn adjust(&self) -> impl Fn(Settings) -> Settings + Send + Sync + use<> {
+    /// Returns a function that applies all pairs except those in `PER_MEMBER`.
+    fn applier(&self) -> impl Fn(Settings) -> Settings + Send + Sync + use<> {
         let named = self.clone();
         move |mut settings: Settings| {
             // Apply the settings of `Replicated` now, so that a later call of a `Settings` method can
             // override them.
-            for (name, value) in named.of_replicated() {
+            for (name, value) in named.replicated_pairs() {
                 settings.config.0.set(name, name, value.as_ref()).expect("it was checked");
             }
             let named = named.clone();
-            settings.setup(move |setup| {
-                named
-                    .of_setup()
-                    .fold(setup, |setup, (name, value)| setup.set(name, value).expect("it was checked"))
+            settings.setup(move |mut setup| {
+                for (name, value) in named.setup_pairs() {
+                    setup = setup.set(name, value).expect("it was checked");
+                }
+                setup
             })
         }
     }

@@ -16,37 +16,45 @@
 use super::Position;
 use crate::types::SetId;
 
-const IS_NAMED: u32 = 1 << 31;
+const HAS_SET_HASH: u32 = 1 << 31;
 const INDEX_BITS: u32 = 16;
 /// The number of possible hash values. The hash `0x7fff` is excluded, because it could produce the index
 /// `u32::MAX`. Programs may use that index to mean the end of a decree.
-const HASHES: u32 = 0x7fff;
+const HASH_COUNT: u32 = 0x7fff;
 
 /// A hash of the identity of a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct History(u32);
+pub(super) struct SetHash(u32);
 
-impl History {
-    pub(super) fn of(set: SetId) -> History {
-        History(u32::try_from(set.fingerprint() % u64::from(HASHES)).unwrap_or_default())
+impl SetHash {
+    pub(super) fn of(set: SetId) -> SetHash {
+        SetHash(u32::try_from(set.fingerprint() % u64::from(HASH_COUNT)).unwrap_or_default())
     }
 
-    /// Encodes this hash of the set's identity into the position `at`. Returns `at` unchanged if its numbers
+    /// Encodes this hash of the set's identity into `position`. Returns the position unchanged if its numbers
     /// leave no room for the hash.
-    pub(super) fn name(self, at: Position) -> Position {
-        if at.decree.0 == 0 || at.index >> INDEX_BITS != 0 {
-            return at;
+    pub(super) fn encode_into(self, position: Position) -> Position {
+        if position.decree.0 == 0 || position.index >> INDEX_BITS != 0 {
+            return position;
         }
-        Position { decree: at.decree.previous(), index: IS_NAMED | self.0 << INDEX_BITS | at.index }
+        Position {
+            decree: position.decree.previous(),
+            index: HAS_SET_HASH | self.0 << INDEX_BITS | position.index,
+        }
     }
 
-    /// Splits `at` into the plain position and the hash of the set's identity that is encoded in it, if any.
-    pub(super) fn split(at: Position) -> (Position, Option<History>) {
-        let hash = (at.index & !IS_NAMED) >> INDEX_BITS;
-        if at.index < IS_NAMED || hash == HASHES || at.decree.0 == u64::MAX {
-            return (at, None);
+    /// Splits `position` into the plain position and the hash of the set's identity that is encoded in it, if
+    /// any.
+    pub(super) fn split(position: Position) -> (Position, Option<SetHash>) {
+        let hash = (position.index & !HAS_SET_HASH) >> INDEX_BITS;
+        let is_encoded = position.index >= HAS_SET_HASH && hash != HASH_COUNT;
+        if !is_encoded || position.decree.0 == u64::MAX {
+            return (position, None);
         }
-        (Position { decree: at.decree.next(), index: at.index % (1 << INDEX_BITS) }, Some(History(hash)))
+        (
+            Position { decree: position.decree.next(), index: position.index % (1 << INDEX_BITS) },
+            Some(SetHash(hash)),
+        )
     }
 }
 
@@ -62,21 +70,21 @@ mod tests {
     /// Clients may store these numbers indefinitely, so the encoding must not change.
     #[test]
     fn a_named_position_has_fixed_numbers() {
-        let history = History::of("0500000000000000ffffff0000000000".parse().unwrap());
-        assert_eq!(history.name(at(17, 3)), at(16, 0x81fa_0003));
-        assert_eq!(History::split(at(16, 0x81fa_0003)), (at(17, 3), Some(history)));
+        let history = SetHash::of("0500000000000000ffffff0000000000".parse().unwrap());
+        assert_eq!(history.encode_into(at(17, 3)), at(16, 0x81fa_0003));
+        assert_eq!(SetHash::split(at(16, 0x81fa_0003)), (at(17, 3), Some(history)));
     }
 
     #[test]
     fn named_positions_ascend_and_precede_the_next_command() {
         let plain = [at(1, 0), at(1, 1), at(1, 0xffff), at(1, 0x1_0000), at(2, 0), at(2, 7)];
-        for history in [History(0), History(HASHES - 1)] {
-            let named = plain.map(|at| history.name(at));
+        for history in [SetHash(0), SetHash(HASH_COUNT - 1)] {
+            let named = plain.map(|position| history.encode_into(position));
             assert!(named.is_sorted() && named.iter().zip(plain).all(|(named, plain)| *named <= plain));
-            assert_eq!(named.map(|at| History::split(at).0), plain);
+            assert_eq!(named.map(|position| SetHash::split(position).0), plain);
         }
-        for plain in [at(0, 0), at(9, 0x7fff_ffff), at(9, u32::MAX), at(u64::MAX, IS_NAMED)] {
-            assert_eq!(History::split(plain), (plain, None));
+        for plain in [at(0, 0), at(9, 0x7fff_ffff), at(9, u32::MAX), at(u64::MAX, HAS_SET_HASH)] {
+            assert_eq!(SetHash::split(plain), (plain, None));
         }
     }
 }

@@ -54,7 +54,7 @@ impl<A: Replicable> Replicated<A> {
 
     /// Saves the current state to memory. Returns `None` if no request has been applied yet.
     pub(crate) fn saved(&self) -> io::Result<Option<Saved>> {
-        let core = &self.0.machine.core;
+        let core = &self.inner.machine.core;
         let mut bytes = Vec::new();
         if core.state().decree() == Decree::ZERO {
             return Ok(None);
@@ -66,9 +66,9 @@ impl<A: Replicable> Replicated<A> {
 
     /// Ends the replica without a handover. The returned function tells whether the application still exists.
     pub(crate) async fn stop_at_once(self) -> impl Fn() -> bool {
-        let replica = self.0.replica.clone();
-        let machine = Arc::downgrade(&self.0.machine.exists);
-        super::handle::blocking(move || replica.unload()).await.expect("a thread to end the replica");
+        let replica = self.inner.replica.clone();
+        let machine = Arc::downgrade(&self.inner.machine.exists);
+        super::handle::run_blocking(move || replica.unload()).await.expect("a thread to end the replica");
         move || machine.strong_count() > 0
     }
 }
@@ -104,15 +104,18 @@ impl CoreHost for StandaloneHost {
 }
 
 /// Collects the answers of a batch, and calls a function after each request.
-struct Collector<F>(Answers, F);
+struct Collector<F> {
+    answers: Answers,
+    after_request: F,
+}
 
 impl<T: super::Codec, F: FnMut()> Callers<Typed<T>> for Collector<F> {
     fn hold(&mut self, done: Done<Typed<T>>) {
         if let Done::Applied(answer) = done {
             let mut bytes = Vec::new();
-            self.0.push(answer.encode(&mut bytes).ok().map(|()| bytes));
+            self.answers.push(answer.encode(&mut bytes).ok().map(|()| bytes));
         }
-        (self.1)();
+        (self.after_request)();
     }
 
     fn release(&mut self) {}
@@ -125,7 +128,7 @@ impl<A: Replicable> Standalone<A> {
     pub(crate) fn new(open: impl Fn() -> A + Send + Sync + 'static) -> Standalone<A> {
         let mut application = open();
         let create: Create<Typed<A>> = Box::new(move || Typed(open()));
-        let create = application.as_store().is_none().then_some(create);
+        let create = if application.as_store().is_none() { Some(create) } else { None };
         Standalone { core: Core::new(Typed(application), create, 0), host: StandaloneHost::default() }
     }
 
@@ -137,8 +140,11 @@ impl<A: Replicable> Standalone<A> {
 
     /// Applies a batch. `after_request` runs inside the application's `apply`.
     pub(crate) fn execute(&self, vote: &Vote, after_request: impl FnMut()) -> io::Result<Answers> {
-        let mut collector = Collector(Vec::new(), after_request);
-        self.core.execute(vote, &self.host, &mut collector).map(|()| collector.0).map_err(io::Error::other)
+        let mut collector = Collector { answers: Vec::new(), after_request };
+        self.core
+            .execute(vote, &self.host, &mut collector)
+            .map(|()| collector.answers)
+            .map_err(io::Error::other)
     }
 
     pub(crate) fn sync(&self) -> io::Result<()> {

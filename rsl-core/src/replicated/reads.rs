@@ -11,17 +11,17 @@ use super::calls::Calls;
 use crate::replica::{Refused, Replica, timer};
 
 /// The maximum number of reads that share one query.
-const MOST: usize = 4096;
+const MAX_GROUP_SIZE: usize = 4096;
 
 /// The number of reads that are woken together. It is small enough that their tasks fit in the run queue of
 /// one tokio worker, and stay in the processor's cache.
-const PORTION: usize = 128;
+const WAKE_BATCH_SIZE: usize = 128;
 
 /// Yields to the other ready tasks of this thread. Unlike `yield_now` of tokio, this makes no system call.
-async fn give_way() {
-    let mut has_given_way = false;
+async fn yield_to_other_tasks() {
+    let mut has_yielded = false;
     let once = |context: &mut Context<'_>| {
-        if std::mem::replace(&mut has_given_way, true) {
+        if std::mem::replace(&mut has_yielded, true) {
             return Poll::Ready(());
         }
         context.waker().wake_by_ref();
@@ -40,20 +40,20 @@ pub(super) struct Reads {
     calls: Arc<Calls<QueryOutcome>>,
     /// The channel to the helper task that batches reads. For each new read, it carries the number that
     /// identifies the read in `calls`. It is `None` if no suitable tokio runtime is available.
-    begun: Option<mpsc::UnboundedSender<usize>>,
+    new_reads: Option<mpsc::UnboundedSender<usize>>,
 }
 
 impl Reads {
     /// Spawns the helper task that batches reads, if `runtime` is given. `timeout` applies to each read.
     pub(super) fn new(replica: Replica, timeout: Duration, runtime: Option<Handle>) -> Reads {
         let calls = Arc::default();
-        let begun = runtime.map(|runtime| {
-            let (sender, begun) = mpsc::unbounded_channel();
-            let reads = Begun { begun, calls: Arc::clone(&calls) };
-            runtime.spawn(reads.ask(replica.clone(), timeout, runtime.clone()));
+        let new_reads = runtime.map(|runtime| {
+            let (sender, new_reads) = mpsc::unbounded_channel();
+            let batcher = Batcher { new_reads, calls: Arc::clone(&calls) };
+            runtime.spawn(batcher.run(replica.clone(), timeout, runtime.clone()));
             sender
         });
-        Reads { replica, timeout, calls, begun }
+        Reads { replica, timeout, calls, new_reads }
     }
 
     /// The deadline of a read that begins now.
@@ -65,18 +65,22 @@ impl Reads {
     /// deadline `until`.
     pub(super) async fn until_current(&self, until: Instant) -> Result<(), Refused> {
         // The helper gets the read at most once. If it makes no query, the next pass asks directly.
-        let mut helper = self.begun.as_ref();
+        let mut helper = self.new_reads.as_ref();
         loop {
             let call = self.calls.begin_until(until);
             // A read without concurrent reads queries the replica directly, because batching would only add
             // two task switches.
-            let batcher = if call.is_alone() { None } else { helper.take() };
-            let is_batched = batcher.is_some_and(|begun| begun.send(call.number()).is_ok());
+            let mut is_batched = false;
+            if !call.is_alone()
+                && let Some(helper) = helper.take()
+            {
+                is_batched = helper.send(call.number()).is_ok();
+            }
             if !is_batched {
                 let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
                 self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
             }
-            if let Some(answer) = call.in_time().await.ok_or(Refused::FastReadStale)? {
+            if let Some(answer) = call.answer_or_timeout().await.ok_or(Refused::FastReadStale)? {
                 return answer;
             }
         }
@@ -94,11 +98,11 @@ impl Group {
         self.calls.end(self.numbers.drain(..).map(|number| (number, Some(answer))));
     }
 
-    async fn end_in_portions(mut self, answer: Result<(), Refused>) {
-        while self.numbers.len() > PORTION {
-            let portion = self.numbers.drain(self.numbers.len() - PORTION..);
-            self.calls.end(portion.map(|number| (number, Some(answer))));
-            give_way().await;
+    async fn end_in_batches(mut self, answer: Result<(), Refused>) {
+        while self.numbers.len() > WAKE_BATCH_SIZE {
+            let batch = self.numbers.drain(self.numbers.len() - WAKE_BATCH_SIZE..);
+            self.calls.end(batch.map(|number| (number, Some(answer))));
+            yield_to_other_tasks().await;
         }
         self.end(answer);
     }
@@ -113,16 +117,17 @@ impl Drop for Group {
 /// The queue of reads that are not yet in a `Group`. When the tokio runtime shuts down and drops the queue,
 /// it completes only these reads. A `Group` completes its own reads. Completing one of those twice could
 /// answer a later read that reuses the same number in `calls`.
-struct Begun {
-    begun: mpsc::UnboundedReceiver<usize>,
+struct Batcher {
+    new_reads: mpsc::UnboundedReceiver<usize>,
     calls: Arc<Calls<QueryOutcome>>,
 }
 
-impl Drop for Begun {
+impl Drop for Batcher {
     fn drop(&mut self) {
-        self.begun.close();
-        let mut left = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
-        let drain = async { while self.begun.recv_many(&mut left.numbers, MOST).await > 0 {} };
+        self.new_reads.close();
+        let mut ungrouped = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
+        let drain =
+            async { while self.new_reads.recv_many(&mut ungrouped.numbers, MAX_GROUP_SIZE).await > 0 {} };
         let mut drain = std::pin::pin!(tokio::task::coop::unconstrained(drain));
         // This busy wait is short. The channel is closed, so only a send that is already in progress can keep
         // `drain` pending.
@@ -132,18 +137,18 @@ impl Drop for Begun {
     }
 }
 
-impl Begun {
+impl Batcher {
     /// The helper task: collects the waiting reads into groups, and sends one query for each group.
-    async fn ask(mut self, replica: Replica, timeout: Duration, runtime: Handle) {
+    async fn run(mut self, replica: Replica, timeout: Duration, runtime: Handle) {
         loop {
             let mut group = Group { calls: Arc::clone(&self.calls), numbers: Vec::new() };
-            if self.begun.recv_many(&mut group.numbers, MOST).await == 0 {
+            if self.new_reads.recv_many(&mut group.numbers, MAX_GROUP_SIZE).await == 0 {
                 return;
             }
             // Let the other ready tasks run first, so that their reads can join this group.
-            give_way().await;
-            while group.numbers.len() < MOST
-                && let Ok(number) = self.begun.try_recv()
+            yield_to_other_tasks().await;
+            while group.numbers.len() < MAX_GROUP_SIZE
+                && let Ok(number) = self.new_reads.try_recv()
             {
                 group.numbers.push(number);
             }
@@ -153,7 +158,7 @@ impl Begun {
             let _ = replica.when_current(timeout, move |answer| {
                 // Complete the reads in a task, because waking the callers from inside the tokio runtime is
                 // much cheaper than from this thread.
-                runtime.spawn(group.end_in_portions(answer));
+                runtime.spawn(group.end_in_batches(answer));
             });
         }
     }
@@ -165,11 +170,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_end_of_the_runtime_leaves_the_reads_of_a_group_to_it() {
-        let (calls, (sender, begun)) = (Arc::new(Calls::default()), mpsc::unbounded_channel());
+        let (calls, (sender, new_reads)) = (Arc::new(Calls::default()), mpsc::unbounded_channel());
         let (asked, waiting) = (calls.begin(), calls.begin());
         let group = Group { calls: Arc::clone(&calls), numbers: vec![asked.number()] };
         sender.send(waiting.number()).unwrap();
-        drop(Begun { begun, calls: Arc::clone(&calls) });
+        drop(Batcher { new_reads, calls: Arc::clone(&calls) });
         assert_eq!(waiting.await, None);
         group.end(Ok(()));
         assert_eq!(asked.await, Some(Ok(())));

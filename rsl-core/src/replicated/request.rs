@@ -10,10 +10,10 @@ use super::Codec;
 use crate::node::replicated::{Kind, Time, UNREADABLE_COMMAND};
 
 /// Requests are built in shared buffers of this size, so that most of them need no allocation of their own.
-const PIECE: usize = 64 << 10;
+const BUFFER_LEN: usize = 64 << 10;
 
 thread_local! {
-    static SPACE: Cell<BytesMut> = Cell::default();
+    static BUFFER: Cell<BytesMut> = Cell::default();
 }
 
 pub(super) fn wall_time() -> Time {
@@ -38,19 +38,22 @@ fn unreadable(error: &io::Error) -> ! {
 }
 
 /// A writer for a request, which refuses bytes beyond the limit before it allocates memory for them.
-struct Limited<'a>(&'a mut BytesMut, u64);
+struct LimitedWriter<'a> {
+    buffer: &'a mut BytesMut,
+    limit: u64,
+}
 
-impl Write for Limited<'_> {
+impl Write for LimitedWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_all(bytes).map(|()| bytes.len())
     }
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if (self.0.len() + bytes.len()) as u64 > self.1 {
+        if (self.buffer.len() + bytes.len()) as u64 > self.limit {
             return Err(too_large());
         }
-        self.0.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
         Ok(())
     }
 
@@ -72,20 +75,22 @@ pub(super) fn encode<C: Codec>(
     limit: u64,
     wants_seal: bool,
 ) -> io::Result<Bytes> {
-    // Take the buffer out of `SPACE`, because the user's codec may panic or submit another command. Use
-    // `try_with`, because a destructor may submit a command after `SPACE` has been destroyed.
-    let mut space = SPACE.try_with(Cell::take).unwrap_or_default();
-    if space.capacity() < PIECE / 64 {
-        space = BytesMut::with_capacity(PIECE);
+    // Take the buffer out of `BUFFER`, because the user's codec may panic or submit another command. Use
+    // `try_with`, because a destructor may submit a command after `BUFFER` has been destroyed.
+    let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
+    if buffer.capacity() < BUFFER_LEN / 64 {
+        buffer = BytesMut::with_capacity(BUFFER_LEN);
     }
-    kind.write_head(time, &mut space);
-    let head = space.len();
-    command.encode(&mut Limited(&mut space, limit))?;
-    let seal = command.seal(&space[head..], wants_seal)?;
-    space.extend_from_slice(seal);
-    let request = space.split().freeze();
-    if request.len() <= PIECE {
-        let _ = SPACE.try_with(|kept| kept.set(space));
+
+    kind.write_head(time, &mut buffer);
+    let head_len = buffer.len();
+    command.encode(&mut LimitedWriter { buffer: &mut buffer, limit })?;
+    let seal = command.seal(&buffer[head_len..], wants_seal)?;
+    buffer.extend_from_slice(seal);
+
+    let request = buffer.split().freeze();
+    if request.len() <= BUFFER_LEN {
+        let _ = BUFFER.try_with(|kept| kept.set(buffer));
     }
     Ok(request)
 }

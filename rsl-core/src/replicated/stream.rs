@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use tokio::sync::watch;
 
-use super::positions::History;
+use super::positions::SetHash;
 use super::request::decode;
 use super::{Position, Progress, ReadError, Replicable, Replicated};
 use crate::node::replicated::AppliedDecree;
@@ -57,10 +57,10 @@ pub struct Stream<A: Replicable> {
     next: Position,
     /// The hash of a set's identity, if the stream's starting position contained one. It is cleared once it
     /// is known to match this member's set.
-    history: Option<History>,
+    set_hash: Option<SetHash>,
     ready: VecDeque<Applied<A::Command>>,
     /// The log entry that the commands in `ready` come from. It also holds their answers.
-    taken: Option<Arc<AppliedDecree>>,
+    current_entry: Option<Arc<AppliedDecree>>,
 }
 
 impl<A: Replicable> std::fmt::Debug for Stream<A> {
@@ -76,10 +76,13 @@ impl<A: Replicable> Stream<A> {
     /// When the reader is too slow, this member is cut off, or the replica has ended.
     pub async fn next(&mut self) -> Result<Applied<A::Command>, StreamError> {
         // A position of another set, such as one from before a restore, means nothing in this log.
-        if self.history.is_some() && self.history != self.replicated.history() {
-            return Err(StreamError::FellBehind { oldest: self.replicated.0.machine.core.recent().oldest() });
+        if self.set_hash.is_some() && self.set_hash != self.replicated.set_hash() {
+            return Err(StreamError::FellBehind {
+                oldest: self.replicated.inner.machine.core.recent().oldest(),
+            });
         }
-        self.history = None;
+        self.set_hash = None;
+
         // Wait at least once before reporting a timeout. Otherwise a caller that retries would get the next
         // timeout immediately.
         let mut has_waited = false;
@@ -90,14 +93,15 @@ impl<A: Replicable> Stream<A> {
             let has_ended = self.progress.borrow_and_update().has_ended;
             // Prefer the log entry that the stream already holds. The member may have evicted that entry from
             // its buffer of recent commands.
-            let found = match self.taken.as_ref().filter(|decree| self.next < decree.next_position()) {
+            let found = match self.current_entry.as_ref().filter(|decree| self.next < decree.next_position())
+            {
                 Some(decree) => Ok(Some(Arc::clone(decree))),
-                None => self.replicated.0.machine.core.recent().find(self.next),
+                None => self.replicated.inner.machine.core.recent().find(self.next),
             };
             match found.map_err(|oldest| StreamError::FellBehind { oldest })? {
-                Some(entry) => self.take(entry),
+                Some(entry) => self.decode_ahead(entry),
                 None if has_ended => return Err(StreamError::Stopped),
-                None if has_waited && self.replicated.0.machine.freshness.is_cut_off() => {
+                None if has_waited && self.replicated.inner.machine.freshness.is_cut_off() => {
                     return Err(StreamError::TimedOut);
                 }
                 None => {
@@ -113,12 +117,12 @@ impl<A: Replicable> Stream<A> {
         &mut self,
     ) -> Result<(Applied<A::Command>, Option<Vec<u8>>), StreamError> {
         let applied = self.next().await?;
-        if self.replicated.0.replica.shared().progress.is_refuted() {
+        if self.replicated.inner.replica.shared().progress.is_refuted() {
             // This member has diverged, so its answers cannot be trusted. `FellBehind` makes the subscriber
             // read the state again once the member is repaired.
             return Err(StreamError::FellBehind { oldest: self.next });
         }
-        let answer = self.taken.as_ref().and_then(|decree| decree.answer(applied.position.index));
+        let answer = self.current_entry.as_ref().and_then(|decree| decree.answer(applied.position.index));
         Ok((applied, answer.map(<[u8]>::to_vec)))
     }
 
@@ -132,23 +136,23 @@ impl<A: Replicable> Stream<A> {
     /// Like [`position`](Self::position), but with the set's identity encoded in the position, as for a
     /// subscription.
     pub(super) fn named_position(&self) -> Position {
-        let at = self.position();
-        match (self.history, self.replicated.history()) {
-            (Some(given), _) => given.name(at),
-            // Release 1.1.0 cannot resume in the middle of a batch if the position encodes the set's
-            // identity: it would repeat the whole batch. So encode the identity only at the start of a batch,
-            // or if no member runs an earlier release.
-            (None, Some(own))
-                if at.index == 0 || !self.replicated.0.replica.shared().service.has_earlier_release() =>
-            {
-                own.name(at)
-            }
-            (None, _) => at,
+        let position = self.position();
+        if let Some(given) = self.set_hash {
+            return given.encode_into(position);
         }
+        let Some(own) = self.replicated.set_hash() else { return position };
+
+        // Release 1.1.0 cannot resume in the middle of a batch if the position encodes the set's identity: it
+        // would repeat the whole batch.
+        let is_inside_batch = position.index != 0;
+        if is_inside_batch && self.replicated.inner.replica.shared().service.has_earlier_release() {
+            return position;
+        }
+        own.encode_into(position)
     }
 
     /// Decodes commands of this log entry into `ready`, beginning at the position `next`.
-    fn take(&mut self, decree: Arc<AppliedDecree>) {
+    fn decode_ahead(&mut self, decree: Arc<AppliedDecree>) {
         let time = decree.time().system();
         let mut next = decree.next_position();
         for (position, command) in decree.commands(self.next) {
@@ -159,7 +163,7 @@ impl<A: Replicable> Stream<A> {
             self.ready.push_back(Applied { position, time, command: command.map(decode) });
         }
         self.next = next;
-        self.taken = Some(decree);
+        self.current_entry = Some(decree);
     }
 }
 
@@ -169,20 +173,20 @@ impl<A: Replicable> Replicated<A> {
     /// newest commands](super::Settings::stream_memory), and none from before it loaded its state.
     #[must_use]
     pub fn stream(&self, from: Position) -> Stream<A> {
-        let (next, history) = History::split(from);
+        let (next, set_hash) = SetHash::split(from);
         Stream {
             replicated: self.clone(),
             progress: self.progress(),
             next,
-            history,
+            set_hash,
             ready: VecDeque::new(),
-            taken: None,
+            current_entry: None,
         }
     }
 
     /// The hash of the set's identity. `None` until this member knows that identity.
-    fn history(&self) -> Option<History> {
-        self.0.replica.set_identity().map(History::of)
+    fn set_hash(&self) -> Option<SetHash> {
+        self.inner.replica.set_identity().map(SetHash::of)
     }
 
     /// Like [`read`](Self::read), and returns the stream of all commands after the state that was read.

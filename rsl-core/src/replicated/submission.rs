@@ -2,12 +2,13 @@
 //! command needs, and until this member knows the time of the set.
 
 use std::future::pending;
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::budget::Share;
-use super::calls::before;
+use super::budget::Reservation;
+use super::calls::with_deadline;
 use super::request::{encode, wall_time};
 use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Kind, TooEarly};
@@ -15,18 +16,27 @@ use crate::replica::Refused;
 
 /// How long a write at the leader waits until the set's version or time is known. A new leader needs a round
 /// of messages to learn either.
-const AT_LEADER: Duration = Duration::from_secs(3);
-/// The first and the longest pause between two attempts.
-const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(50));
+const WAIT_AT_LEADER: Duration = Duration::from_secs(3);
+/// The pause between two attempts doubles from the first value to the second.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(1);
+const MAX_RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The result of the first attempt to encode a request. The rare cases are boxed, because they would
+/// otherwise enlarge the future of every call, which wastes processor cache.
+enum FirstAttempt<Wait> {
+    Encoded(Bytes),
+    Failed(Box<WriteError>),
+    MustWait(Pin<Box<Wait>>),
+}
 
 impl<A: Replicable> Replicated<A> {
     /// Reserves space under `queue_limit` for the commands of a call. Every write calls this first, and holds
     /// the reservation until the write ends.
-    pub(super) fn share<'a>(
+    pub(super) fn reserve<'a>(
         &self,
         commands: impl IntoIterator<Item = &'a A::Command>,
-    ) -> Result<Share<'_>, WriteError> {
-        self.0.budget.take(commands).map_err(|error| match error {
+    ) -> Result<Reservation<'_>, WriteError> {
+        self.inner.budget.take(commands).map_err(|error| match error {
             WriteError::Busy => self.refusal(Refused::QueueFull),
             error => error,
         })
@@ -34,67 +44,72 @@ impl<A: Replicable> Replicated<A> {
 
     /// Encodes a command as a request. Returns `Ok(Err(_))` if the command cannot be submitted yet and has to
     /// wait.
-    fn try_request(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
-        let core = &self.0.machine.core;
+    fn try_encode(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
+        let core = &self.inner.machine.core;
         let needs = A::version_for(command);
         let (kind, time) = if core.admits_as_it_is(needs, kind) {
             (kind, None)
         } else {
-            let shared = self.0.replica.shared();
+            let shared = self.inner.replica.shared();
             match core.admit((needs, kind), &shared.service, || (wall_time(), shared.clock.now())) {
                 Ok(admitted) => admitted,
                 Err(why) => return Ok(Err(why)),
             }
         };
-        encode(kind, time, command, self.0.budget.longest_command, !core.has_versions())
+        encode(kind, time, command, self.inner.budget.longest_command, !core.has_versions())
             .map(Ok)
             .map_err(WriteError::Invalid)
     }
 
     /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the
     /// deadline `until`. Without a deadline, the call waits only while this member is the leader.
-    pub(super) fn request(
+    pub(super) fn encode_request(
         &self,
         kind: Kind,
         command: &A::Command,
         until: Option<Instant>,
     ) -> impl Future<Output = Result<Bytes, WriteError>> {
-        // Only the rare wait keeps the arguments, and it is boxed. Otherwise they would enlarge the future of
-        // every call, which wastes processor cache.
-        let first = self.try_request(kind, command).map_err(Box::new);
-        let first =
-            first.map(|request| request.map_err(|_| Box::pin(self.await_request(kind, command, until))));
+        // This is no `async fn`, so that only the rare wait keeps the arguments.
+        let first = match self.try_encode(kind, command) {
+            Ok(Ok(request)) => FirstAttempt::Encoded(request),
+            Ok(Err(_)) => FirstAttempt::MustWait(Box::pin(self.wait_and_encode(kind, command, until))),
+            Err(error) => FirstAttempt::Failed(Box::new(error)),
+        };
         async move {
-            let wait = match first.map_err(|error| *error)? {
-                Ok(request) => return Ok(request),
-                Err(wait) => wait,
+            let wait = match first {
+                FirstAttempt::Encoded(request) => return Ok(request),
+                FirstAttempt::Failed(error) => return Err(*error),
+                FirstAttempt::MustWait(wait) => wait,
             };
             wait.await
         }
     }
 
-    async fn await_request(
+    async fn wait_and_encode(
         &self,
         kind: Kind,
         command: &A::Command,
         until: Option<Instant>,
     ) -> Result<Bytes, WriteError> {
-        let mut limit = until;
-        let mut pause = RETRY_PAUSES.0;
+        let mut deadline = until;
+        let mut pause = FIRST_RETRY_PAUSE;
         loop {
-            let why = match self.try_request(kind, command)? {
+            let why = match self.try_encode(kind, command)? {
                 Ok(request) => return Ok(request),
                 Err(why) => why,
             };
+
             let now = Instant::now();
-            let is_hopeless =
-                matches!(why, TooEarly::Version { may_rise: false, .. } | TooEarly::Keys { may_come: false });
-            let limit = *limit.get_or_insert(now + AT_LEADER);
+            let deadline = *deadline.get_or_insert(now + WAIT_AT_LEADER);
             if self.is_ending() {
                 return Err(WriteError::Stopped);
-            } else if until.is_none() && !self.0.replica.is_primary() {
+            }
+            if until.is_none() && !self.inner.replica.is_primary() {
                 return Err(self.refusal(Refused::NotPrimary));
-            } else if now >= limit || is_hopeless {
+            }
+            let cannot_become_ready =
+                matches!(why, TooEarly::Version { may_rise: false, .. } | TooEarly::Keys { may_come: false });
+            if now >= deadline || cannot_become_ready {
                 return Err(match why {
                     TooEarly::Version { version, .. } => {
                         WriteError::TooEarly { needs: A::version_for(command), version }
@@ -103,8 +118,9 @@ impl<A: Replicable> Replicated<A> {
                     TooEarly::Clocks => WriteError::NotTaken,
                 });
             }
-            before(limit.min(now + pause), pending::<()>()).await;
-            pause = RETRY_PAUSES.1.min(2 * pause);
+
+            with_deadline(deadline.min(now + pause), pending::<()>()).await;
+            pause = MAX_RETRY_PAUSE.min(2 * pause);
         }
     }
 }

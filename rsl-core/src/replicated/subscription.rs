@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::positions::History;
+use super::positions::SetHash;
 use super::{Applied, Codec, Position, ReadError, Replicable, Replicated, Stream, StreamError};
 
 /// What a [`Subscription`] yields.
@@ -82,8 +82,8 @@ impl<A: Replicable> Replicated<A> {
     /// Whether the set has applied all decrees before this position. If this member has not applied them, it
     /// makes a consistent read and checks again.
     pub(super) async fn has_reached(&self, position: Position) -> Result<bool, ReadError> {
-        let position = History::split(position).0;
-        let is_reached = || position.decree <= self.0.replica.current_sequence_number().next();
+        let (position, _) = SetHash::split(position);
+        let is_reached = || position.decree <= self.inner.replica.current_sequence_number().next();
         if !is_reached() {
             self.confirm_current().await?;
         }

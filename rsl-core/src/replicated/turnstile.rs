@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// The maximum time that the execution thread waits for the woken reads to finish.
-const OPEN: Duration = Duration::from_millis(50);
+const MAX_WAIT_FOR_READS: Duration = Duration::from_millis(50);
 /// The maximum time that a read blocks its thread on the state's lock. A typical batch finishes within this
 /// time, and a short block is cheaper than an async wake-up.
-const SHORT: Duration = Duration::from_millis(1);
+const MAX_BLOCKING_TIME: Duration = Duration::from_millis(1);
 
 /// A guard that a read holds after it has been woken. The execution thread waits until all these guards are
-/// dropped, but no longer than the duration `OPEN`.
+/// dropped, but no longer than `MAX_WAIT_FOR_READS`.
 pub(super) type Ticket = mpsc::Sender<()>;
 
 /// The reads that wait for the state's lock.
@@ -30,8 +30,8 @@ pub(super) struct Closed<'a>(&'a Turnstile);
 impl Turnstile {
     /// How long a read may block its thread. Zero if other reads are already queued, because that indicates a
     /// long batch.
-    pub(super) fn patience(&self) -> Duration {
-        if self.0.lock().is_empty() { SHORT } else { Duration::ZERO }
+    pub(super) fn max_blocking_time(&self) -> Duration {
+        if self.0.lock().is_empty() { MAX_BLOCKING_TIME } else { Duration::ZERO }
     }
 
     /// Queues a read to be woken when the state's lock is released. The caller must retry the lock before it
@@ -51,7 +51,8 @@ impl Turnstile {
 
 impl Drop for Closed<'_> {
     fn drop(&mut self) {
-        let waiting = std::mem::take(&mut *self.0.0.lock());
+        let Closed(Turnstile(queue)) = self;
+        let waiting = std::mem::take(&mut *queue.lock());
         if waiting.is_empty() {
             return;
         }
@@ -62,6 +63,6 @@ impl Drop for Closed<'_> {
         }
         drop(ticket);
         // Nothing is ever sent. The channel disconnects when the last read drops its ticket.
-        let _ = returned.recv_timeout(OPEN);
+        let _ = returned.recv_timeout(MAX_WAIT_FOR_READS);
     }
 }

@@ -23,21 +23,16 @@ struct Shared {
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     shared: Arc<Shared>,
+    /// Holds `None` if the thread could not be created.
     thread: std::sync::OnceLock<Option<Thread>>,
 }
 
 impl Watchers {
     pub(super) fn add(&self, source: &watch::Sender<Progress>) -> watch::Receiver<Progress> {
-        let start = || {
-            let shared = Arc::clone(&self.shared);
-            let source = source.clone();
-            let thread =
-                thread::Builder::new().name("rsl watch".to_owned()).spawn(move || shared.copy(&source));
-            thread.inspect_err(|error| tracing::warn!(%error, "no thread for the watchers")).ok()
-        };
-        let Some(thread) = self.thread.get_or_init(|| Some(start()?.thread().clone())) else {
+        let Some(thread) = self.thread.get_or_init(|| self.start_thread(source)) else {
             return source.subscribe();
         };
+
         let (sender, receiver) = watch::channel(*source.borrow());
         let mut added = self.shared.added.lock();
         // Remove closed channels before the list grows. The thread that sends updates to the channels
@@ -51,17 +46,29 @@ impl Watchers {
         receiver
     }
 
-    pub(super) fn exist(&self) -> bool {
+    fn start_thread(&self, source: &watch::Sender<Progress>) -> Option<Thread> {
+        let shared = Arc::clone(&self.shared);
+        let source = source.clone();
+        match thread::Builder::new().name("rsl watch".to_owned()).spawn(move || shared.forward(&source)) {
+            Ok(handle) => Some(handle.thread().clone()),
+            Err(error) => {
+                tracing::warn!(%error, "no thread for the watchers");
+                None
+            }
+        }
+    }
+
+    pub(super) fn are_present(&self) -> bool {
         self.shared.is_watched.load(Ordering::SeqCst)
     }
 
     /// Wakes the thread that forwards the member's progress to the watchers, because the progress has
     /// changed.
     pub(super) fn wake(&self) {
-        if self.exist() {
-            for thread in self.thread.get().into_iter().flatten() {
-                thread.unpark();
-            }
+        if self.are_present()
+            && let Some(Some(thread)) = self.thread.get()
+        {
+            thread.unpark();
         }
     }
 }
@@ -69,14 +76,14 @@ impl Watchers {
 impl Drop for Watchers {
     fn drop(&mut self) {
         self.shared.is_closed.store(true, Ordering::SeqCst);
-        for thread in self.thread.get().into_iter().flatten() {
+        if let Some(Some(thread)) = self.thread.get() {
             thread.unpark();
         }
     }
 }
 
 impl Shared {
-    fn copy(&self, source: &watch::Sender<Progress>) {
+    fn forward(&self, source: &watch::Sender<Progress>) {
         let mut senders = Vec::new();
         loop {
             let is_last = self.is_closed.load(Ordering::SeqCst);
@@ -84,9 +91,9 @@ impl Shared {
             senders.retain(|sender| !sender.is_closed());
             // Set `is_watched` before reading the progress, so that any later change wakes this thread.
             self.is_watched.store(!senders.is_empty(), Ordering::SeqCst);
-            let now = *source.borrow();
+            let progress = *source.borrow();
             for sender in &senders {
-                sender.send_if_modified(|known| std::mem::replace(known, now) != now);
+                sender.send_if_modified(|known| std::mem::replace(known, progress) != progress);
             }
             if is_last {
                 return;

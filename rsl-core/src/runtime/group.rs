@@ -30,7 +30,7 @@ impl Drop for Membership {
 }
 
 /// The body of a task, and the guard that keeps the task counted in its `ThreadGroup`.
-struct Counted<B, P> {
+struct GroupTask<B, P> {
     name: &'static str,
     body: B,
     panicked: Option<P>,
@@ -38,10 +38,11 @@ struct Counted<B, P> {
     _membership: Membership,
 }
 
-impl<B: FnMut() -> bool, P: FnOnce(String)> Counted<B, P> {
+impl<B: FnMut() -> bool, P: FnOnce(String)> GroupTask<B, P> {
     fn run(&mut self) -> bool {
         let mut has_ended = true;
-        if let Err(text) = catch_panic(self.name, || has_ended = (self.body)())
+        let outcome = catch_panic(self.name, || has_ended = (self.body)());
+        if let Err(text) = outcome
             && let Some(panicked) = self.panicked.take()
         {
             panicked(text);
@@ -60,7 +61,7 @@ impl ThreadGroup {
         body: impl FnOnce() + Send + 'static,
         panicked: impl FnOnce(String) + Send + 'static,
     ) -> io::Result<()> {
-        let membership = self.join_in();
+        let membership = self.register_thread();
         let name_in_report = name.to_owned();
         spawner.spawn(
             name,
@@ -85,20 +86,21 @@ impl ThreadGroup {
         body: impl FnMut() -> bool + Send + 'static,
         panicked: impl FnOnce(String) + Send + 'static,
     ) -> Arc<Task> {
-        let mut counted = Counted { name, body, panicked: Some(panicked), _membership: self.join_in() };
-        Task::new(workers, move || counted.run())
+        let mut task =
+            GroupTask { name, body, panicked: Some(panicked), _membership: self.register_thread() };
+        Task::new(workers, move || task.run())
     }
 
     /// Adds one to the group's count of running threads, until the returned guard is dropped.
-    pub(crate) fn join_in(&self) -> Membership {
+    pub(crate) fn register_thread(&self) -> Membership {
         *self.0.running.lock() += 1;
         Membership(Arc::clone(&self.0))
     }
 
-    /// Like [`join`](Self::join), but stops waiting when `is_hopeless` returns true.
-    pub(crate) fn join_unless(&self, is_hopeless: impl Fn() -> bool) {
+    /// Like [`join`](Self::join), but stops waiting when `gives_up` returns true.
+    pub(crate) fn join_unless(&self, gives_up: impl Fn() -> bool) {
         let mut running = self.0.running.lock();
-        while *running > 0 && !is_hopeless() {
+        while *running > 0 && !gives_up() {
             self.0.ended.wait_for(&mut running, std::time::Duration::from_millis(100));
         }
     }

@@ -43,9 +43,14 @@ pub(crate) struct OpenJournal {
     has_failed: AtomicBool,
     /// The worker pool and the task that commit a shared journal. This is `None` for the journal of a single
     /// replica, where the thread that writes the log also commits.
-    writer: Option<(Arc<Workers>, Arc<Task>)>,
+    writer: Option<Writer>,
     /// The workers that sync log files when a journal file is full, so that the journal file can be reused.
     releasers: Arc<Workers>,
+}
+
+struct Writer {
+    workers: Arc<Workers>,
+    task: Arc<Task>,
 }
 
 #[derive(Default)]
@@ -53,9 +58,9 @@ struct Queue {
     /// The logs that have records to add to the journal. Each log appears only once.
     waiting: Vec<(JournalKey, Arc<dyn Journaled>)>,
     /// The keys of the replicas that have stopped cleanly since the last commit.
-    left: Vec<JournalKey>,
+    stopped: Vec<JournalKey>,
     /// The logs of all running replicas that use the journal.
-    members: BTreeMap<JournalKey, Weak<dyn Journaled>>,
+    logs: BTreeMap<JournalKey, Weak<dyn Journaled>>,
 }
 
 struct JournalFiles {
@@ -83,7 +88,11 @@ impl OpenJournal {
             let this = this.clone();
             // The writer's task commits until nothing waits. It returns true, and so ends, once the journal
             // is dropped.
-            let commit = move || this.upgrade().inspect(|journal| while journal.commit_round() {}).is_none();
+            let commit = move || {
+                let Some(journal) = this.upgrade() else { return true };
+                while journal.commit_waiting() {}
+                false
+            };
             OpenJournal {
                 disk: Arc::clone(disk),
                 directory,
@@ -92,7 +101,7 @@ impl OpenJournal {
                 queue: Mutex::default(),
                 files: Mutex::new(Some(JournalFiles { journal, releasing: None })),
                 has_failed: AtomicBool::new(false),
-                writer: writer.map(|workers| (Arc::clone(&workers), Task::new(&workers, commit))),
+                writer: writer.map(|workers| Writer { task: Task::new(&workers, commit), workers }),
                 releasers: Arc::clone(releasers),
             }
         }))
@@ -109,7 +118,7 @@ impl OpenJournal {
 
     /// Ends the journal's thread if it is idle.
     pub(super) fn dismiss(&self) {
-        if let Some((workers, _)) = &self.writer {
+        if let Some(Writer { workers, .. }) = &self.writer {
             workers.dismiss();
         }
     }
@@ -120,55 +129,57 @@ impl OpenJournal {
     }
 
     /// Registers the log of a replica that has started.
-    pub(crate) fn enter(&self, key: JournalKey, member: Weak<dyn Journaled>) {
-        self.queue.lock().members.insert(key, member);
+    pub(crate) fn enter(&self, key: JournalKey, log: Weak<dyn Journaled>) {
+        self.queue.lock().logs.insert(key, log);
     }
 
     /// Makes the pending records of a log durable. A shared journal does this asynchronously. An unshared
     /// journal does it before this call returns.
-    pub(crate) fn submit(&self, key: JournalKey, member: Arc<dyn Journaled>) {
-        self.queue.lock().waiting.push((key, member));
+    pub(crate) fn submit(&self, key: JournalKey, log: Arc<dyn Journaled>) {
+        self.queue.lock().waiting.push((key, log));
         self.commit();
     }
 
     /// Unregisters a replica that has stopped and has synced its logs.
     pub(crate) fn leave(&self, key: JournalKey) {
         let mut queue = self.queue.lock();
-        queue.members.remove(&key);
-        queue.left.push(key);
+        queue.logs.remove(&key);
+        queue.stopped.push(key);
         drop(queue);
         self.commit();
     }
 
     fn commit(&self) {
         match &self.writer {
-            Some((_, task)) => drop(task.wake()),
-            None => drop(self.commit_round()),
+            Some(writer) => drop(writer.task.wake()),
+            None => drop(self.commit_waiting()),
         }
     }
 
     /// Persists the list of cleanly stopped replicas, so that they can restart without the journal. The work
     /// runs on the journal's own thread, because the caller may be in the middle of a commit.
     pub(super) fn close(self: Arc<Self>) {
-        let Some((workers, _)) = self.writer.clone() else { return };
-        if let Err(error) = workers.run(Box::new(move || while self.commit_round() {})) {
+        let Some(writer) = &self.writer else { return };
+        let workers = Arc::clone(&writer.workers);
+        if let Err(error) = workers.run(Box::new(move || while self.commit_waiting() {})) {
             tracing::warn!(%error, "cannot create a thread to close a journal");
         }
     }
 
     /// Commits the waiting records, and tells their logs the result. Returns whether there was anything to
     /// commit.
-    fn commit_round(&self) -> bool {
+    fn commit_waiting(&self) -> bool {
         let mut files = self.files.lock();
         let mut queue = self.queue.lock();
         let waiting = std::mem::take(&mut queue.waiting);
-        let left = std::mem::take(&mut queue.left);
+        let stopped = std::mem::take(&mut queue.stopped);
         drop(queue);
-        if waiting.is_empty() && left.is_empty() {
+        if waiting.is_empty() && stopped.is_empty() {
             return false;
         }
+
         let committed = match &mut *files {
-            Some(files) => self.commit_once(files, &waiting, left),
+            Some(files) => self.write_and_sync(files, &waiting, stopped),
             None => Err(io::Error::other("an earlier write to the journal failed")),
         };
         if let Err(error) = &committed {
@@ -178,19 +189,21 @@ impl OpenJournal {
             }
             self.has_failed.store(true, Ordering::SeqCst);
         }
+
         // Drop the reference to each log right after telling that log the result of the commit. The reference
         // keeps the log's directory locked, which would block an immediate restart of the log's replica.
         wake_together(|| {
-            for (_, member) in waiting {
-                member.committed(committed.as_ref().copied());
+            for (_, log) in waiting {
+                log.committed(committed.as_ref().copied());
             }
         });
         if let Err(error) = &committed {
-            let members = std::mem::take(&mut self.queue.lock().members);
-            for member in members.values().filter_map(Weak::upgrade) {
-                member.failed(error);
+            let logs = std::mem::take(&mut self.queue.lock().logs);
+            for log in logs.values().filter_map(Weak::upgrade) {
+                log.failed(error);
             }
         }
+
         if let Some(files) = files.as_mut()
             && self.is_shared()
         {
@@ -199,16 +212,16 @@ impl OpenJournal {
         true
     }
 
-    fn commit_once(
+    fn write_and_sync(
         &self,
         files: &mut JournalFiles,
         waiting: &[(JournalKey, Arc<dyn Journaled>)],
-        left: Vec<JournalKey>,
+        stopped: Vec<JournalKey>,
     ) -> io::Result<()> {
-        for (key, member) in waiting {
-            member.add_to(&mut files.journal, *key);
+        for (key, log) in waiting {
+            log.add_to(&mut files.journal, *key);
         }
-        for key in left {
+        for key in stopped {
             files.journal.leave(key);
         }
         files.journal.commit()?;
@@ -223,7 +236,7 @@ impl OpenJournal {
 
     /// Switches to the next journal file if the current one is full.
     fn rotate(&self, JournalFiles { journal, releasing }: &mut JournalFiles) {
-        rotate_journal(journal, &self.directory, &mut OnWorker { journal: self, releasing });
+        rotate_journal(journal, &self.directory, &mut WorkerReleaser { journal: self, releasing });
         self.number.store(journal.number(), Ordering::Release);
     }
 }
@@ -245,24 +258,25 @@ impl StartJournal for OpenJournal {
 }
 
 /// Makes a full journal file reusable, by syncing the logs that have records in it on a worker thread.
-struct OnWorker<'a> {
+struct WorkerReleaser<'a> {
     journal: &'a OpenJournal,
     releasing: &'a mut Option<Receiver<SpareJournal>>,
 }
 
-impl Releaser for OnWorker<'_> {
+impl Releaser for WorkerReleaser<'_> {
     fn begin(&mut self, full: FullJournal) {
         let (sender, receiver) = mpsc::channel();
-        let members = self.journal.queue.lock().members.clone();
+        let logs = self.journal.queue.lock().logs.clone();
         let release = move || match full.release() {
             Ok(spare) => drop(sender.send(spare)),
             Err((key, error)) => {
-                if let Some(member) = members.get(&key).and_then(Weak::upgrade) {
-                    member.failed(&error);
+                if let Some(log) = logs.get(&key).and_then(Weak::upgrade) {
+                    log.failed(&error);
                 }
             }
         };
-        *self.releasing = self.journal.releasers.run(Box::new(release)).is_ok().then_some(receiver);
+        let has_started = self.journal.releasers.run(Box::new(release)).is_ok();
+        *self.releasing = if has_started { Some(receiver) } else { None };
     }
 
     fn finish(&mut self) -> Option<SpareJournal> {

@@ -11,9 +11,9 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 /// The maximum number of waiting lines.
-const QUEUE: usize = 4096;
+const MAX_QUEUED_LINES: usize = 4096;
 /// If no line arrives for this long, the writing thread reports `LogWork::Idle`.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One event for the thread that writes the diagnostic log.
 #[derive(Debug)]
@@ -53,16 +53,16 @@ impl<T: Send + 'static> LogThread<T> {
     /// # Errors
     /// When the system cannot create the thread.
     pub fn start(write: impl FnMut(LogWork<T>) + Send + 'static) -> io::Result<Self> {
-        let (sender, lines) = sync_channel(QUEUE);
+        let (sender, lines) = sync_channel(MAX_QUEUED_LINES);
         let progress = Arc::new(Progress::default());
-        let theirs = Arc::clone(&progress);
+        let thread_progress = Arc::clone(&progress);
         let thread = Builder::new().name("rsl log lines".into()).spawn(move || {
-            run(&lines, &theirs, write);
+            run(&lines, &thread_progress, write);
             // Increment the count of written lines once more, to signal that `run` has returned and has
             // dropped the `write` closure. Dropping the closure may block, so `join` waits for this signal
             // with a timeout.
-            *theirs.written.lock() += 1;
-            theirs.changed.notify_all();
+            *thread_progress.written.lock() += 1;
+            thread_progress.changed.notify_all();
         })?;
         Ok(LogThread { queue: Mutex::new(Queue { sender, sent: 0, lost: 0 }), progress, thread })
     }
@@ -108,18 +108,18 @@ impl Progress {
     /// timeout.
     fn wait(&self, number: u64, patience: Duration) -> bool {
         let mut written = self.written.lock();
-        let is_late =
+        let has_timed_out =
             self.changed.wait_while_for(&mut written, |written| *written < number, patience).timed_out();
-        if is_late {
+        if has_timed_out {
             self.hangs.store(true, Ordering::Relaxed);
         }
-        !is_late
+        !has_timed_out
     }
 }
 
 fn run<T>(lines: &Receiver<(T, u64)>, progress: &Progress, mut write: impl FnMut(LogWork<T>)) {
     loop {
-        match lines.recv_timeout(IDLE) {
+        match lines.recv_timeout(IDLE_TIMEOUT) {
             Ok((line, lost)) => {
                 // Catch a panic, so that only this line is lost. The panic hook has already printed it.
                 let _ = catch_unwind(AssertUnwindSafe(|| write(LogWork::Line(line, lost))));
@@ -169,7 +169,7 @@ mod tests {
             }
         })
         .unwrap();
-        let count = QUEUE as u64 + 10;
+        let count = MAX_QUEUED_LINES as u64 + 10;
         log.write(0, Duration::from_millis(20));
         // After one caller has waited in vain, no caller waits, however patient it is.
         let caller = std::thread::spawn(move || {

@@ -51,7 +51,9 @@ pub enum Sharing {
 /// cheap and refer to the same runtime. Its threads start when they are needed, and end when the last clone
 /// and the last replica are dropped.
 #[derive(Clone)]
-pub struct Runtime(pub(crate) Arc<SharedResources>);
+pub struct Runtime {
+    pub(crate) resources: Arc<SharedResources>,
+}
 
 pub(crate) struct SharedResources {
     sharing: Sharing,
@@ -82,7 +84,7 @@ pub(crate) struct SharedResources {
 
 impl fmt::Debug for Runtime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Runtime").field("sharing", &self.0.sharing).finish_non_exhaustive()
+        f.debug_struct("Runtime").field("sharing", &self.resources.sharing).finish_non_exhaustive()
     }
 }
 
@@ -91,7 +93,7 @@ impl Runtime {
     #[must_use]
     pub fn new(sharing: Sharing) -> Runtime {
         let threads = Arc::default();
-        Runtime(Arc::new(SharedResources {
+        let resources = Arc::new(SharedResources {
             sharing,
             with_own_threads: AtomicUsize::new(0),
             starting: AtomicUsize::new(0),
@@ -107,7 +109,8 @@ impl Runtime {
             trunks: Trunks::new().ok(),
             replicas: Replicas::default(),
             disk: Arc::new(OsDisk),
-        }))
+        });
+        Runtime { resources }
     }
 
     /// The default runtime, which C, C++ and C# always use.
@@ -124,40 +127,42 @@ impl Runtime {
     /// When something is still running after `timeout`, for example because a callback or a disk hangs. The
     /// error lists what is running. The call may be repeated.
     pub fn close(&self, timeout: Duration) -> Result<(), Vec<String>> {
-        let parts = &self.0;
-        parts.is_closed.store(true, Ordering::SeqCst);
-        until_none_left(timeout, || {
-            let is_starting = parts.starting.load(Ordering::SeqCst) > 0;
-            let mut left = parts.replicas.unload_all();
-            left.extend(is_starting.then(|| "a replica that starts".to_owned()));
-            if !left.is_empty() {
-                return left;
+        let resources = &self.resources;
+        resources.is_closed.store(true, Ordering::SeqCst);
+        wait_until_none_runs(timeout, || {
+            let is_starting = resources.starting.load(Ordering::SeqCst) > 0;
+            let mut running = resources.replicas.unload_all();
+            if is_starting {
+                running.push("a replica that starts".to_owned());
             }
-            parts.release();
-            parts.threads.join_finished()
+            if !running.is_empty() {
+                return running;
+            }
+            resources.release();
+            resources.threads.join_finished()
         })
     }
 
     /// Returns a guard that counts a replica as starting until the guard is dropped. Returns `None` if the
     /// runtime is closed.
-    pub(crate) fn admit(&self) -> Option<Counted> {
-        let (counted, _) = Counted::new(self, |parts| &parts.starting);
-        (!self.0.is_closed.load(Ordering::SeqCst)).then_some(counted)
+    pub(crate) fn admit(&self) -> Option<CountGuard> {
+        let (guard, _) = CountGuard::new(self, |resources| &resources.starting);
+        if self.resources.is_closed.load(Ordering::SeqCst) { None } else { Some(guard) }
     }
 
     /// Decides whether a replica gets dedicated threads. Returns a guard that counts the replica if so, and
-    /// `None` if it must share threads. `wants` overrides the runtime's policy, and `Some(true)` means
-    /// sharing.
-    pub(crate) fn own_threads(&self, wants: Option<bool>) -> Option<Counted> {
-        let (counted, others) = Counted::new(self, |parts| &parts.with_own_threads);
-        let shares = wants.unwrap_or(match self.0.sharing {
+    /// `None` if it shares threads. `must_share` overrides the runtime's policy.
+    pub(crate) fn own_threads(&self, must_share: Option<bool>) -> Option<CountGuard> {
+        let (guard, others) = CountGuard::new(self, |resources| &resources.with_own_threads);
+        let shares = must_share.unwrap_or(match self.resources.sharing {
             Sharing::AllButFirst => others > 0,
             Sharing::All => true,
             Sharing::None => false,
         });
         // On a 32-bit system, every replica gets dedicated threads, because shared event loops need 64-bit
         // event tokens.
-        (!shares || usize::BITS < u64::BITS).then_some(counted)
+        let can_share = usize::BITS >= u64::BITS;
+        if shares && can_share { None } else { Some(guard) }
     }
 
     /// The shared journal in this directory. The first call opens it, and so does the first call after the
@@ -169,13 +174,13 @@ impl Runtime {
         repairs: bool,
     ) -> Result<Arc<OpenJournal>, LockError> {
         let directory = std::path::absolute(directory)?;
-        let mut journals = self.0.journals.lock();
+        let mut journals = self.resources.journals.lock();
         journals.retain(|journal| !journal.has_failed());
         if let Some(known) = journals.iter().find(|known| known.is_at(disk, &directory)) {
             return Ok(Arc::clone(known));
         }
-        let writer = Workers::new(&self.0.threads, "rsl journal", 1);
-        let journal = OpenJournal::open(disk, &directory, repairs, Some(writer), &self.0.transfers)?;
+        let writer = Workers::new(&self.resources.threads, "rsl journal", 1);
+        let journal = OpenJournal::open(disk, &directory, repairs, Some(writer), &self.resources.transfers)?;
         journals.push(Arc::clone(&journal));
         Ok(journal)
     }
@@ -210,18 +215,22 @@ impl Drop for SharedResources {
 }
 
 /// A guard that adds one to a counter of the runtime until the guard is dropped.
-pub(crate) struct Counted(Runtime, fn(&SharedResources) -> &AtomicUsize);
+pub(crate) struct CountGuard {
+    runtime: Runtime,
+    counter: fn(&SharedResources) -> &AtomicUsize,
+}
 
-impl Counted {
+impl CountGuard {
     /// Increments the counter. Returns the guard and the previous count.
-    fn new(runtime: &Runtime, number: fn(&SharedResources) -> &AtomicUsize) -> (Counted, usize) {
-        (Counted(runtime.clone(), number), number(&runtime.0).fetch_add(1, Ordering::SeqCst))
+    fn new(runtime: &Runtime, counter: fn(&SharedResources) -> &AtomicUsize) -> (CountGuard, usize) {
+        let previous = counter(&runtime.resources).fetch_add(1, Ordering::SeqCst);
+        (CountGuard { runtime: runtime.clone(), counter }, previous)
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountGuard {
     fn drop(&mut self) {
-        (self.1)(&self.0.0).fetch_sub(1, Ordering::SeqCst);
+        (self.counter)(&self.runtime.resources).fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -233,20 +242,27 @@ impl Drop for Counted {
 /// for a disk.
 pub fn end_idle_threads(timeout: Duration) -> Result<(), Vec<String>> {
     let runtime = Runtime::process();
-    until_none_left(timeout, || {
-        runtime.0.dismiss();
-        runtime.0.threads.join_finished()
+    wait_until_none_runs(timeout, || {
+        runtime.resources.dismiss();
+        runtime.resources.threads.join_finished()
     })
 }
 
-fn until_none_left(timeout: Duration, mut left: impl FnMut() -> Vec<String>) -> Result<(), Vec<String>> {
+/// Polls `list_running` until its list is empty. After `timeout`, returns the list as the error.
+fn wait_until_none_runs(
+    timeout: Duration,
+    mut list_running: impl FnMut() -> Vec<String>,
+) -> Result<(), Vec<String>> {
     let begun = Instant::now();
     loop {
-        match left() {
-            left if left.is_empty() => return Ok(()),
-            left if begun.elapsed() >= timeout => return Err(left),
-            _ => std::thread::sleep(Duration::from_millis(1)),
+        let running = list_running();
+        if running.is_empty() {
+            return Ok(());
         }
+        if begun.elapsed() >= timeout {
+            return Err(running);
+        }
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 

@@ -35,7 +35,7 @@ pub struct NativeThreads;
 
 impl ThreadSpawner for NativeThreads {
     fn spawn(&self, name: &str, _priority: Priority, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        Runtime::process().0.threads.start(service_thread(name), body)
+        Runtime::process().resources.threads.start(service_thread(name), body)
     }
 }
 
@@ -45,7 +45,10 @@ pub struct ThreadsWithStack(pub usize);
 
 impl ThreadSpawner for ThreadsWithStack {
     fn spawn(&self, name: &str, _priority: Priority, body: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-        Runtime::process().0.threads.start(Builder::new().name(name.to_owned()).stack_size(self.0), body)
+        Runtime::process()
+            .resources
+            .threads
+            .start(Builder::new().name(name.to_owned()).stack_size(self.0), body)
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
 use super::forms::Address;
-use super::value::{Bad, Value};
+use super::value::{Value, ValueError};
 use super::{Config, Setup};
 use crate::net::address::{real_ip, stand_in};
 use crate::types::{MemberId, MemberSet, Node};
@@ -33,16 +33,16 @@ pub(crate) struct Listen(SocketAddr);
 impl Value for Listen {
     const FORM: &str = "an address, such as 10.0.0.1, :: or [::1]:4000";
 
-    fn parse(text: &str) -> Result<Option<Listen>, Bad> {
+    fn parse(text: &str) -> Result<Option<Listen>, ValueError> {
         let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
         if let Ok(address) = text.parse().or_else(|_| bare.parse().map(|ip| SocketAddr::new(ip, 0))) {
             return Ok(Some(Listen(address)));
         }
         let address: Address =
-            text.parse().or_else(|_| format!("{text}:0").parse()).map_err(|_| Bad::Form)?;
-        let ip = address.known_ip().ok_or(Bad::Form)?;
+            text.parse().or_else(|_| format!("{text}:0").parse()).map_err(|_| ValueError::Form)?;
+        let ip = address.known_ip().ok_or(ValueError::Form)?;
         if address.learn_port.is_some() {
-            return Err(Bad::Form);
+            return Err(ValueError::Form);
         }
         Ok(Some(Listen(SocketAddr::new(ip, address.port))))
     }
@@ -61,16 +61,16 @@ impl Value for Admin {
     const FORM: &str = "socket, tls, or the path of a socket, with a slash";
     const ALONE: Option<&str> = Some("socket");
 
-    fn parse(text: &str) -> Result<Option<Admin>, Bad> {
+    fn parse(text: &str) -> Result<Option<Admin>, ValueError> {
         match text.to_lowercase().as_str() {
             "socket" => Ok(Some(Admin::Socket)),
             "tls" => Ok(Some(Admin::Tls)),
             _ if text.contains(std::path::is_separator) => Ok(Some(Admin::SocketAt(text.into()))),
-            _ => Err(Bad::Form),
+            _ => Err(ValueError::Form),
         }
     }
 
-    fn read(text: &OsStr) -> Result<Option<Admin>, Bad> {
+    fn read(text: &OsStr) -> Result<Option<Admin>, ValueError> {
         text.to_str().map_or_else(|| Ok(Some(Admin::SocketAt(text.into()))), |text| Admin::parse(text.trim()))
     }
 }
@@ -102,18 +102,26 @@ impl Setup {
 impl Config {
     /// The address that the replica of `node` listens on.
     pub(crate) fn local_ip(&self, node: &Node) -> IpAddr {
-        let host = String::from_utf8_lossy(node.host()).to_lowercase();
-        match (self.listen, host.parse()) {
-            (Some(Listen(address)), _) => address.ip(),
-            _ if self.listen_on_all => Ipv4Addr::UNSPECIFIED.into(),
-            (None, Ok(IpAddr::V6(ip))) if node.ip.is_unspecified() => ip.into(),
-            // Only `localhost` counts as loopback. Another name may resolve to loopback here, and to a
-            // network address on other machines.
-            _ if node.ip.is_unspecified() && host == "localhost" && !self.legacy_main_thread => {
-                Ipv4Addr::LOCALHOST.into()
-            }
-            _ => node.ip.into(),
+        if let Some(Listen(address)) = self.listen {
+            return address.ip();
         }
+        if self.listen_on_all {
+            return Ipv4Addr::UNSPECIFIED.into();
+        }
+        if !node.ip.is_unspecified() {
+            return node.ip.into();
+        }
+
+        let host = String::from_utf8_lossy(node.host()).to_lowercase();
+        if let Ok(IpAddr::V6(ip)) = host.parse() {
+            return ip.into();
+        }
+        // Only `localhost` counts as loopback. Another name may resolve to loopback here, and to a network
+        // address on other machines.
+        if host == "localhost" && !self.legacy_main_thread {
+            return Ipv4Addr::LOCALHOST.into();
+        }
+        Ipv4Addr::UNSPECIFIED.into()
     }
 }
 
@@ -122,8 +130,8 @@ impl Value for MemberId {
     // Only `off` means "not set", because `no` is a plausible member id.
     const UNSET: &[&str] = &["off"];
 
-    fn parse(text: &str) -> Result<Option<MemberId>, Bad> {
-        text.parse().map(Some).map_err(|_| Bad::Form)
+    fn parse(text: &str) -> Result<Option<MemberId>, ValueError> {
+        text.parse().map(Some).map_err(|_| ValueError::Form)
     }
 }
 

@@ -51,7 +51,7 @@ macro_rules! settings {
     ) => {
         use super::declare::{group, optional, setter};
         use super::new_service::NewDefaults;
-        use super::value::{Value, declared, within};
+        use super::value::{Value, check_range, parse_declared};
         use super::{ConfigBuilder, ConfigError, Setting, Setup};
 
         /// The validated settings of a replica, created by [`ConfigBuilder`]. The parameters correspond to
@@ -74,12 +74,12 @@ macro_rules! settings {
 
             pub(super) fn defaults(working_dir: PathBuf) -> Config {
                 let new_defaults = NewDefaults::default();
-                Config { $($name: declared($default),)* working_dir, new_defaults, $($o_name: declared($o_default),)* }
+                Config { $($name: parse_declared($default),)* working_dir, new_defaults, $($o_name: parse_declared($o_default),)* }
             }
 
             /// Returns an error for the first setting that is out of range.
             pub(super) fn check_ranges(&self) -> Result<(), ConfigError> {
-                $(within(&self.$name, optional!($(($low, $high))?)).map_err(|[value, low, high]| {
+                $(check_range(&self.$name, optional!($(($low, $high))?)).map_err(|[value, low, high]| {
                     let field = optional!($($legacy)?).unwrap_or(stringify!($name));
                     ConfigError::OutOfRange { field, value, low, high }
                 })?;)*

@@ -7,36 +7,40 @@ use super::value::is_blank;
 use super::{ALL, Config, Setting, Setup};
 
 /// The environment variables that the library or the `rsl` tool reads, but that are not settings.
-const OTHERS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
+const NON_SETTINGS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
 /// The environment variables that this project's own builds and tests use. Names that begin with `RSL_TEST_`
 /// or end in `_DIR` also count as such variables, and are not listed.
-const OF_BUILDS: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
+const BUILD_VARIABLES: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
 
 /// Returns a warning for each environment variable that begins with `RSL_` but is unknown to the library.
 #[must_use]
 pub fn unknown_variables() -> Vec<String> {
-    std::env::vars_os().filter_map(|(name, _)| doubt(&name.to_string_lossy())).collect()
+    std::env::vars_os().filter_map(|(name, _)| warning_for(&name.to_string_lossy())).collect()
 }
 
 /// Returns a warning if `written` is the name of an unknown `RSL_` variable. The warning omits the value,
 /// which could be a password.
-fn doubt(written: &str) -> Option<String> {
+fn warning_for(written: &str) -> Option<String> {
     let capitals = written.to_uppercase();
     // A name with two underscores is a key of a .NET configuration, such as `Rsl__Id`.
-    let rest = capitals.strip_prefix("RSL_").filter(|rest| !rest.starts_with('_'))?;
+    let unprefixed = capitals.strip_prefix("RSL_").filter(|unprefixed| !unprefixed.starts_with('_'))?;
     let name = if cfg!(windows) { &capitals } else { written };
     // The setting that the name resembles, as `RSL_JOURNAL_DIR` resembles `journal`.
-    let meant = Setting::find(rest).or_else(|| Setting::find(rest.strip_suffix("_DIR")?));
-    let is_known = ALL.iter().any(|setting| setting.variable() == name)
-        || OTHERS.iter().chain(&OF_BUILDS).any(|other| *other == name)
-        || name.starts_with("RSL_TEST_")
-        || name.ends_with("_DIR") && meant.is_none();
-    let advice = match meant {
-        Some(meant) => format!("write {} instead", meant.variable()),
+    let similar_setting =
+        Setting::find(unprefixed).or_else(|| Setting::find(unprefixed.strip_suffix("_DIR")?));
+
+    let is_setting = ALL.iter().any(|setting| setting.variable() == name);
+    let is_listed = NON_SETTINGS.iter().chain(&BUILD_VARIABLES).any(|other| *other == name);
+    let is_for_tests = name.starts_with("RSL_TEST_") || (name.ends_with("_DIR") && similar_setting.is_none());
+    if is_setting || is_listed || is_for_tests {
+        return None;
+    }
+
+    let advice = match similar_setting {
+        Some(similar_setting) => format!("write {} instead", similar_setting.variable()),
         None => "`rsl settings` lists them".to_owned(),
     };
-    (!is_known)
-        .then(|| format!("the variable {written:?} is ignored, because no setting has this name; {advice}"))
+    Some(format!("the variable {written:?} is ignored, because no setting has this name; {advice}"))
 }
 
 impl Setup {
@@ -71,13 +75,15 @@ impl Setup {
                 tracing::error!(%error, "{variable} is ignored");
                 continue;
             }
+
             let [old, new, default] = [&before, &self.config, &defaults].map(setting.show);
             if old == new {
                 continue;
             }
             // Log every override, because a stale or unrelated environment variable must not change a service
             // silently.
-            if self.named.contains(&row) || (old != default && !before.has_new_default(row)) {
+            let had_default = old == default || before.has_new_default(row);
+            if self.named.contains(&row) || !had_default {
                 tracing::warn!(%old, %new, "{variable} overrides the value that the program has set");
             } else {
                 tracing::info!(%old, %new, "{variable} overrides the default");
@@ -96,18 +102,21 @@ mod tests {
         for known in
             ["PATH", "RSL", "RSL_JOURNAL", "RSL_KEY_MEMORY", "RSL_LOG", "RSL_TLS_CERTS", "RSL_GOLDEN_DIR"]
         {
-            assert_eq!(doubt(known), None);
+            assert_eq!(warning_for(known), None);
         }
-        assert_eq!(doubt("Rsl__Tls__Issuers"), None);
-        let warning = doubt("RSL_JURNAL").unwrap();
+        assert_eq!(warning_for("Rsl__Tls__Issuers"), None);
+        let warning = warning_for("RSL_JURNAL").unwrap();
         assert!(warning.contains("\"RSL_JURNAL\" is ignored, because no setting has this name"), "{warning}");
-        for (near, meant) in [
+        for (near, similar_setting) in [
             ("RSL_MAXLOGS", "RSL_MAX_LOGS"),
             ("RSL_JOURNAL_DIR", "RSL_JOURNAL"),
             ("RSL_SSL_THUMBS", "RSL_TLS_THUMBPRINTS"),
         ] {
-            assert!(doubt(near).unwrap().ends_with(&format!("write {meant} instead")), "{near}");
+            assert!(
+                warning_for(near).unwrap().ends_with(&format!("write {similar_setting} instead")),
+                "{near}"
+            );
         }
-        assert_eq!(doubt("rsl_journal").is_none(), cfg!(windows));
+        assert_eq!(warning_for("rsl_journal").is_none(), cfg!(windows));
     }
 }

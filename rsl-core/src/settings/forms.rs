@@ -32,31 +32,21 @@ impl FromStr for Address {
             Some((text, name)) => (text.trim(), Some(name.trim())),
             None => (text.trim(), None),
         };
-        if name.is_some_and(|name| name.contains(|found| is_separator(found) || "@/".contains(found))) {
+        if name.is_some_and(|name| name.contains(|letter| is_separator(letter) || "@/".contains(letter))) {
             return Err("the host name has a space, a comma, a semicolon, a `/` or an `@`");
         }
-        let (host, ports) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            Some((ip, rest)) => {
-                let ip: Ipv6Addr = ip.trim().parse().map_err(|_| "no IPv6 address stands in the brackets")?;
-                (ip.to_string(), rest.trim_start().strip_prefix(':').ok_or("no port")?)
-            }
-            None => {
-                let (host, ports) = text.split_once(':').ok_or("no port")?;
-                if ports.starts_with(':') || ports.matches(':').count() > 1 {
-                    return Err("too many colons; an IPv6 address stands in brackets");
-                }
-                (host.trim().to_owned(), ports)
-            }
-        };
+        let (host, ports) = split_host(text)?;
+
         let number = |port: &str| port.trim().parse::<u16>();
         let (port, learn_port) =
             ports.split_once(':').map_or((ports, None), |(port, learn)| (port, Some(learn)));
         let port = number(port).map_err(|_| "the port is no number up to 65535")?;
         let learn_port = learn_port.map(number).transpose().map_err(|_| "bad learn port")?;
+
         let (ip, host_name) = match host.parse() {
             Ok(ip) => (ip, name.map(str::to_owned)),
             Err(_) if host.is_empty() => return Err("no IPv4 address or host name"),
-            Err(_) if host.contains(|found| is_separator(found) || "@[]".contains(found)) => {
+            Err(_) if host.contains(|letter| is_separator(letter) || "@[]".contains(letter)) => {
                 return Err("the host name has a space, a comma, a semicolon, a bracket or an `@`");
             }
             Err(_) if name.is_some_and(|name| name != NON_VOTING) => {
@@ -66,6 +56,20 @@ impl FromStr for Address {
         };
         Ok(Address { ip, port, learn_port, host_name })
     }
+}
+
+/// Splits `HOST:PORTS` or `[IPV6]:PORTS`.
+fn split_host(text: &str) -> Result<(String, &str), &'static str> {
+    if let Some((ip, after_bracket)) = text.strip_prefix('[').and_then(|inside| inside.split_once(']')) {
+        let ip: Ipv6Addr = ip.trim().parse().map_err(|_| "no IPv6 address stands in the brackets")?;
+        let ports = after_bracket.trim_start().strip_prefix(':').ok_or("no port")?;
+        return Ok((ip.to_string(), ports));
+    }
+    let (host, ports) = text.split_once(':').ok_or("no port")?;
+    if ports.starts_with(':') || ports.matches(':').count() > 1 {
+        return Err("too many colons; an IPv6 address stands in brackets");
+    }
+    Ok((host.trim().to_owned(), ports))
 }
 
 impl Address {
@@ -118,15 +122,15 @@ fn host_of(node: &Node) -> String {
     }
 }
 
-fn is_separator(found: char) -> bool {
-    found.is_whitespace() || ",;".contains(found)
+fn is_separator(letter: char) -> bool {
+    letter.is_whitespace() || ",;".contains(letter)
 }
 
 /// Strips the spaces and quotes around a text, including the typographic quotes of a word processor.
 #[must_use]
 pub fn unquoted(text: &str) -> &str {
-    text.trim_matches(|found: char| {
-        found.is_whitespace() || "\"'“”„‟«»″‘’‚‛′\u{200B}\u{2060}\u{FEFF}".contains(found)
+    text.trim_matches(|letter: char| {
+        letter.is_whitespace() || "\"'“”„‟«»″‘’‚‛′\u{200B}\u{2060}\u{FEFF}".contains(letter)
     })
 }
 
@@ -169,7 +173,7 @@ pub fn duration(text: &str) -> Result<Duration, &'static str> {
 #[must_use]
 pub fn doubts(nodes: &[Node]) -> Vec<String> {
     let mut doubts = Vec::new();
-    let mut users = BTreeMap::new();
+    let mut port_users = BTreeMap::new();
     for node in nodes {
         let id = node.id.to_string();
         if id.trim() != id {
@@ -178,22 +182,23 @@ pub fn doubts(nodes: &[Node]) -> Vec<String> {
                 id.trim()
             ));
         }
+
         let host = host_of(node);
         // Skip a member that has neither an IP address nor a host name. The application resolves the address
         // of such a member.
         if node.ip.is_unspecified() && node.host().is_empty() {
             continue;
         }
-        if host.parse::<Ipv4Addr>().is_err()
-            && host.chars().all(|found| found.is_ascii_digit() || found == '.')
-        {
+        let looks_like_ipv4 = host.chars().all(|letter| letter.is_ascii_digit() || letter == '.');
+        if looks_like_ipv4 && host.parse::<Ipv4Addr>().is_err() {
             doubts.push(format!(
                 "the host {host:?} of member {id:?} is no plain IPv4 address, so it is looked up as a name, and the system may take it \
                  for another address than you mean. Write four numbers up to 255, without leading zeroes"
             ));
         }
+
         for (port, kind) in [(node.rsl_port, "packet port"), (node.effective_learn_port(), "learn port")] {
-            if let Some((other, other_kind)) = users.insert((host.clone(), port), (node.id, kind)) {
+            if let Some((other, other_kind)) = port_users.insert((host.clone(), port), (node.id, kind)) {
                 doubts.push(format!(
                     "ports overlap: port {port} of {host:?} is the {other_kind} of member {other:?} and the {kind} of member {:?}. \
                      Each member needs two ports of its own, by default its port and the next one",

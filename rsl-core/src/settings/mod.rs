@@ -26,7 +26,7 @@ pub use table::{ALL, Config};
 #[doc(hidden)]
 pub use tls::configure_tls;
 pub use value::ByteSize;
-use value::{Bad, OFF, Range, is_among, is_blank};
+use value::{OFF, Range, ValueError, is_among, is_blank};
 
 /// The part of the manual that lists a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,14 +75,14 @@ pub struct Setting {
     /// Whether the setting's method belongs to [`ConfigBuilder`].
     is_parameter: bool,
     /// Parses a text, checks its range, and stores the value in a configuration.
-    store: fn(&mut Config, &OsStr, Range) -> Result<(), Bad>,
+    store: fn(&mut Config, &OsStr, Range) -> Result<(), ValueError>,
     /// Formats the setting's value in a configuration, for the diagnostic log.
     show: fn(&Config) -> String,
 }
 
 /// Normalizes the name of a setting by removing what differs between programming languages: letter case, `-`,
 /// `_` and the `m_` prefix of C++.
-pub(crate) fn letters(name: &str) -> String {
+pub(crate) fn normalized(name: &str) -> String {
     let name = name.trim().to_lowercase();
     name.strip_prefix("m_").unwrap_or(&name).replace(['-', '_'], "")
 }
@@ -92,8 +92,11 @@ impl Setting {
     #[must_use]
     pub fn about(&self) -> String {
         let mut parts = self.about.trim().split(" [");
-        let first = parts.next().unwrap_or_default().to_owned();
-        parts.fold(first, |text, part| text + part.split_once(']').map_or(part, |(_, rest)| rest))
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            text += part.split_once(']').map_or(part, |(_, after_reference)| after_reference);
+        }
+        text
     }
 
     /// The environment variable that [`Setup::environment`] reads for this setting.
@@ -112,9 +115,9 @@ impl Setting {
     }
 
     fn row(name: &str) -> Option<usize> {
-        let wanted = letters(name);
+        let wanted = normalized(name);
         ALL.iter().position(|setting| {
-            std::iter::once(setting.name).chain(setting.other_name).any(|name| letters(name) == wanted)
+            std::iter::once(setting.name).chain(setting.other_name).any(|name| normalized(name) == wanted)
         })
     }
 }
@@ -134,18 +137,20 @@ impl Config {
         let setting = &ALL[row];
         // A legacy name ends in its unit, so `electionDelaySec` with `3` becomes the text `3 s`.
         let units = [("sec", " s"), ("mb", " MiB"), ("gb", " GiB")];
-        let unit = units.into_iter().find(|(end, _)| letters(name).ends_with(end)).map(|(_, unit)| unit);
+        let unit = units.into_iter().find(|(end, _)| normalized(name).ends_with(end)).map(|(_, unit)| unit);
+        let is_off = is_among(value, OFF);
         let mut text = value.to_owned();
-        if is_among(value, OFF) && setting.is_off_at_zero() {
+        if is_off && setting.is_off_at_zero() {
             text = setting.default.into();
-        } else if !is_among(value, OFF) && !is_blank(value) {
+        } else if !is_off && !is_blank(value) {
             text.push(unit.unwrap_or_default());
         }
-        (setting.store)(self, &text, setting.range).map_err(|bad| {
+
+        (setting.store)(self, &text, setting.range).map_err(|error| {
             let name = spelled.to_owned();
             let value = text.to_string_lossy().trim().to_owned();
-            match bad {
-                Bad::Form => {
+            match error {
+                ValueError::Form => {
                     let expected = if unit.is_some() { "a number" } else { setting.form };
                     ConfigError::Malformed {
                         name,
@@ -153,7 +158,7 @@ impl Config {
                         expected,
                     }
                 }
-                Bad::Range(allowed) => ConfigError::NotAllowed { name, value, allowed },
+                ValueError::Range(allowed) => ConfigError::NotAllowed { name, value, allowed },
             }
         })?;
         self.note_choice(row);

@@ -45,7 +45,7 @@ impl Config {
     pub(super) fn for_new_service(&mut self, is_wanted: impl Fn(&Setting) -> bool) {
         for (row, setting) in ALL.iter().enumerate().filter(|(_, setting)| is_wanted(setting)) {
             let Some(value) = setting.for_new_services else { continue };
-            let with = |value: &str| {
+            let with_value = |value: &str| {
                 let mut config = self.clone();
                 assert!(
                     (setting.store)(&mut config, value.as_ref(), None).is_ok(),
@@ -54,12 +54,12 @@ impl Config {
                 config
             };
             // The setting still has its old default if storing that default changes nothing.
-            if with(setting.default) == *self {
-                *self = with(value);
+            if with_value(setting.default) == *self {
+                *self = with_value(value);
                 self.new_defaults.0 |= 1 << row;
             }
         }
-        self.keep_own_election_delay();
+        self.respect_own_election_delay();
     }
 
     /// Whether the setting in this row of the settings table still has its default value for new services.
@@ -70,13 +70,13 @@ impl Config {
     /// Records that the program has chosen a value for the setting in this row of the settings table.
     pub(super) const fn note_choice(&mut self, row: usize) {
         self.new_defaults.0 &= !(1 << row);
-        self.keep_own_election_delay();
+        self.respect_own_election_delay();
     }
 
     /// Turns `fast_failover` off if it is on only by default and the program has set its own election delay.
     /// Such a program may base leases on that delay, and fast fail-over can elect a primary before the delay
     /// has passed.
-    const fn keep_own_election_delay(&mut self) {
+    const fn respect_own_election_delay(&mut self) {
         if self.is_fast_failover_a_default() && !self.new_defaults.contains(Row::election_delay) {
             self.fast_failover = false;
         }
@@ -91,9 +91,9 @@ impl Config {
     /// fast fail-over, the default interval for new services is capped at a third of the election delay,
     /// because log entries may then be the only sign that the primary is alive.
     pub(super) const fn heartbeat_interval_in_use(&self) -> Duration {
-        let gives_way = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
+        let is_capped = !self.fast_failover && self.new_defaults.contains(Row::heartbeat_interval);
         match self.election_delay.checked_div(3) {
-            Some(third) if gives_way && third.as_nanos() < self.heartbeat_interval.as_nanos() => third,
+            Some(third) if is_capped && third.as_nanos() < self.heartbeat_interval.as_nanos() => third,
             Some(_) | None => self.heartbeat_interval,
         }
     }

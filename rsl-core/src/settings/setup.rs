@@ -91,7 +91,7 @@ impl Setup {
             completions: None,
             log: None,
         }
-        .within_memory()
+        .cap_queue_limit()
     }
 
     /// The options for a new service, whose members all use this library: the replica restarts in place when
@@ -154,9 +154,9 @@ impl Setup {
 
     /// Caps `queue_limit` at a quarter of the address space limit, if there is one. Full queues then leave
     /// half of the address space free [DEC-16].
-    fn within_memory(mut self) -> Setup {
-        let most = crate::limits::memory().map_or(u64::MAX, |memory| memory / 4);
-        self.config.queue_limit = self.config.queue_limit.min(ByteSize::bytes(most));
+    fn cap_queue_limit(mut self) -> Setup {
+        let max_bytes = crate::limits::memory().map_or(u64::MAX, |memory| memory / 4);
+        self.config.queue_limit = self.config.queue_limit.min(ByteSize::bytes(max_bytes));
         self
     }
 
@@ -282,6 +282,6 @@ impl Setup {
 
     /// The disk with the replica's files.
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
-        self.disk.as_ref().map_or(&self.runtime.0.disk, |disk| &disk.0)
+        self.disk.as_ref().map_or(&self.runtime.resources.disk, |disk| &disk.0)
     }
 }

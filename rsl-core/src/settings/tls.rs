@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 
-use super::value::{Bad, Value};
+use super::value::{Value, ValueError};
 use super::{ALL, Config, ConfigError, Setting, Setup};
 use crate::net::tls::Tls;
 
@@ -17,7 +17,7 @@ pub(crate) struct Thumbprints(Vec<String>);
 impl Value for Thumbprints {
     const FORM: &str = "a list of thumbprints, each with 40 or 64 hexadecimal digits";
 
-    fn parse(text: &str) -> Result<Option<Thumbprints>, Bad> {
+    fn parse(text: &str) -> Result<Option<Thumbprints>, ValueError> {
         let mut list = Vec::new();
         for item in items(text, &[',', ';', '\n'])? {
             // A space can separate two thumbprints, or two bytes of one thumbprint. The length of the words
@@ -30,7 +30,7 @@ impl Value for Thumbprints {
         }
         #[cfg(feature = "tls")]
         for item in &list {
-            crate::net::tls::Thumbprint::from_setting(item).map_err(|_| Bad::Form)?;
+            crate::net::tls::Thumbprint::from_setting(item).map_err(|_| ValueError::Form)?;
         }
         Ok(Some(Thumbprints(list)))
     }
@@ -43,7 +43,7 @@ pub(crate) struct Subjects(Vec<String>);
 impl Value for Subjects {
     const FORM: &str = "a list of common names";
 
-    fn parse(text: &str) -> Result<Option<Subjects>, Bad> {
+    fn parse(text: &str) -> Result<Option<Subjects>, ValueError> {
         let separator = if text.contains(';') { ';' } else { ',' };
         let without_label = |subject: String| match subject.split_once('=') {
             Some((label, name)) if label.trim_matches(['/', ' ']).eq_ignore_ascii_case("cn") => {
@@ -62,15 +62,16 @@ pub(crate) struct Source(String);
 impl Value for Source {
     const FORM: &str = "dir:PATH, file:PATH or winstore:LocalMachine/NAME";
 
-    fn parse(text: &str) -> Result<Option<Source>, Bad> {
+    fn parse(text: &str) -> Result<Option<Source>, ValueError> {
         Ok(Some(Source(text.to_owned())))
     }
 }
 
 /// The items of a list. An empty list is an error.
-fn items(text: &str, separators: &[char]) -> Result<Vec<String>, Bad> {
+fn items(text: &str, separators: &[char]) -> Result<Vec<String>, ValueError> {
     let items = text.split(separators).map(str::trim).filter(|item| !item.is_empty());
-    Some(items.map(str::to_owned).collect::<Vec<_>>()).filter(|items| !items.is_empty()).ok_or(Bad::Form)
+    let items: Vec<String> = items.map(str::to_owned).collect();
+    if items.is_empty() { Err(ValueError::Form) } else { Ok(items) }
 }
 
 impl Setting {

@@ -53,7 +53,7 @@ pub(super) type Range = Option<(&'static str, &'static str)>;
 
 /// Why a text cannot be parsed as the value of a setting.
 #[derive(Debug)]
-pub(crate) enum Bad {
+pub(crate) enum ValueError {
     /// The text does not have the format of the setting's type.
     Form,
     /// The value is a number outside the allowed range, which the string describes.
@@ -73,11 +73,11 @@ pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
     const UNSET: &[&str] = OFF;
 
     /// Parses trimmed text. Returns `Ok(None)` for a number that the type cannot hold.
-    fn parse(text: &str) -> Result<Option<Self>, Bad>;
+    fn parse(text: &str) -> Result<Option<Self>, ValueError>;
 
     /// Like `parse`, for text as the user gave it: untrimmed, and in any encoding.
-    fn read(text: &OsStr) -> Result<Option<Self>, Bad> {
-        Self::parse(text.to_str().ok_or(Bad::Form)?.trim())
+    fn read(text: &OsStr) -> Result<Option<Self>, ValueError> {
+        Self::parse(text.to_str().ok_or(ValueError::Form)?.trim())
     }
 
     /// How the value is printed in an error.
@@ -86,52 +86,69 @@ pub(crate) trait Value: Sized + PartialOrd + fmt::Debug {
     }
 
     /// Replaces `self` with the value in `text`, if that value is within `range`.
-    fn store(&mut self, text: &OsStr, range: Range) -> Result<(), Bad> {
-        let value = Self::read(text)?.filter(|value| within(value, range).is_ok());
-        let allowed =
-            |(low, high)| format!("{} to {}", declared::<Self>(low).shown(), declared::<Self>(high).shown());
-        *self = value.ok_or_else(|| Bad::Range(range.map_or_else(|| "0 to 2^64 - 1".to_owned(), allowed)))?;
-        Ok(())
+    fn store(&mut self, text: &OsStr, range: Range) -> Result<(), ValueError> {
+        if let Some(value) = Self::read(text)?
+            && check_range(&value, range).is_ok()
+        {
+            *self = value;
+            return Ok(());
+        }
+        let allowed = match range {
+            Some((low, high)) => {
+                format!("{} to {}", parse_declared::<Self>(low).shown(), parse_declared::<Self>(high).shown())
+            }
+            None => "0 to 2^64 - 1".to_owned(),
+        };
+        Err(ValueError::Range(allowed))
     }
 }
 
 /// Parses a default or a limit from the table of settings.
-pub(super) fn declared<T: Value>(text: &str) -> T {
+pub(super) fn parse_declared<T: Value>(text: &str) -> T {
     T::read(text.as_ref()).ok().flatten().expect("the table has valid values")
 }
 
 /// Checks that `value` is within `range`. The error has the value and both limits.
-pub(super) fn within<T: Value>(value: &T, range: Range) -> Result<(), [String; 3]> {
-    let Some((low, high)) = range.map(|(low, high)| (declared::<T>(low), declared::<T>(high))) else {
-        return Ok(());
-    };
+pub(super) fn check_range<T: Value>(value: &T, range: Range) -> Result<(), [String; 3]> {
+    let Some((low, high)) = range else { return Ok(()) };
+    let low = parse_declared::<T>(low);
+    let high = parse_declared::<T>(high);
     if (&low..=&high).contains(&value) { Ok(()) } else { Err([value.shown(), low.shown(), high.shown()]) }
 }
 
 /// Parses a non-negative number with a unit. A negative number returns `Ok(None)`, so that it is reported as
 /// out of range.
-fn unsigned<T>(text: &str, parse: impl Fn(&str) -> Result<Option<T>, Bad>) -> Result<Option<T>, Bad> {
+fn unsigned<T>(
+    text: &str,
+    parse: impl Fn(&str) -> Result<Option<T>, ValueError>,
+) -> Result<Option<T>, ValueError> {
     match text.strip_prefix('-') {
         Some(positive) => parse(positive).map(|_| None),
         None => parse(text),
     }
 }
 
+/// Adds up the parts of a time such as `1 min 30 s`, skipping the invalid ones. Returns `None` on overflow.
+fn sum_of_parts(text: &str) -> Option<Duration> {
+    // A part ends with the last letter of its unit.
+    let parts =
+        text.as_bytes().chunk_by(|byte, next| !byte.is_ascii_alphabetic() || next.is_ascii_alphabetic());
+    let mut times = parts.filter_map(|part| humantime::parse_duration(str::from_utf8(part).ok()?).ok());
+    times.try_fold(Duration::ZERO, Duration::checked_add)
+}
+
 impl Value for Duration {
     const FORM: &str = "a time, such as 3 s or 500 ms";
 
-    fn parse(text: &str) -> Result<Option<Duration>, Bad> {
+    fn parse(text: &str) -> Result<Option<Duration>, ValueError> {
         unsigned(&text.to_lowercase(), |text| {
             // `humantime` panics if the parts add up to exactly 2^64 s, so their sum is checked first.
-            let parts = text.as_bytes().chunk_by(|a, b| !a.is_ascii_alphabetic() || b.is_ascii_alphabetic());
-            let mut times =
-                parts.filter_map(|part| humantime::parse_duration(str::from_utf8(part).ok()?).ok());
-            if times.try_fold(Duration::ZERO, Duration::checked_add).is_none() {
+            if sum_of_parts(text).is_none() {
                 return Ok(None);
             }
             match humantime::parse_duration(text) {
                 Err(humantime::DurationError::NumberOverflow) => Ok(None),
-                parsed => parsed.map(Some).map_err(|_| Bad::Form),
+                parsed => parsed.map(Some).map_err(|_| ValueError::Form),
             }
         })
     }
@@ -146,17 +163,17 @@ impl Value for ByteSize {
 
     /// Parses a size with binary units. For example, MB means MiB, as it does in the names of legacy
     /// settings.
-    fn parse(text: &str) -> Result<Option<ByteSize>, Bad> {
+    fn parse(text: &str) -> Result<Option<ByteSize>, ValueError> {
         // Work around an overflow in `parse_size`. It occurs when the number begins with the digits of
         // `u64::MAX` and the next digit is 5 or more, which rounds up.
         let digits: String = text.chars().filter(char::is_ascii_digit).collect();
-        if digits.trim_start_matches('0').strip_prefix(&u64::MAX.to_string()).is_some_and(|rest| rest >= "5")
-        {
+        let after_max = digits.trim_start_matches('0').strip_prefix(&u64::MAX.to_string());
+        if after_max.is_some_and(|digits| digits >= "5") {
             return Ok(None);
         }
         unsigned(text, |text| match parse_size::Config::new().with_binary().parse_size(text) {
             Err(parse_size::Error::PosOverflow) => Ok(None),
-            parsed => parsed.map(|bytes| Some(ByteSize(bytes))).map_err(|_| Bad::Form),
+            parsed => parsed.map(|bytes| Some(ByteSize(bytes))).map_err(|_| ValueError::Form),
         })
     }
 
@@ -168,8 +185,8 @@ impl Value for ByteSize {
 impl Value for u32 {
     const FORM: &str = "a number";
 
-    fn parse(text: &str) -> Result<Option<u32>, Bad> {
-        text.parse::<i128>().map(|number| number.try_into().ok()).map_err(|_| Bad::Form)
+    fn parse(text: &str) -> Result<Option<u32>, ValueError> {
+        text.parse::<i128>().map(|number| number.try_into().ok()).map_err(|_| ValueError::Form)
     }
 }
 
@@ -180,11 +197,11 @@ impl Value for bool {
     // would take its default instead.
     const UNSET: &[&str] = &[];
 
-    fn parse(text: &str) -> Result<Option<bool>, Bad> {
+    fn parse(text: &str) -> Result<Option<bool>, ValueError> {
         match text.to_lowercase().as_str() {
             "on" | "true" | "yes" => Ok(Some(true)),
             word if OFF.contains(&word) => Ok(Some(false)),
-            number => number.parse::<i64>().map(|number| Some(number != 0)).map_err(|_| Bad::Form),
+            number => number.parse::<i64>().map(|number| Some(number != 0)).map_err(|_| ValueError::Form),
         }
     }
 }
@@ -194,7 +211,7 @@ impl Value for String {
     const FORM: &str = "a name";
     const ALONE: Option<&str> = Some("auto");
 
-    fn parse(text: &str) -> Result<Option<String>, Bad> {
+    fn parse(text: &str) -> Result<Option<String>, ValueError> {
         Ok(Some(text.to_owned()))
     }
 }
@@ -202,12 +219,12 @@ impl Value for String {
 impl Value for PathBuf {
     const FORM: &str = "a path";
 
-    fn parse(text: &str) -> Result<Option<PathBuf>, Bad> {
+    fn parse(text: &str) -> Result<Option<PathBuf>, ValueError> {
         Ok(Some(text.into()))
     }
 
     /// Takes the path as it is, because a path may have any encoding and may end with a space.
-    fn read(text: &OsStr) -> Result<Option<PathBuf>, Bad> {
+    fn read(text: &OsStr) -> Result<Option<PathBuf>, ValueError> {
         Ok(Some(text.into()))
     }
 }
@@ -217,9 +234,12 @@ impl Value for Vec<usize> {
     const FORM: &str = "a list of processors, such as 2,3, or any";
     const ALONE: Option<&str> = Some("any");
 
-    fn parse(text: &str) -> Result<Option<Vec<usize>>, Bad> {
-        let numbers = text.split(',').filter(|_| !text.eq_ignore_ascii_case("any"));
-        numbers.map(|number| number.trim().parse().map_err(|_| Bad::Form)).collect::<Result<_, _>>().map(Some)
+    fn parse(text: &str) -> Result<Option<Vec<usize>>, ValueError> {
+        if text.eq_ignore_ascii_case("any") {
+            return Ok(Some(Vec::new()));
+        }
+        let numbers = text.split(',').map(|number| number.trim().parse().map_err(|_| ValueError::Form));
+        Ok(Some(numbers.collect::<Result<_, _>>()?))
     }
 }
 
@@ -228,11 +248,11 @@ impl<T: Value> Value for Option<T> {
     const FORM: &str = T::FORM;
     const ALONE: Option<&str> = T::ALONE;
 
-    fn parse(text: &str) -> Result<Option<Option<T>>, Bad> {
+    fn parse(text: &str) -> Result<Option<Option<T>>, ValueError> {
         Self::read(text.as_ref())
     }
 
-    fn read(text: &OsStr) -> Result<Option<Option<T>>, Bad> {
+    fn read(text: &OsStr) -> Result<Option<Option<T>>, ValueError> {
         if is_blank(text) || is_among(text, T::UNSET) { Ok(Some(None)) } else { Ok(T::read(text)?.map(Some)) }
     }
 }

@@ -34,10 +34,11 @@ impl Addresses {
         PORTS.step_by(BLOCK.into()).find_map(|first| {
             let claim = TcpListener::bind((ip, first)).ok()?;
             let ports = first + 1..=first + 2 * u16::from(count);
-            ports.clone().all(|port| TcpListener::bind((ip, port)).is_ok()).then(|| Addresses {
-                members: ports.step_by(2).map(|port| SocketAddrV4::new(ip, port)).collect(),
-                _claim: claim,
-            })
+            if ports.clone().any(|port| TcpListener::bind((ip, port)).is_err()) {
+                return None;
+            }
+            let members = ports.step_by(2).map(|port| SocketAddrV4::new(ip, port)).collect();
+            Some(Addresses { members, _claim: claim })
         })
     }
 }

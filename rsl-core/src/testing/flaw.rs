@@ -53,7 +53,7 @@ pub enum Flaw {
 
 impl Flaw {
     /// Prefixes the flaw's message with `circumstances`.
-    pub(super) fn at(mut self, circumstances: &str) -> Flaw {
+    pub(super) fn in_context(mut self, circumstances: &str) -> Flaw {
         let (Flaw::NotDeterministic(text)
         | Flaw::LoadDiffers(text)
         | Flaw::AnswersDiffer(text)

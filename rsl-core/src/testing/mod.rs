@@ -62,7 +62,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The retry interval of the members. Their heartbeat interval is twice as long. Both are short, so that
 /// tests need not wait long for checkpoints and rejoining members.
-const INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 type Starting<A> = Pin<Box<dyn Future<Output = Result<Replicated<A>, StartFailure>> + Send>>;
 /// `Open` creates an application whose files are in a directory. `Start` starts a member with such an
@@ -110,10 +110,10 @@ impl<A: Application> TestSet<A> {
         if let Some(flaw) = create().flaw_of_type() {
             panic!("{flaw}");
         }
-        let again = create.clone();
+        let factory = create.clone();
         let start: Start<A> =
-            Box::new(move |settings, _| Box::pin(Replicated::start(settings, again.clone())));
-        TestSet::found(count, Arc::new(move |_| create()), None, start).await
+            Box::new(move |settings, _| Box::pin(Replicated::start(settings, factory.clone())));
+        TestSet::found_set(count, Arc::new(move |_| create()), None, start).await
     }
 }
 
@@ -125,10 +125,10 @@ impl<D: DiskApplication> TestSet<OnDisk<D>> {
         open: impl Fn(&Path) -> Result<D, E> + Clone + Send + Sync + 'static,
     ) -> TestSet<OnDisk<D>> {
         let open = move |path: &Path| open(path).expect("the application opens its store");
-        let again = open.clone();
+        let factory = open.clone();
         let start: Start<OnDisk<D>> =
-            Box::new(move |settings, path| Box::pin(Replicated::start_on_disk(settings, again(path))));
-        TestSet::found(count, Arc::new(move |path| OnDisk(open(path))), Some(Store::note), start).await
+            Box::new(move |settings, path| Box::pin(Replicated::start_on_disk(settings, factory(path))));
+        TestSet::found_set(count, Arc::new(move |path| OnDisk(open(path))), Some(Store::note), start).await
     }
 }
 
@@ -142,15 +142,15 @@ impl<A: Replicable> TestSet<A> {
         (note, objects): (Option<ReadNote<A>>, bindings::Objects),
         adjust: impl Fn(Settings) -> Settings + Send + Sync + 'static,
     ) -> TestSet<A> {
-        let again = open.clone();
+        let factory = open.clone();
         let start: Start<A> = Box::new(move |settings, path| {
-            let open = again.clone();
+            let open = factory.clone();
             let own = path.to_owned();
             // Only a state in memory, which has no notes, is created anew for each load.
             let create = note.is_none().then(|| (Arc::new(move || open(&own)) as _, objects));
-            Box::pin(bindings::start(adjust(settings), again(path), create))
+            Box::pin(bindings::start(adjust(settings), factory(path), create))
         });
-        TestSet::found(count, Arc::new(open), note, start).await
+        TestSet::found_set(count, Arc::new(open), note, start).await
     }
 
     /// Like [`member`](Self::member). `None` if the member is stopped, or there is no such member.
@@ -160,7 +160,7 @@ impl<A: Replicable> TestSet<A> {
     }
 
     /// Founds the set: starts all members, and waits until they vote and one leads.
-    async fn found(count: u8, open: Open<A>, note: Option<ReadNote<A>>, start: Start<A>) -> TestSet<A> {
+    async fn found_set(count: u8, open: Open<A>, note: Option<ReadNote<A>>, start: Start<A>) -> TestSet<A> {
         assert!((1..255).contains(&count), "a set has 1 to 254 members");
         let addresses = Addresses::find(count);
         let member = |(id, address): (usize, _)| {
@@ -275,9 +275,9 @@ impl<A: Replicable> TestSet<A> {
         let settings = Settings::new(self.directory(member).join("log"), &member.to_string(), &self.members);
         let settings = settings.expect("a member of the set").config(|config| {
             config
-                .heartbeat_interval(2 * INTERVAL)
-                .initialize_retry_interval(INTERVAL)
-                .checkpoint_query_interval(INTERVAL)
+                .heartbeat_interval(2 * RETRY_INTERVAL)
+                .initialize_retry_interval(RETRY_INTERVAL)
+                .checkpoint_query_interval(RETRY_INTERVAL)
         });
         let settings = (self.adjust)(settings)
             .setup(move |setup| Setup { cut_off: Some(Arc::clone(&cut_off)), ..setup });
@@ -321,7 +321,7 @@ impl<A: Replicable> TestSet<A> {
 
     /// Returns the view that all connected members agree on, or else a text with the view of each.
     async fn compare<V: PartialEq + Debug>(&self, view: &impl Fn(&A) -> V) -> Result<V, String> {
-        let mut before = Vec::new();
+        let mut previous_decrees = Vec::new();
         let end = Instant::now() + WAIT_TIMEOUT;
         loop {
             let mut decrees = Vec::new();
@@ -338,7 +338,9 @@ impl<A: Replicable> TestSet<A> {
             }
             // An alarm or another writer may have changed the state between the reads. So retry until the
             // decrees stop changing, or time runs out.
-            if std::mem::replace(&mut before, decrees) == before || Instant::now() > end {
+            let is_stable = decrees == previous_decrees;
+            previous_decrees = decrees;
+            if is_stable || Instant::now() > end {
                 let shown: Vec<_> =
                     views.iter().map(|(member, seen)| format!("member {member} has {seen:?}")).collect();
                 return Err(shown.join("; "));

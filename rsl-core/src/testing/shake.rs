@@ -9,7 +9,31 @@ use crate::engine::Prng;
 use crate::replicated::Replicable;
 
 /// The number of commands between two faults.
-const COMMANDS: usize = 8;
+const COMMANDS_PER_ROUND: usize = 8;
+
+/// What happens to one member in a round.
+#[derive(Clone, Copy)]
+enum Fault {
+    /// The member is cut off during the writes.
+    Partition,
+    /// The member is stopped during the writes.
+    Stop,
+    /// The member restarts after the writes and a checkpoint.
+    Restart,
+    /// Like `Restart`, and the member loses its files.
+    Wipe,
+}
+
+impl Fault {
+    fn draw(random: &mut Prng) -> Fault {
+        match random.below(4) {
+            0 => Fault::Partition,
+            1 => Fault::Stop,
+            2 => Fault::Restart,
+            _ => Fault::Wipe,
+        }
+    }
+}
 
 impl<A: Replicable> TestSet<A> {
     /// Checks each rule that an application must follow, and reports the first broken one. `command` makes a
@@ -54,43 +78,46 @@ impl<A: Replicable> TestSet<A> {
     ) -> Result<(), Flaw> {
         assert!(self.members.len() >= 3, "a smaller set survives no fault");
         let mut random = Prng::new(seed);
-        let mut has_loaded = false;
+        let mut has_restarted = false;
         let mut commands: Vec<_> = (0..contract::COMMANDS).map(|_| command(random.next_u64())).collect();
         let origin = self.origin().await?;
-        contract::check(&origin, &commands, &view).map_err(|flaw| flaw.at(&format!("with seed {seed}")))?;
+        contract::check(&origin, &commands, &view)
+            .map_err(|flaw| flaw.in_context(&format!("with seed {seed}")))?;
+
         // The first round injects no fault, so that a difference in that round can come only from applying
         // the commands.
         for round in 0..=faults {
             let member = usize::try_from(random.below(self.members.len() as u64)).unwrap_or(0);
-            // The fault hits `member`. With 0 it is cut off during the writes, and with 1 it is stopped. With
-            // 2 it restarts after a checkpoint, and with 3 it also loses its files.
-            let fault = (round > 0).then(|| random.below(4));
+            let fault = if round == 0 { None } else { Some(Fault::draw(&mut random)) };
             match fault {
-                Some(0) => self.partition(&[member]),
-                Some(1) => self.stop(member).await,
+                Some(Fault::Partition) => self.partition(&[member]),
+                Some(Fault::Stop) => self.stop(member).await,
                 _ => {}
             }
+
             // Submit every generated command to the set, because the caller's `command` function may track
             // the set's state and assume that all its commands are applied.
-            commands.extend((0..COMMANDS).map(|_| command(random.next_u64())));
+            commands.extend((0..COMMANDS_PER_ROUND).map(|_| command(random.next_u64())));
             for command in std::mem::take(&mut commands) {
                 self.write(&command).await;
             }
-            if fault >= Some(2) {
+
+            if matches!(fault, Some(Fault::Restart | Fault::Wipe)) {
                 // Ignore an error, because an election may interrupt the checkpoint. The member then restarts
                 // from its log, which is also a useful test.
                 drop(self.member(self.leader().await).checkpoint().await);
             }
             match fault {
-                Some(1 | 2) => self.restart(member).await,
-                Some(3) => self.wipe(member).await,
-                _ => self.heal(),
+                Some(Fault::Stop | Fault::Restart) => self.restart(member).await,
+                Some(Fault::Wipe) => self.wipe(member).await,
+                Some(Fault::Partition) | None => self.heal(),
             }
+
             // Once a member has restarted, a difference is blamed on `load`.
-            has_loaded |= fault > Some(0);
+            has_restarted |= matches!(fault, Some(Fault::Stop | Fault::Restart | Fault::Wipe));
             let when = |what| format!("in round {round} of seed {seed}, {what}");
             match self.compare(&view).await {
-                Err(views) if has_loaded => {
+                Err(views) if has_restarted => {
                     return Err(Flaw::LoadDiffers(when(format!("after a restart, {views}"))));
                 }
                 Err(views) => return Err(Flaw::NotDeterministic(when(views))),

@@ -28,25 +28,28 @@ impl Audit {
 
     pub(super) fn accepted(&self, sender: &Requester, request: &Request) {
         let line = line(sender, request);
-        let is_repeated = std::mem::replace(&mut *self.last.lock(), line.clone()) == line;
-        // Do not log the repeats of a polling request. For example, the tool asks for a checkpoint ten times
-        // a second until the checkpoint exists.
-        if !(is_repeated
-            && matches!(
-                request,
-                Request::Checkpoint(_)
-                    | Request::CopyCheckpoint(_)
-                    | Request::ChooseState
-                    | Request::Wish { is_repeated: true, .. }
-            ))
-        {
-            tracing::info!("administration accepted: {line}");
+        let previous = std::mem::replace(&mut *self.last.lock(), line.clone());
+        if previous == line && is_polling(request) {
+            return;
         }
+        tracing::info!("administration accepted: {line}");
     }
 }
 
+/// Whether the tool repeats this request until it has taken effect. For example, the tool asks for a
+/// checkpoint ten times a second until the checkpoint exists.
+const fn is_polling(request: &Request) -> bool {
+    matches!(
+        request,
+        Request::Checkpoint(_)
+            | Request::CopyCheckpoint(_)
+            | Request::ChooseState
+            | Request::Wish { is_repeated: true, .. }
+    )
+}
+
 /// Logs why an accepted request was not carried out.
-pub(super) fn outcome(sender: &Requester, request: &Request, answer: &Answer) {
+pub(super) fn log_outcome(sender: &Requester, request: &Request, answer: &Answer) {
     if let Answer::Failed(why) = answer {
         tracing::warn!("administration refused or failed: {}: {}", line(sender, request), Escaped(why));
     } else if let Answer::Refused(why) = answer {
@@ -61,11 +64,11 @@ pub(super) fn outcome(sender: &Requester, request: &Request, answer: &Answer) {
 fn line(sender: &Requester, request: &Request) -> String {
     let what = match request {
         Request::Change { edit, force } => {
-            format!("{}{}", change(edit), if *force { ", by force" } else { "" })
+            format!("{}{}", describe_edit(edit), if *force { ", by force" } else { "" })
         }
-        Request::Wish { edit, .. } => change(edit),
+        Request::Wish { edit, .. } => describe_edit(edit),
         Request::OwnMove { moved, .. } => {
-            format!("{}, for the operator there", change(&Edit::Move(moved.clone())))
+            format!("{}, for the operator there", describe_edit(&Edit::Move(moved.clone())))
         }
         Request::Transfer(id) => format!("transfer leadership to member {id:?}"),
         Request::Checkpoint(decree) => format!("save a checkpoint of decree {decree}"),
@@ -81,17 +84,17 @@ fn line(sender: &Requester, request: &Request) -> String {
     Escaped(format_args!("{} asks to {what}", sender.name)).to_string()
 }
 
-fn change(edit: &Edit) -> String {
-    let place = |node: &Node| match String::from_utf8_lossy(node.host()) {
+fn describe_edit(edit: &Edit) -> String {
+    let address = |node: &Node| match String::from_utf8_lossy(node.host()) {
         name if name.is_empty() => format!("{}:{}", node.ip, node.rsl_port),
         name => format!("{}:{} with the name {name:?}", node.ip, node.rsl_port),
     };
     match edit {
-        Edit::Add(node) => format!("add member {:?} at {}", node.id, place(node)),
-        Edit::Move(node) => format!("move member {:?} to {}", node.id, place(node)),
+        Edit::Add(node) => format!("add member {:?} at {}", node.id, address(node)),
+        Edit::Move(node) => format!("move member {:?} to {}", node.id, address(node)),
         Edit::Set(nodes) => {
             let each: Vec<String> =
-                nodes.iter().map(|node| format!("{:?} at {}", node.id, place(node))).collect();
+                nodes.iter().map(|node| format!("{:?} at {}", node.id, address(node))).collect();
             format!("make these the members: {}", each.join(", "))
         }
         Edit::Promote(id) => format!("promote member {id:?}"),

@@ -16,9 +16,9 @@ use crate::replica::timer::Timer;
 use crate::wire::admin::KEEP_ALIVE;
 
 /// The shortest interval between keep-alives that a receiver can ask for.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
+const MIN_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(50);
 /// How many of the last sent bytes are kept for resending, because they may be lost in network buffers.
-const TAIL: u64 = 32 << 20;
+const RESEND_BUFFER_LEN: u64 = 32 << 20;
 /// How long the sender of a state waits for the receiver to reconnect. A transfer can be resumed only if it
 /// has already run for this long. A transfer that breaks earlier starts over.
 pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,9 +28,8 @@ const LINGER: Duration = Duration::from_secs(30);
 
 /// One transfer of a state, with the bytes that can still be resent.
 struct Stream {
-    /// The interval between keep-alives.
-    pause: Duration,
-    tail: Mutex<Tail>,
+    keep_alive_interval: Duration,
+    buffer: Mutex<ResendBuffer>,
     senders: Mutex<Senders>,
     changed: Condvar,
 }
@@ -43,48 +42,60 @@ struct Senders {
     has_finished: bool,
 }
 
-struct Tail {
+struct ResendBuffer {
     /// Receives the bytes that the application writes. Set to `None` when the transfer is abandoned, so that
     /// the application's next write fails.
-    coming: Option<Receiver<Bytes>>,
+    incoming: Option<Receiver<Bytes>>,
     /// The most recently sent chunks of the state, each with its offset.
-    parts: VecDeque<(u64, Bytes)>,
+    chunks: VecDeque<(u64, Bytes)>,
     /// The offset after the last chunk.
     end: u64,
 }
 
+impl ResendBuffer {
+    /// Appends a chunk, and drops the chunks that are too old to be resent.
+    fn push(&mut self, chunk: Bytes) {
+        let offset = self.end;
+        self.end += chunk.len() as u64;
+        self.chunks.push_back((offset, chunk));
+        while self.chunks.get(1).is_some_and(|(start, _)| start + RESEND_BUFFER_LEN < offset) {
+            self.chunks.pop_front();
+        }
+    }
+}
+
 impl Stream {
     /// Returns the chunk of the stream that starts at `offset`, or `None` at the end of the stream.
-    fn at(&self, offset: u64) -> io::Result<Option<Bytes>> {
-        let gone = || io::Error::other("the transfer cannot continue there");
-        let mut tail = self.tail.lock();
+    fn chunk_at(&self, offset: u64) -> io::Result<Option<Bytes>> {
+        let unavailable = || io::Error::other("the transfer cannot continue there");
+        let mut buffer = self.buffer.lock();
         // All chunks are sent, so wait for the next one. A keep-alive counts as a part of the stream.
-        if offset == tail.end {
-            let part = match tail.coming.as_ref().ok_or_else(gone)?.recv_timeout(self.pause) {
-                Ok(part) => part,
+        if offset == buffer.end {
+            let incoming = buffer.incoming.as_ref().ok_or_else(unavailable)?;
+            let chunk = match incoming.recv_timeout(self.keep_alive_interval) {
+                Ok(chunk) => chunk,
                 Err(RecvTimeoutError::Timeout) => Bytes::from_static(&KEEP_ALIVE),
                 Err(RecvTimeoutError::Disconnected) => return Ok(None),
             };
-            tail.end += part.len() as u64;
-            tail.parts.push_back((offset, part));
-            while tail.parts.get(1).is_some_and(|(start, _)| start + TAIL < offset) {
-                tail.parts.pop_front();
-            }
+            buffer.push(chunk);
         }
-        if offset >= tail.end {
-            return Err(gone());
+
+        if offset >= buffer.end {
+            return Err(unavailable());
         }
-        let (start, part) = tail.parts.iter().rfind(|(start, _)| *start <= offset).ok_or_else(gone)?;
-        Ok(Some(part.slice(usize::try_from(offset - start).map_err(io::Error::other)?..)))
+        let (start, chunk) =
+            buffer.chunks.iter().rfind(|(start, _)| *start <= offset).ok_or_else(unavailable)?;
+        let already_sent = usize::try_from(offset - start).map_err(io::Error::other)?;
+        Ok(Some(chunk.slice(already_sent..)))
     }
 
     /// Sends the stream from `offset` to its end on one connection.
     fn send(&self, mut offset: u64, into: &mut dyn Write) -> io::Result<()> {
         self.senders.lock().count += 1;
         let mut send = || {
-            while let Some(part) = self.at(offset)? {
-                into.write_all(&part)?;
-                offset += part.len() as u64;
+            while let Some(chunk) = self.chunk_at(offset)? {
+                into.write_all(&chunk)?;
+                offset += chunk.len() as u64;
             }
             Ok(())
         };
@@ -97,7 +108,7 @@ impl Stream {
     }
 
     /// Waits for the receiver to reconnect. Returns whether a new connection has sent the rest of the stream.
-    fn await_return(&self) -> bool {
+    fn wait_for_reconnect(&self) -> bool {
         let mut senders = self.senders.lock();
         while !senders.has_finished {
             let wait = self.changed.wait_for(&mut senders, RECONNECT_TIMEOUT);
@@ -129,52 +140,67 @@ pub(super) struct LastTransfer(Mutex<Transfer>);
 
 impl LastTransfer {
     /// Runs `write` on another thread, and sends its output. Sends a keep-alive first, and another one
-    /// whenever `write` produces no output for the duration `pause`.
+    /// whenever `write` produces no output for `keep_alive_interval`. Only a transfer with a named `receiver`
+    /// can be resumed.
     pub(super) fn send(
         &self,
-        (receiver, pause): (Option<&str>, Duration),
+        receiver: Option<&str>,
+        keep_alive_interval: Duration,
         into: &mut dyn Write,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send,
     ) -> io::Result<()> {
         // Send a keep-alive first. If the receiver has already disconnected, this write may fail, which
         // spares the application from saving its state.
         into.write_all(&KEEP_ALIVE)?;
-        let (sender, parts) = mpsc::sync_channel(1);
+
+        let (sender, chunks) = mpsc::sync_channel(1);
         let span = tracing::Span::current();
         let begun = Instant::now();
-        let tail = Tail { coming: Some(parts), parts: VecDeque::new(), end: KEEP_ALIVE.len() as u64 };
+        let buffer =
+            ResendBuffer { incoming: Some(chunks), chunks: VecDeque::new(), end: KEEP_ALIVE.len() as u64 };
         let stream = Arc::new(Stream {
-            pause: pause.max(SHORTEST_PAUSE),
-            tail: Mutex::new(tail),
+            keep_alive_interval: keep_alive_interval.max(MIN_KEEP_ALIVE_INTERVAL),
+            buffer: Mutex::new(buffer),
             senders: Mutex::default(),
             changed: Condvar::new(),
         });
-        let mut last = self.0.lock();
-        // Make this transfer resumable only if no other transfer is running. Otherwise a request that is
-        // later refused could overwrite the record of the running transfer.
-        let receiver = if last.is_running() { None } else { receiver };
-        if let Some(name) = receiver {
-            *last = Transfer { receiver: name.to_owned(), stream: Arc::downgrade(&stream), linger: None };
-        }
-        drop(last);
+        let is_resumable = receiver.is_some_and(|receiver| self.try_register(receiver, &stream));
+
         let sent = thread::scope(|scope| {
             let writer = thread::Builder::new()
                 .name("rsl state".to_owned())
                 .spawn_scoped(scope, move || span.in_scope(|| write(&mut ChunkSender(sender))))?;
-            let may_return = || receiver.is_some() && begun.elapsed() >= RECONNECT_TIMEOUT;
-            let sent = stream.send(KEEP_ALIVE.len() as u64, into);
-            let sent =
-                sent.or_else(|error| if may_return() && stream.await_return() { Ok(()) } else { Err(error) });
-            if sent.is_err() {
-                let coming = stream.tail.lock().coming.take();
-                drop(coming);
+
+            let mut sent = stream.send(KEEP_ALIVE.len() as u64, into);
+            let may_reconnect = is_resumable && begun.elapsed() >= RECONNECT_TIMEOUT;
+            if sent.is_err() && may_reconnect && stream.wait_for_reconnect() {
+                sent = Ok(());
             }
-            sent.and(writer.join().unwrap_or_else(|payload| panic::resume_unwind(payload)))
+            if sent.is_err() {
+                // Closing the channel makes the application's next write fail.
+                let incoming = stream.buffer.lock().incoming.take();
+                drop(incoming);
+            }
+
+            let written = writer.join().unwrap_or_else(|payload| panic::resume_unwind(payload));
+            sent.and(written)
         });
-        if receiver.is_some() && sent.is_ok() {
+
+        if is_resumable && sent.is_ok() {
             self.0.lock().linger = Some(Timer::start(Instant::now() + LINGER, move || drop(stream)));
         }
         sent
+    }
+
+    /// Records `stream` as the transfer that `receiver` can resume. Returns false if another transfer is
+    /// running, because a request that is later refused must not overwrite the record of that transfer.
+    fn try_register(&self, receiver: &str, stream: &Arc<Stream>) -> bool {
+        let mut last = self.0.lock();
+        if last.is_running() {
+            return false;
+        }
+        *last = Transfer { receiver: receiver.to_owned(), stream: Arc::downgrade(stream), linger: None };
+        true
     }
 
     /// Continues the transfer to this receiver.
@@ -212,12 +238,12 @@ mod tests {
         let (sender, sent) = mpsc::sync_channel::<Bytes>(0);
         let (go, may_go) = mpsc::channel();
         let receiver = thread::spawn(move || {
-            assert!(sent.iter().take(3).all(|part| part == KEEP_ALIVE[..]));
+            assert!(sent.iter().take(3).all(|chunk| chunk == KEEP_ALIVE[..]));
             go.send(()).unwrap();
-            assert_eq!(sent.iter().find(|part| *part != KEEP_ALIVE[..]).unwrap(), "state");
+            assert_eq!(sent.iter().find(|chunk| *chunk != KEEP_ALIVE[..]).unwrap(), "state");
         });
         let ended =
-            LastTransfer::default().send((None, Duration::ZERO), &mut ChunkSender(sender), move |into| {
+            LastTransfer::default().send(None, Duration::ZERO, &mut ChunkSender(sender), move |into| {
                 may_go.recv().unwrap();
                 loop {
                     into.write_all(b"state")?;
@@ -232,7 +258,7 @@ mod tests {
     fn only_its_receiver_continues_a_transfer() {
         let (last, mut whole) = (LastTransfer::default(), Vec::new());
         let write = |into: &mut dyn Write| into.write_all(b"first").and_then(|()| into.write_all(b"second"));
-        last.send((Some("a"), Duration::from_secs(60)), &mut whole, write).unwrap();
+        last.send(Some("a"), Duration::from_secs(60), &mut whole, write).unwrap();
         let rest = |name, offset| {
             let mut rest = Vec::new();
             last.resume(name, offset, &mut rest).ok().map(|()| rest)

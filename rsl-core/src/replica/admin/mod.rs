@@ -18,9 +18,9 @@ use crate::net::admin::{Caller, Requester};
 use crate::node::{Order, Recipient, Wish, WishState, named_by};
 use crate::replica::api::{ChangeRefused, Check, Replica, ReplicaHost};
 use crate::replica::files::Files;
-use crate::replica::shared::{self, Cookie, LoopMessage, Reading, Refused};
+use crate::replica::shared::{self, Cookie, LoopMessage, Reading, Refused, Shared};
 use crate::settings::Admin;
-use crate::types::{MemberId, Node};
+use crate::types::{Ballot, MemberId, Node};
 use crate::wire::Obstacle;
 use crate::wire::admin::{Answer, Description, Edit, Leadership, Request};
 use audit::Audit;
@@ -28,7 +28,7 @@ use audit::Audit;
 /// The name of the local socket in the member directory.
 const SOCKET: &str = "admin.sock";
 /// How long to wait until this replica has executed a change of the members, and how often to poll meanwhile.
-const CHANGE: Duration = Duration::from_secs(20);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 const CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The minimum timeout for a request to change the members. When the timeout expires, the replica tells the
 /// `rsl` tool what blocks the change, and the tool retries.
@@ -41,7 +41,7 @@ const MAX_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 const ROLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a stopping replica waits until the commands in progress have been answered.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-const NO_CHANGES: &str = "protocol versions 1 and 2 cannot change members";
+const CHANGES_UNSUPPORTED: &str = "protocol versions 1 and 2 cannot change members";
 
 /// Answers a replica's administrative requests, until the replica stops or restarts within its process.
 pub(crate) struct Administration {
@@ -50,14 +50,21 @@ pub(crate) struct Administration {
     files: Arc<Files>,
     /// Held during a change of the members, because each change must start from the result of the previous
     /// change.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// The new entry that an operator has ordered for this member, while it is passed on to another one.
     ordered_move: Mutex<Option<Node>>,
     /// Each administrative command holds a read lock until its reply is written. A stopping replica takes the
     /// write lock to wait for these replies.
-    answering: RwLock<()>,
+    answer_lock: RwLock<()>,
     audit: Audit,
     last_transfer: keep_alive::LastTransfer,
+}
+
+/// Identifies one period in which a replica is primary.
+#[derive(Clone, Copy, PartialEq)]
+struct Term {
+    configuration: u32,
+    ballot: Ballot,
 }
 
 impl std::fmt::Debug for Administration {
@@ -74,11 +81,11 @@ impl Administration {
     ) -> Administration {
         Administration {
             machine: Arc::clone(machine),
-            replica: replica.of_this_run(),
+            replica: replica.bound_to_current_run(),
             files: Arc::clone(files),
-            changing: Mutex::default(),
+            change_lock: Mutex::default(),
             ordered_move: Mutex::default(),
-            answering: RwLock::default(),
+            answer_lock: RwLock::default(),
             audit: Audit::default(),
             last_transfer: keep_alive::LastTransfer::default(),
         }
@@ -98,7 +105,7 @@ impl Administration {
     /// Waits until all commands in progress are answered. This matters for a command such as `TakeState`,
     /// which stops the replica itself.
     pub(crate) fn finish_answers(&self) {
-        drop(self.answering.try_write_for(ANSWER_TIMEOUT));
+        drop(self.answer_lock.try_write_for(ANSWER_TIMEOUT));
     }
 
     /// Handles a request, and writes the answer and any file or state that follows the answer.
@@ -108,52 +115,51 @@ impl Administration {
         sender: &Requester,
         into: &mut dyn Write,
     ) -> io::Result<()> {
-        let shared = self.replica.run();
+        let shared = self.replica.current_run();
         let _span = shared.span.enter();
         // Queries and the requests of other members need no operator's permission.
         match request {
             Request::Describe => {
-                return send(
-                    &self
-                        .describe()
-                        .map(Box::new)
-                        .map_or_else(|| failed(Refused::ShuttingDown), Answer::Description),
-                    into,
-                );
+                let description = self.describe().map(Box::new);
+                return send(&description.map_or_else(shutting_down, Answer::Description), into);
             }
             Request::Leadership(limit_ms) => {
                 let limit = Duration::from_millis((*limit_ms).into()).min(MAX_CONFIRMATION_TIMEOUT);
                 let leadership = self.leadership(limit).map(Box::new);
-                return send(
-                    &leadership.map_or_else(|| failed(Refused::ShuttingDown), Answer::Leadership),
-                    into,
-                );
+                return send(&leadership.map_or_else(shutting_down, Answer::Leadership), into);
             }
             Request::OwnMove { moved, .. } => return send(&self.answer_move(request, moved, sender), into),
             Request::Resume(offset) => return self.last_transfer.resume(&sender.name, *offset, into),
             Request::Wanted => return send(&self.wanted(), into),
             Request::WrittenBytes => return send(&Answer::WrittenBytes(self.files.written_bytes()), into),
-            Request::Findings => {
-                let mut findings = self.replica.ask(LoopMessage::Findings);
-                if let Some(findings) = &mut findings {
-                    findings.release = crate::RELEASE.to_owned();
-                }
-                return send(&findings.map_or_else(|| failed(Refused::ShuttingDown), Answer::Findings), into);
-            }
+            Request::Findings => return send(&self.findings(), into),
             _ if let Some(member) = Recipient::member(request) => {
-                return self.send_state(request, (member, Some(&sender.name)), into);
+                return self.send_state(request, member, Some(&sender.name), into);
             }
             _ => {}
         }
+        self.answer_command(&shared, request, sender, into)
+    }
+
+    /// Carries out a request that only an operator may send.
+    fn answer_command(
+        &self,
+        shared: &Shared,
+        request: &Request,
+        sender: &Requester,
+        into: &mut dyn Write,
+    ) -> io::Result<()> {
         if let Err(why) = permit(shared.config.admin.as_ref(), sender.caller) {
             self.audit.not_permitted(shared.clock.now(), sender, request, why);
             return send(&failed(why), into);
         }
         self.audit.accepted(sender, request);
+
         // A backup may take hours and changes nothing, so a stopping replica does not wait for it.
-        let is_command =
-            !matches!(request, Request::Backup | Request::Copy { .. } | Request::UncheckedBackup(_));
-        let _answering = is_command.then(|| self.answering.read());
+        let is_backup =
+            matches!(request, Request::Backup | Request::Copy { .. } | Request::UncheckedBackup(_));
+        let _answering = if is_backup { None } else { Some(self.answer_lock.read()) };
+
         let answer = match request {
             Request::Wish { edit, is_repeated } => self.wish(edit, *is_repeated),
             Request::Change { edit, force: true } => self.change(edit, Check::Nothing),
@@ -180,29 +186,30 @@ impl Administration {
             Request::ChooseState => self.order(Order::ChooseState),
             Request::TakeState(source) => self.order(Order::TakeState(*source)),
             Request::UncheckedBackup(_) => {
-                return self.send_state(request, (Recipient::UncheckedBackup, None), into);
+                return self.send_state(request, Recipient::UncheckedBackup, None, into);
             }
             Request::Backup | Request::Copy { .. } if shared.stored.is_on() => {
-                return self.send_state(request, (Recipient::Backup, None), into);
+                return self.send_state(request, Recipient::Backup, None, into);
             }
-            Request::Backup | Request::Copy { .. } => match self.files.answer_backup(&shared, into) {
+            Request::Backup | Request::Copy { .. } => match self.files.answer_backup(shared, into) {
                 Ok(sent) => return sent,
                 Err(error) => failed(format_args!("the checkpoint cannot be read: {error}")),
             },
             _ => failed("this release does not know that request"),
         };
-        audit::outcome(sender, request, &answer);
+        audit::log_outcome(sender, request, &answer);
         send(&answer, into)
     }
 
-    /// Sends the application's whole state. A receiver with a `name` can resume a broken transfer.
+    /// Sends the application's whole state. Only a receiver with a name can resume a broken transfer.
     fn send_state(
         &self,
         request: &Request,
-        (recipient, name): (Recipient, Option<&str>),
+        recipient: Recipient,
+        receiver_name: Option<&str>,
         into: &mut dyn Write,
     ) -> io::Result<()> {
-        let shared = self.replica.run();
+        let shared = self.replica.current_run();
         let executor = shared.executor(&*self.machine);
         if !recipient.is_backup()
             && let Some(refusal) = executor.refuse_member(request)
@@ -214,7 +221,8 @@ impl Administration {
             Request::Copy { pause_ms, .. }
             | Request::CopyWithin { pause_ms, .. }
             | Request::UncheckedBackup(pause_ms) => {
-                self.last_transfer.send((name, Duration::from_millis((*pause_ms).into())), into, serve)
+                let keep_alive_interval = Duration::from_millis((*pause_ms).into());
+                self.last_transfer.send(receiver_name, keep_alive_interval, into, serve)
             }
             // Send no keep-alives, because a receiver of an earlier release would mistake them for damaged
             // data.
@@ -226,31 +234,38 @@ impl Administration {
         match self.replica.ask(|done| LoopMessage::Order(order, done)) {
             Some(Ok(())) => Answer::Done,
             Some(Err(why)) => failed(format_args!("member {} refuses: {why}", self.replica.node().id)),
-            None => failed(Refused::ShuttingDown),
+            None => shutting_down(),
         }
     }
 
     /// Runs the round of a consistent read, if this replica is primary. It does not wait for the application,
     /// because an operator must be able to replace a primary whose application hangs.
     fn leadership(&self, limit: Duration) -> Option<Leadership> {
-        let term = || {
-            let status = self.replica.status().filter(|status| status.is_primary)?;
-            Some((status.configuration, status.promised))
-        };
-        let before = term();
-        let is_confirmed = before.is_some()
-            && self.finds_read_index(limit, || term() == before)
+        let first_term = self.term();
+        let is_same_term = || self.term() == first_term;
+        let is_confirmed = first_term.is_some()
+            && self.wait_for_read_index(limit, is_same_term)
             && self.replica.status().is_some_and(|status| status.role == Role::Primary);
+
         let description = self.describe()?;
-        let ballot = if is_confirmed && term() == before { before.map(|(_, ballot)| ballot) } else { None };
-        Some(Leadership { description, ballot, applied: self.replica.run().progress.finished() })
+        let ballot = match first_term {
+            Some(term) if is_confirmed && is_same_term() => Some(term.ballot),
+            _ => None,
+        };
+        Some(Leadership { description, ballot, applied: self.replica.current_run().progress.finished() })
+    }
+
+    /// Returns `None` unless this replica is primary.
+    fn term(&self) -> Option<Term> {
+        let status = self.replica.status().filter(|status| status.is_primary)?;
+        Some(Term { configuration: status.configuration, ballot: status.promised })
     }
 
     /// Asks for a read index, and waits for it while `still_leads` holds.
-    fn finds_read_index(&self, limit: Duration, still_leads: impl Fn() -> bool) -> bool {
+    fn wait_for_read_index(&self, limit: Duration, still_leads: impl Fn() -> bool) -> bool {
         let begun = Instant::now();
         let (asker, found) = mpsc::channel();
-        if self.replica.ask_for_read(shared::ReadCompletion::Index(asker), limit).is_err() {
+        if self.replica.submit_consistent_read(shared::ReadCompletion::Index(asker), limit).is_err() {
             return false;
         }
         loop {
@@ -262,16 +277,22 @@ impl Administration {
     }
 
     fn describe(&self) -> Option<Description> {
-        let shared = self.replica.run();
+        let shared = self.replica.current_run();
         let reading = self.replica.ask(LoopMessage::Metrics)?;
         let (configuration, members) = self.replica.configuration();
         let status = &reading.status;
         let now = shared.clock.now();
-        let lately = shared.config.election_delay.max(2 * shared.config.heartbeat_interval);
-        let votes = status.votes.iter().filter(|(_, vote)| status.is_primary && now.since(vote.at) < lately);
+        let max_vote_age = shared.config.election_delay.max(2 * shared.config.heartbeat_interval);
+        let votes =
+            status.votes.iter().filter(|(_, vote)| status.is_primary && now.since(vote.at) < max_vote_age);
+
         let is_tls = shared.config.admin == Some(Admin::Tls);
         let socket = self.socket().map(|path| path.to_string_lossy().into_owned());
-        let reasons = Reading::at_once(&shared).stall().into_iter().chain(reading.unready.clone());
+
+        let mut unready_reasons = Vec::new();
+        unready_reasons.extend(Reading::at_once(&shared).stall());
+        unready_reasons.extend(reading.unready.clone());
+
         Some(Description {
             member: shared.node.id,
             configuration,
@@ -280,17 +301,22 @@ impl Administration {
             accepted: status.accepted.decree,
             passed: status.passed,
             checkpoint: status.log_range.checkpointed_decree,
-            unready: reasons.collect::<Vec<_>>().join("; "),
+            unready: unready_reasons.join("; "),
             admin: if is_tls { "tls".to_owned() } else { socket.unwrap_or_default() },
             followers: votes.map(|(member, vote)| (*member, vote.decree)).collect(),
         })
     }
 
+    fn findings(&self) -> Answer {
+        let Some(mut findings) = self.replica.ask(LoopMessage::Findings) else { return shutting_down() };
+        findings.release = crate::RELEASE.to_owned();
+        Answer::Findings(findings)
+    }
+
+    /// Describes the change of the members that is in progress.
     fn wanted(&self) -> Answer {
-        self.replica
-            .ask(LoopMessage::Wanted)
-            .map(Box::new)
-            .map_or_else(|| failed(Refused::ShuttingDown), Answer::Wanted)
+        let Some(wanted) = self.replica.ask(LoopMessage::Wanted) else { return shutting_down() };
+        Answer::Wanted(Box::new(wanted))
     }
 
     /// Requests a membership change from the replica, and waits until the set has stored or refused the
@@ -310,32 +336,37 @@ impl Administration {
             Err(why @ ChangeRefused::Newcomers(_)) => {
                 return failed(format_args!("{why} (--force makes the change all the same)"));
             }
-            Err(ChangeRefused::Refused(Refused::InvalidParameter)) => return failed(NO_CHANGES),
+            Err(ChangeRefused::Refused(Refused::InvalidParameter)) => return failed(CHANGES_UNSUPPORTED),
             // The replica may be restarting in place.
             Err(ChangeRefused::Refused(Refused::ShuttingDown)) => return Answer::Waits(Obstacle::NoPrimary),
             Err(why) => return failed(why),
             Ok(()) => {}
         }
+        self.wait_for_wish(edit, &states)
+    }
+
+    /// Follows the `states` of a requested change, until the change is stored or refused, or the time is up.
+    fn wait_for_wish(&self, edit: &Edit, states: &mpsc::Receiver<WishState>) -> Answer {
         let begun = Instant::now();
-        let until = begun + self.wish_timeout();
+        let deadline = begun + self.wish_timeout();
         let mut obstacle = Obstacle::Changing;
         // A member that has moved hears no primary, so it tries once through another member (`own_move.rs`).
         let mut may_move_itself =
             matches!(edit, Edit::Move(_) | Edit::Set(_)) && named_by(edit).contains(&self.replica.node().id);
-        while let Some(state) =
-            until.checked_duration_since(Instant::now()).and_then(|left| states.recv_timeout(left).ok())
-        {
+
+        while let Some(time_left) = deadline.checked_duration_since(Instant::now()) {
+            let Ok(state) = states.recv_timeout(time_left) else { break };
             match state {
-                WishState::Offered(last) => obstacle = last,
+                WishState::Offered(current) => obstacle = current,
                 WishState::Recorded(_) | WishState::Done => return self.wanted(),
                 WishState::Refused(why) => return Answer::Refused(why),
                 WishState::Invalid(why) => return Answer::Failed(why),
             }
-            if obstacle == Obstacle::NoPrimary
-                && begun.elapsed() >= OWN_MOVE_DELAY
-                && std::mem::take(&mut may_move_itself)
-                && let Some(answer) = self.pass_on(edit)
-            {
+
+            let hears_no_primary = obstacle == Obstacle::NoPrimary && begun.elapsed() >= OWN_MOVE_DELAY;
+            if hears_no_primary && may_move_itself {
+                may_move_itself = false;
+                let Some(answer) = self.request_move_through_peers(edit) else { continue };
                 // The rest of a list follows when the tool repeats its request.
                 let is_partial = matches!(answer, Answer::Wanted(_)) && !matches!(edit, Edit::Move(_));
                 return if is_partial { Answer::Waits(Obstacle::Changing) } else { answer };
@@ -347,19 +378,19 @@ impl Administration {
     fn wish_timeout(&self) -> Duration {
         // In an idle set, legacy members need one heartbeat to confirm the configuration, and another to
         // confirm a step of the change.
-        (3 * self.replica.shared().config.heartbeat_interval).clamp(WISH_TIMEOUT, CHANGE)
+        (3 * self.replica.shared().config.heartbeat_interval).clamp(WISH_TIMEOUT, CHANGE_TIMEOUT)
     }
 
     /// Proposes a change of the members in a single step, and waits until it is executed.
     fn change(&self, edit: &Edit, check: Check) -> Answer {
-        let Some(_turn) = self.changing.try_lock() else {
+        let Some(_changing) = self.change_lock.try_lock() else {
             return failed("another change of the members is under way");
         };
-        let (number, members) = match self.replica.propose_edit(edit, Cookie::OPERATOR, check) {
+        let (old_number, proposed_members) = match self.replica.propose_edit(edit, Cookie::OPERATOR, check) {
             Ok(proposed) => proposed,
             Err(ChangeRefused::Refused(Refused::NotPrimary)) => return Answer::NotPrimary,
             Err(ChangeRefused::Refused(Refused::InvalidParameter)) => {
-                return failed(NO_CHANGES);
+                return failed(CHANGES_UNSUPPORTED);
             }
             Err(why @ (ChangeRefused::NoMajority(_) | ChangeRefused::Newcomers(_))) => {
                 return failed(format_args!("{why} (--force makes the change all the same)"));
@@ -367,12 +398,15 @@ impl Administration {
             Err(why) => return failed(why),
         };
         let begun = Instant::now();
-        while begun.elapsed() < CHANGE && !self.replica.shared().mailbox.is_closed() {
-            let (now, found) = self.replica.configuration();
-            if now > number && *found != members {
-                return failed("another change of the members came first");
-            } else if now > number {
-                return Answer::Done;
+        while begun.elapsed() < CHANGE_TIMEOUT && !self.replica.shared().mailbox.is_closed() {
+            let (number, members) = self.replica.configuration();
+            if number > old_number {
+                let is_ours = *members == proposed_members;
+                return if is_ours {
+                    Answer::Done
+                } else {
+                    failed("another change of the members came first")
+                };
             }
             std::thread::sleep(CHANGE_POLL_INTERVAL);
         }
@@ -384,6 +418,10 @@ impl Administration {
 
 fn send(answer: &Answer, into: &mut dyn Write) -> io::Result<()> {
     into.write_all(&answer.encode().map_err(io::Error::other)?)
+}
+
+fn shutting_down() -> Answer {
+    failed(Refused::ShuttingDown)
 }
 
 fn failed(why: impl std::fmt::Display) -> Answer {

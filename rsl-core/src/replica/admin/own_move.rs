@@ -24,15 +24,15 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Administration {
     /// If `edit` moves this member, returns the answer of the first other member that takes that move.
-    pub(super) fn pass_on(&self, edit: &Edit) -> Option<Answer> {
-        let members = self.replica.configuration().1;
+    pub(super) fn request_move_through_peers(&self, edit: &Edit) -> Option<Answer> {
+        let (_, members) = self.replica.configuration();
         let others = members.nodes.iter().filter(|node| node.id != self.replica.node().id);
-        let mut answers = others.filter_map(|other| self.pass_to(other, edit));
+        let mut answers = others.filter_map(|other| self.request_move_through(other, edit));
         answers.find(|answer| *answer != Answer::Waits(Obstacle::NoPrimary))
     }
 
-    fn pass_to(&self, other: &Node, edit: &Edit) -> Option<Answer> {
-        let own = self.replica.node().id;
+    fn request_move_through(&self, other: &Node, edit: &Edit) -> Option<Answer> {
+        let own_id = self.replica.node().id;
         let other = self.replica.shared().resolved.lock().get(&other.id).unwrap_or(other).clone();
         // Compare with the other member's list, because this member's own may already contain the new
         // address.
@@ -40,11 +40,12 @@ impl Administration {
             return None;
         };
         let wanted = edited(&theirs.members, edit).ok()?;
-        let moved = wanted.get(own)?;
-        if !is_move(theirs.members.get(own)?, moved) {
+        let moved = wanted.get(own_id)?;
+        if !is_move(theirs.members.get(own_id)?, moved) {
             return None;
         }
-        let _turn = self.changing.lock();
+
+        let _changing = self.change_lock.lock();
         *self.ordered_move.lock() = Some(moved.clone());
         // The other member first asks the new address twice, and then the old one.
         let answer = self.send_move(moved, &other, self.wish_timeout() + 3 * CONTACT_TIMEOUT);
@@ -57,20 +58,18 @@ impl Administration {
         let declined = Answer::Waits(Obstacle::NoPrimary);
         // Step 2: the request has come back to the moved member for confirmation.
         if moved.id == self.replica.node().id {
-            let is_meant = |ordered: &Node| !is_move(ordered, moved) && ordered.host() == moved.host();
-            return if self.ordered_move.lock().as_ref().is_some_and(is_meant) {
-                Answer::Done
-            } else {
-                declined
-            };
+            let matches_request = |ordered: &Node| !is_move(ordered, moved) && ordered.host() == moved.host();
+            let is_ordered = self.ordered_move.lock().as_ref().is_some_and(matches_request);
+            return if is_ordered { Answer::Done } else { declined };
         }
+
         if let Err(why) = self.permit_move(request, moved) {
             self.audit.not_permitted(self.replica.shared().clock.now(), sender, request, why);
             return declined;
         }
         self.audit.accepted(sender, request);
         let answer = self.wish(&Edit::Move(moved.clone()), true);
-        super::audit::outcome(sender, request, &answer);
+        super::audit::log_outcome(sender, request, &answer);
         answer
     }
 
@@ -94,7 +93,7 @@ impl Administration {
     }
 
     fn ask_at(&self, to: &Node, request: &Request, timeout: Duration) -> Option<Answer> {
-        let shared = self.replica.run();
+        let shared = self.replica.current_run();
         let canceller = LearnCanceller::default();
         let ask =
             |server| ask_member(server, &shared.tls, request, (CONTACT_TIMEOUT, timeout), &canceller).ok();

@@ -51,7 +51,7 @@ impl Replica {
         timeout: Duration,
     ) -> Result<(), Refused> {
         let shared = self.shared();
-        if !shared.takes_reads() {
+        if !shared.accepts_reads() {
             return Err(Refused::ShuttingDown);
         }
         shared.forward_until(request.into(), cookie, timer::deadline(timeout))

@@ -1,6 +1,7 @@
 //! The methods that change the members. They first ask the proposed members for their status. [`Change`]
 //! implements the rules for a change.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
@@ -78,10 +79,10 @@ impl Replica {
         if !self.is_primary() {
             return Err(Refused::NotPrimary.into());
         }
-        let present = self.configuration();
-        let number = present.0;
-        let members = edited(&present.1, edit).map_err(ChangeRefused::Edit)?;
-        self.propose_after(present, members.clone(), cookie, check).map(|()| (number, members))
+        let (number, present_members) = self.configuration();
+        let members = edited(&present_members, edit).map_err(ChangeRefused::Edit)?;
+        self.propose_after((number, present_members), members.clone(), cookie, check)?;
+        Ok((number, members))
     }
 
     /// Checks and proposes a change from the configuration `present`, which is its number and members.
@@ -92,48 +93,65 @@ impl Replica {
         cookie: Cookie,
         check: Check,
     ) -> Result<(), ChangeRefused> {
-        let shared = self.run();
+        let shared = self.current_run();
         let _span = shared.span.enter();
         let mut change = Change::new(&shared, present, members, check)?;
         change.members = without_stand_ins(change.members);
         forms::warn_about(&change.members.nodes);
         if self.is_primary() {
-            if check > Check::Nothing {
-                Replica::check_own_family(&change, &shared)?;
-            }
-            // `ask` returns `None` if the event loop's own thread calls it, which can happen in a log
-            // handler.
-            let introduce = |members, probes| {
-                self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
-            };
-            Replica::look_up_names(&mut change, &shared);
-            let probes = self.probe(&change, &shared);
-            change.review(&shared, probes.clone(), introduce)?;
-            Replica::check_old_addresses(&change, &shared, &probes)?;
-            // Review again if a new member has missed its permission to vote, because it then does not count.
-            let told = self.deliver_introductions(&change, &shared);
-            change
-                .without_untold(&probes, &told)
-                .map_or(Ok(()), |probes| change.review(&shared, probes, introduce))?;
+            self.check_proposed_members(&mut change, &shared, check)?;
         }
         change.submit(&shared, &self.last_change, cookie, || self.status())?;
         shared.mailbox.wake();
         Ok(())
     }
 
+    /// Asks the proposed members for their status, and refuses the change if their answers show it to be
+    /// unsafe.
+    fn check_proposed_members(
+        &self,
+        change: &mut Change,
+        shared: &Shared,
+        check: Check,
+    ) -> Result<(), ChangeRefused> {
+        if check > Check::Nothing {
+            Replica::check_own_family(change, shared)?;
+        }
+        Replica::look_up_names(change, shared);
+
+        // `ask` returns `None` if the event loop's own thread calls it, which can happen in a log handler.
+        let introduce = |members, probes| {
+            self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
+        };
+        let probes = self.probe(change, shared);
+        change.review(shared, probes.clone(), introduce)?;
+        Replica::check_old_addresses(change, shared, &probes)?;
+
+        // Review again if a new member has missed its permission to vote, because it then does not count.
+        let introduced = self.deliver_introductions(change, shared);
+        if let Some(probes) = change.without_untold(&probes, &introduced) {
+            change.review(shared, probes, introduce)?;
+        }
+        Ok(())
+    }
+
     /// Refuses an address that this replica cannot use, given the address that it listens on.
     pub(super) fn check_own_family(change: &Change, shared: &Shared) -> Result<(), ChangeRefused> {
-        let own = shared.config.local_ip(&shared.node);
-        let is_apart = |node: &Node| Some((node.id, literal_address(node).filter(|ip| !reaches(own, *ip))?));
+        let own_ip = shared.config.local_ip(&shared.node);
         let mut nodes: Vec<&Node> = change.added().collect();
         // A replica on IPv6 can still connect to a member that moves to IPv4, but not the other way round.
-        if own.is_ipv4() {
+        if own_ip.is_ipv4() {
             nodes.extend(change.moved());
         }
-        nodes
-            .into_iter()
-            .find_map(is_apart)
-            .map_or(Ok(()), |(id, ip)| Err(ChangeRefused::OtherFamily(id, ip)))
+
+        for node in nodes {
+            if let Some(ip) = literal_address(node)
+                && !reaches(own_ip, ip)
+            {
+                return Err(ChangeRefused::OtherFamily(node.id, ip));
+            }
+        }
+        Ok(())
     }
 
     /// Gives a change what it needs to compare the address families of its members.
@@ -152,18 +170,19 @@ impl Replica {
             let body = move || {
                 let found: Vec<IpAddr> = addresses(&node).into_iter().map(real_ip).collect();
                 // Many systems map their own name to a loopback address, which is not what the others find.
-                if !(is_own && found.iter().any(|ip| ip.is_ipv4() && ip.is_loopback())) {
-                    let _ = sender.send((node.host().to_vec(), found));
+                let has_loopback = found.iter().any(|ip| ip.is_ipv4() && ip.is_loopback());
+                if is_own && has_loopback {
+                    return;
                 }
+                let _ = sender.send((node.host().to_vec(), found));
             };
             let thread = std::thread::Builder::new().name("rsl newcomer".to_owned());
-            if let Err(error) = shared.runtime.0.threads.start(thread, body) {
+            if let Err(error) = shared.runtime.resources.threads.start(thread, body) {
                 tracing::warn!(%error, "cannot create a thread to look up a member");
             }
         }
         drop(sender);
-        let found = || receiver.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
-        change.names.0.extend(std::iter::from_fn(found));
+        change.names.0.extend(receive_until(&receiver, until));
     }
 
     /// Queries the old address of each moved member, to detect a replica that still runs there. `probes`
@@ -175,7 +194,7 @@ impl Replica {
     ) -> Result<(), ChangeRefused> {
         let question = Engine::question_for_newcomers(shared.progress.version());
         let asked = change.left_behind().map(|node| (node, question.clone()));
-        change.review_moves(probes, &Replica::ask_all(change, shared, asked.collect()))
+        change.review_moves(probes, &Replica::query_in_parallel(change, shared, asked.collect()))
     }
 
     /// Queries, in parallel, the status of the proposed members whose answers the change needs.
@@ -185,7 +204,11 @@ impl Replica {
             peers.filter(|peer| peer.connected).map(|peer| peer.member).collect()
         });
         let question = Engine::question_for_newcomers(shared.progress.version());
-        Replica::ask_all(change, shared, asked.into_iter().map(|node| (node, question.clone())).collect())
+        Replica::query_in_parallel(
+            change,
+            shared,
+            asked.into_iter().map(|node| (node, question.clone())).collect(),
+        )
     }
 
     /// Tells the members with new directories that they may vote in the next configuration. Returns the
@@ -202,52 +225,64 @@ impl Replica {
         let introductions = receiver.recv_timeout(PROBE_TIMEOUT).unwrap_or_default();
         let known =
             introductions.into_iter().filter_map(|(id, message)| Some((change.members.get(id)?, message)));
-        let answers = Replica::ask_all(change, shared, known.collect());
+        let answers = Replica::query_in_parallel(change, shared, known.collect());
         answers.into_iter().filter(|(_, answer)| answer.is_some()).map(|(member, _)| member).collect()
     }
 
     /// Whether a member answers a status query.
-    pub(crate) fn gets_answer(&self, node: &Node) -> bool {
-        let shared = self.run();
+    pub(crate) fn is_answering(&self, node: &Node) -> bool {
+        let shared = self.current_run();
         let node = shared.resolved.lock().get(&node.id).unwrap_or(node).clone();
         let question = Engine::question_for_newcomers(shared.progress.version());
-        ask_at(node.id, learn_addresses(&node), &question, &shared.tls).is_some()
+        query_status(node.id, learn_addresses(&node), &question, &shared.tls).is_some()
     }
 
     /// Sends each member in `asked` the query that is paired with it, in parallel, and returns the answers.
-    pub(super) fn ask_all(change: &Change, shared: &Shared, asked: Vec<(&Node, Message)>) -> Vec<Probe> {
+    pub(super) fn query_in_parallel(
+        change: &Change,
+        shared: &Shared,
+        asked: Vec<(&Node, Message)>,
+    ) -> Vec<Probe> {
         let until = Instant::now() + PROBE_TIMEOUT;
         let (sender, receiver) = mpsc::channel();
         let members: Vec<MemberId> = asked.iter().map(|(node, _)| node.id).collect();
         for (node, question) in asked {
             // For a member that stays in the set, use the address that the application has already resolved.
-            let resolved = shared.resolved.lock().get(&node.id).filter(|_| change.keeps(node)).cloned();
+            let resolved =
+                if change.keeps(node) { shared.resolved.lock().get(&node.id).cloned() } else { None };
             let node = resolved.unwrap_or_else(|| Node::clone(node));
             let sender = sender.clone();
             let tls = shared.tls.clone();
             let span = shared.span.clone();
+            let own_ip = shared.config.local_ip(&shared.node);
             // The query thread is not joined, because a name look-up has no timeout. The thread may therefore
             // outlive the channel's receiver.
-            let own = shared.config.local_ip(&shared.node);
             let body = move || {
                 // For a host name, query only addresses in this replica's address family (IPv4 or IPv6). An
                 // answer over the other family would not show that consensus packets can reach the member.
-                let is_reached =
-                    |server: &SocketAddrV4| !node.ip.is_unspecified() || reaches(own, real_ip(*server.ip()));
-                let answer = span
-                    .in_scope(|| ask_at(node.id, learn_addresses(&node).filter(is_reached), &question, &tls));
+                let is_reachable = |server: &SocketAddrV4| {
+                    !node.ip.is_unspecified() || reaches(own_ip, real_ip(*server.ip()))
+                };
+                let answer = span.in_scope(|| {
+                    query_status(node.id, learn_addresses(&node).filter(is_reachable), &question, &tls)
+                });
                 let _ = sender.send((node.id, answer));
             };
             let thread = std::thread::Builder::new().name("rsl newcomer".to_owned());
-            if let Err(error) = shared.runtime.0.threads.start(thread, body) {
+            if let Err(error) = shared.runtime.resources.threads.start(thread, body) {
                 tracing::warn!(%error, "cannot create a thread to ask a member");
             }
         }
         drop(sender);
-        let answer = || receiver.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
-        let mut answers: std::collections::BTreeMap<_, _> = std::iter::from_fn(answer).collect();
+
+        let mut answers: BTreeMap<_, _> = receive_until(&receiver, until).collect();
         members.into_iter().map(|member| (member, answers.remove(&member).flatten())).collect()
     }
+}
+
+/// Yields what the channel receives, until it is closed or `deadline` has passed.
+fn receive_until<T>(receiver: &mpsc::Receiver<T>, deadline: Instant) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok())
 }
 
 /// Returns the IP address of `node`, or `None` if only a name look-up can find the address.
@@ -259,7 +294,7 @@ fn literal_address(node: &Node) -> Option<IpAddr> {
     }
 }
 
-fn ask_at(
+fn query_status(
     member: MemberId,
     servers: impl Iterator<Item = SocketAddrV4>,
     question: &Message,

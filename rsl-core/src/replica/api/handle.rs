@@ -19,7 +19,7 @@ use crate::threads::is_loop_thread;
 use crate::types::{Decree, MemberId, MemberSet, Node};
 
 /// The interval at which the legacy Bootstrap checks for success. It always waits for at least one interval.
-const BOOTSTRAP_ROUND: Duration = Duration::from_secs(1);
+const LEGACY_BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A replica. Clones are cheap and refer to the same replica. Dropping the handle does not end the replica:
 /// [`unload`] does, and the replica ends itself when it must be restarted.
@@ -46,14 +46,14 @@ impl Replica {
 
     /// Returns a handle that stays bound to the current `Shared`, even after the replica has restarted in
     /// place.
-    pub(crate) fn of_this_run(&self) -> Replica {
-        Replica { current: Arc::new(ArcSwap::new(self.run())), ..self.clone() }
+    pub(crate) fn bound_to_current_run(&self) -> Replica {
+        Replica { current: Arc::new(ArcSwap::new(self.current_run())), ..self.clone() }
     }
 
     /// Registers this replica with the runtime and its metrics, for as long as a handle of the replica
     /// exists.
     pub(crate) fn register(&self) {
-        self.shared().runtime.0.replicas.add(&self.node, &self.current);
+        self.shared().runtime.resources.replicas.add(&self.node, &self.current);
     }
 
     /// The replica's current shared state. A restart in place replaces it.
@@ -61,8 +61,9 @@ impl Replica {
         self.current.load()
     }
 
-    /// Like `shared`, but the result may be kept for a long time.
-    pub(crate) fn run(&self) -> Arc<Shared> {
+    /// Like `shared`, but the result may be kept for a long time. A run lasts from one start to the next
+    /// stop.
+    pub(crate) fn current_run(&self) -> Arc<Shared> {
         self.current.load_full()
     }
 
@@ -124,7 +125,7 @@ impl Replica {
     ) -> Result<(), Refused> {
         let payload = request.into();
         self.shared().reads.check_len(payload.len())?;
-        self.ask_for_read(ReadCompletion::Callback { payload, cookie }, timeout)
+        self.submit_consistent_read(ReadCompletion::Callback { payload, cookie }, timeout)
     }
 
     /// Calls `done` once the local state contains every write that was acknowledged before this call. If
@@ -140,34 +141,40 @@ impl Replica {
         done: impl FnOnce(Result<(), Refused>) + Send + 'static,
     ) -> Result<(), Refused> {
         if !self.shared().is_starting() {
-            return self.ask_for_read(ReadCompletion::Call(Box::new(done)), timeout);
+            return self.submit_consistent_read(ReadCompletion::Call(Box::new(done)), timeout);
         }
+
         // The reader threads normally enforce the timeout, but they do not run while the state is being
         // restored. Use a timer instead. `done` is called once, when the reply arrives or the timer fires.
         let done = Arc::new(Mutex::new(Some(done)));
-        let end = move |result| {
+        let call_done_once = move |result| {
             let done = done.lock().take();
             if let Some(done) = done {
                 done(result);
             }
         };
-        let late = end.clone();
+        let on_timeout = call_done_once.clone();
         let until = deadline(timeout);
-        // Dropping a timer cancels it, so `answer` keeps it alive. It starts only if the read is accepted.
+
+        // Dropping a timer cancels it, so `on_answer` keeps it alive. It starts only if the read is accepted.
         let timer = Arc::new(OnceLock::new());
-        let kept = Arc::clone(&timer);
-        let answer = move |result| {
-            drop(kept);
-            end(result);
+        let timer_of_read = Arc::clone(&timer);
+        let on_answer = move |result| {
+            drop(timer_of_read);
+            call_done_once(result);
         };
-        self.ask_for_read(ReadCompletion::Call(Box::new(answer)), timeout)?;
-        timer.get_or_init(|| Timer::start(until, move || late(Err(Refused::FastReadStale))));
+        self.submit_consistent_read(ReadCompletion::Call(Box::new(on_answer)), timeout)?;
+        timer.get_or_init(|| Timer::start(until, move || on_timeout(Err(Refused::FastReadStale))));
         Ok(())
     }
 
-    pub(crate) fn ask_for_read(&self, answer: ReadCompletion, timeout: Duration) -> Result<(), Refused> {
+    pub(crate) fn submit_consistent_read(
+        &self,
+        answer: ReadCompletion,
+        timeout: Duration,
+    ) -> Result<(), Refused> {
         let shared = self.shared();
-        if !shared.takes_reads() {
+        if !shared.accepts_reads() {
             return Err(Refused::ShuttingDown);
         }
         let read = shared.reads.submit_consistent(answer, timeout)?;
@@ -213,22 +220,23 @@ impl Replica {
             // call.
             return Err(Refused::AlreadyBootstrapped);
         }
+
         crate::settings::forms::warn_about(&members.nodes);
         let members = Arc::new(without_stand_ins(members));
-        let timeout = timeout.max(BOOTSTRAP_ROUND);
+        let timeout = timeout.max(LEGACY_BOOTSTRAP_INTERVAL);
         let (done, result) = mpsc::channel();
         self.shared().mailbox.post(LoopMessage::Bootstrap { members, timeout, done });
         // The event loop handles no timeouts while it is paused, so this wait needs its own timeout.
         result
-            .recv_timeout(timeout.saturating_add(BOOTSTRAP_ROUND))
+            .recv_timeout(timeout.saturating_add(LEGACY_BOOTSTRAP_INTERVAL))
             .unwrap_or(Err(Refused::BootstrapFailed))?;
+
         // Wait until the application has been notified of its role. Services expect the primary to accept
         // requests as soon as `bootstrap` returns.
-        let shared = self.current.load_full();
+        let shared = self.current_run();
+        let knows_role = || shared.order.lock().is_told(shared.progress.role() == Role::Primary);
         let begun = Instant::now();
-        while !shared.order.lock().is_told(shared.progress.role() == Role::Primary)
-            && begun.elapsed() < BOOTSTRAP_ROUND
-        {
+        while !knows_role() && begun.elapsed() < LEGACY_BOOTSTRAP_INTERVAL {
             std::thread::sleep(Duration::from_millis(1));
         }
         Ok(())
@@ -241,7 +249,7 @@ impl Replica {
     /// `ShuttingDown`, also when no thread can be created. If the call is made while the replica starts, and
     /// that start fails, no callback follows.
     pub fn copy_state_from_replica(&self, cookie: Cookie) -> Result<(), Refused> {
-        let shared = self.current.load_full();
+        let shared = self.current_run();
         if shared.request_queue.is_draining() || shared.mailbox.is_closed() {
             return Err(Refused::ShuttingDown);
         }
@@ -249,8 +257,9 @@ impl Replica {
             shared.mailbox.post(LoopMessage::CopyState { cookie, caller: None });
             return Ok(());
         }
-        let copy = self.ask(|caller| LoopMessage::CopyState { cookie, caller: Some(caller) });
-        copy.ok_or(Refused::ShuttingDown)?().map_err(|_| Refused::ShuttingDown)
+        let start_copy = self.ask(|caller| LoopMessage::CopyState { cookie, caller: Some(caller) });
+        let start_copy = start_copy.ok_or(Refused::ShuttingDown)?;
+        start_copy().map_err(|_| Refused::ShuttingDown)
     }
 
     /// Asks the replica to start one election [API-85]. If the replica cannot do so yet, because it is busy
@@ -324,12 +333,12 @@ impl Replica {
     /// Sends the loop a request, and waits for the answer. Returns `None` if the loop has ended, or if the
     /// caller is itself a loop thread, as it can be in a handler of the diagnostic log. Calling this from a
     /// callback is safe, because the loop never waits for a callback.
-    pub(crate) fn ask<T>(&self, note: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
+    pub(crate) fn ask<T>(&self, message: impl FnOnce(mpsc::Sender<T>) -> LoopMessage) -> Option<T> {
         if is_loop_thread() {
             return None;
         }
         let (sender, receiver) = mpsc::channel();
-        self.shared().mailbox.post(note(sender));
+        self.shared().mailbox.post(message(sender));
         receiver.recv().ok()
     }
 
@@ -361,7 +370,7 @@ impl Replica {
             return self.begin_unload();
         }
         loop {
-            let shared = self.current.load_full();
+            let shared = self.current_run();
             if !shared.can_stop() {
                 return;
             }
@@ -399,7 +408,7 @@ impl Replica {
             return None;
         }
         loop {
-            if let Some(reason) = self.current.load_full().wait_for_end() {
+            if let Some(reason) = self.current_run().wait_for_end() {
                 return Some(reason);
             }
         }
@@ -413,8 +422,9 @@ impl Replica {
     }
 
     fn watch(&self, mut watcher: Watcher) {
-        while let Some(again) = self.current.load_full().watch(watcher) {
-            watcher = again;
+        // A run that a restart in place has replaced gives the watcher back.
+        while let Some(returned) = self.current_run().watch(watcher) {
+            watcher = returned;
         }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) trait ReplicaHost: Host + Send + Sync {
 
     /// Called when the replica's role, or the member that it considers primary, has changed. This runs on the
     /// loop's thread, and must not block.
-    fn leader_may_differ(&self) {}
+    fn leader_may_have_changed(&self) {}
 
     /// Whether the service may be waiting for the next decree to be applied. With callbacks the library
     /// cannot know that it is not.
@@ -33,7 +33,7 @@ pub(crate) trait ReplicaHost: Host + Send + Sync {
     /// Aborts a forwarded request on the loop's thread, so that the request can time out even while a
     /// checkpoint is being saved or loaded. This method must not block. If it returns `false`,
     /// [`Notification::Abort`] is delivered later, in the usual order.
-    fn abort_at_once(&self, _why: Refused, _cookie: Cookie) -> bool {
+    fn try_abort_on_loop(&self, _why: Refused, _cookie: Cookie) -> bool {
         false
     }
 

@@ -17,13 +17,13 @@ use crate::types::Node;
 /// How long a call of `resolve_node` waits for a host name look-up that it has started.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 /// A look-up result becomes stale if it is not collected within this time.
-const FRESH: Duration = Duration::from_secs(5);
+const MAX_RESULT_AGE: Duration = Duration::from_secs(5);
 
 /// A host name look-up is discarded if nobody has asked for its result for this long. By then, the peer in
 /// question has either left the set or has a working address.
-const UNWANTED: Duration = Duration::from_secs(60);
+const ABANDON_AFTER: Duration = Duration::from_secs(60);
 
-type Found = Result<Vec<IpAddr>, String>;
+type LookUpResult = Result<Vec<IpAddr>, String>;
 
 thread_local! {
     /// The look-up state of the replica that is currently calling `resolve_node` on this thread. The value is
@@ -31,11 +31,14 @@ thread_local! {
     static CURRENT: RefCell<std::mem::ManuallyDrop<Option<Box<LookUps>>>> = const { RefCell::new(std::mem::ManuallyDrop::new(None)) };
 }
 
+/// The result of a look-up and the time at which it ended, or a timeout if it is still running.
+type Polled = Result<(LookUpResult, Instant), RecvTimeoutError>;
+
 /// A host name look-up that has started, and whose result has not been collected yet.
 #[derive(Debug)]
 struct Running {
     /// Receives the result, and the time at which the look-up ended.
-    result: Receiver<(Found, Instant)>,
+    result: Receiver<(LookUpResult, Instant)>,
     asked_at: Instant,
 }
 
@@ -45,27 +48,27 @@ pub(crate) struct LookUps {
     threads: Arc<Threads>,
     /// The address that the replica listens on. Peers recognize the replica by this address, so outgoing
     /// connections use the same address family.
-    own: IpAddr,
+    own_ip: IpAddr,
     running: BTreeMap<String, Running>,
     #[cfg(test)]
     pretended: BTreeMap<String, Vec<IpAddr>>,
     /// The addresses that the most recent host name look-up found.
-    last: Vec<Ipv4Addr>,
+    last_addresses: Vec<Ipv4Addr>,
     /// The error message of the last look-up, if it found no address.
     pub(crate) failure: Option<String>,
 }
 
 impl LookUps {
-    pub(crate) fn new(threads: &Arc<Threads>, own: IpAddr) -> Box<LookUps> {
+    pub(crate) fn new(threads: &Arc<Threads>, own_ip: IpAddr) -> Box<LookUps> {
         let threads = Arc::clone(threads);
         let running = BTreeMap::new();
         Box::new(LookUps {
             threads,
-            own,
+            own_ip,
             running,
             #[cfg(test)]
             pretended: BTreeMap::new(),
-            last: Vec::new(),
+            last_addresses: Vec::new(),
             failure: None,
         })
     }
@@ -76,46 +79,46 @@ impl LookUps {
         self.pretended.insert(host.to_owned(), addresses.iter().map(|ip| IpAddr::V4(*ip)).collect());
     }
 
-    /// Moves the `LookUps` from `place` into the thread-local `CURRENT`, runs `call`, and moves the `LookUps`
+    /// Moves the `LookUps` from `slot` into the thread-local `CURRENT`, runs `call`, and moves the `LookUps`
     /// back.
-    pub(crate) fn during<T>(place: &mut Option<Box<LookUps>>, call: impl FnOnce() -> T) -> T {
-        struct Lent<'a>(&'a mut Option<Box<LookUps>>);
-        impl Drop for Lent<'_> {
+    pub(crate) fn during<T>(slot: &mut Option<Box<LookUps>>, call: impl FnOnce() -> T) -> T {
+        struct SwapBack<'a>(&'a mut Option<Box<LookUps>>);
+        impl Drop for SwapBack<'_> {
             fn drop(&mut self) {
                 CURRENT.with_borrow_mut(|current| std::mem::swap(&mut **current, self.0));
             }
         }
-        CURRENT.with_borrow_mut(|current| std::mem::swap(&mut **current, place));
-        let _lent = Lent(place);
+        CURRENT.with_borrow_mut(|current| std::mem::swap(&mut **current, slot));
+        let _swap_back = SwapBack(slot);
         call()
     }
 
     /// Takes all addresses from the last look-up on this thread. This is needed because `resolve_node`
     /// returns only one address.
     pub(crate) fn take_last() -> Vec<Ipv4Addr> {
-        let take = |current: &mut Box<LookUps>| std::mem::take(&mut current.last);
+        let take = |current: &mut Box<LookUps>| std::mem::take(&mut current.last_addresses);
         CURRENT.with_borrow_mut(|current| current.as_mut().map(take)).unwrap_or_default()
     }
 
     fn addresses(&mut self, host: &str) -> Vec<Ipv4Addr> {
-        let own = self.own;
+        let own_ip = self.own_ip;
         let usable = self.find(host).and_then(|all| {
-            let usable: Vec<IpAddr> = all.iter().copied().filter(|ip| reaches(own, *ip)).collect();
+            let usable: Vec<IpAddr> = all.iter().copied().filter(|ip| reaches(own_ip, *ip)).collect();
             match all.first() {
                 Some(other) if usable.is_empty() => Err(format!(
-                    "it has only addresses such as {other}, and this replica listens on {own}; for IPv4 and IPv6, set listen to ::"
+                    "it has only addresses such as {other}, and this replica listens on {own_ip}; for IPv4 and IPv6, set listen to ::"
                 )),
                 _ => Ok(usable),
             }
         });
         self.failure = usable.as_ref().err().cloned();
-        self.last = internal(usable.unwrap_or_default());
-        self.last.clone()
+        self.last_addresses = as_ipv4_stand_ins(usable.unwrap_or_default());
+        self.last_addresses.clone()
     }
 
     /// Collects the result of an earlier look-up of `host`. Starts a new one if there is none, or it is
     /// stale.
-    fn find(&mut self, host: &str) -> Found {
+    fn find(&mut self, host: &str) -> LookUpResult {
         if let Ok(ip) = host.parse() {
             return Ok(vec![ip]);
         }
@@ -123,29 +126,33 @@ impl LookUps {
         if let Some(pretended) = self.pretended.get(host) {
             return Ok(pretended.clone());
         }
+
         let earlier = self.poll(host, Instant::now());
         let result = match earlier {
-            Some(Ok((_, at))) if at.elapsed() >= FRESH => self.start(host)?,
+            Some(Ok((_, ended_at))) if ended_at.elapsed() >= MAX_RESULT_AGE => self.start(host)?,
             Some(result) => result,
             None => self.start(host)?,
         };
         if result != Err(RecvTimeoutError::Timeout) {
             self.running.remove(host);
         }
-        result.map_or_else(|_| Err("the name server has not answered yet".to_owned()), |(found, _)| found)
+        match result {
+            Ok((found, _)) => found,
+            Err(_) => Err("the name server has not answered yet".to_owned()),
+        }
     }
 
     /// Polls the pending look-up of `host` without blocking. Returns `None` if no look-up of `host` is
     /// pending.
-    fn poll(&mut self, host: &str, now: Instant) -> Option<Result<(Found, Instant), RecvTimeoutError>> {
-        self.running.retain(|_, running| now.duration_since(running.asked_at) < UNWANTED);
+    fn poll(&mut self, host: &str, now: Instant) -> Option<Polled> {
+        self.running.retain(|_, running| now.duration_since(running.asked_at) < ABANDON_AFTER);
         let running = self.running.get_mut(host)?;
         running.asked_at = now;
         Some(running.result.recv_timeout(Duration::ZERO))
     }
 
-    /// Starts a look-up, and waits briefly for its result. The outer error means that there is no thread.
-    fn start(&mut self, host: &str) -> Result<Result<(Found, Instant), RecvTimeoutError>, String> {
+    /// Starts a look-up, and waits briefly for its result. Fails if no thread can be created.
+    fn start(&mut self, host: &str) -> Result<Polled, String> {
         let (sender, receiver) = mpsc::channel();
         let name = host.to_owned();
         // A failed send is ignored, because the replica may end before the look-up does.
@@ -158,13 +165,15 @@ impl LookUps {
     }
 }
 
-/// Whether a replica that listens on `own` can exchange packets with `other`, given their address families.
-pub(super) const fn reaches(own: IpAddr, other: IpAddr) -> bool {
-    other.is_ipv6() == own.is_ipv6() || (own.is_ipv6() && own.is_unspecified())
+/// Whether a replica that listens on `own_ip` can exchange packets with `other`, given their address
+/// families.
+pub(super) const fn reaches(own_ip: IpAddr, other: IpAddr) -> bool {
+    let listens_on_both_families = own_ip.is_ipv6() && own_ip.is_unspecified();
+    other.is_ipv6() == own_ip.is_ipv6() || listens_on_both_families
 }
 
 /// Looks up the addresses of a host name, and sorts IPv4 before IPv6.
-fn look_up(host: &str) -> Found {
+fn look_up(host: &str) -> LookUpResult {
     let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string())?;
     let mut found: Vec<IpAddr> = found.map(|address| address.ip()).collect();
     found.sort_by_key(IpAddr::is_ipv6);
@@ -176,10 +185,10 @@ fn look_up(host: &str) -> Found {
 pub(crate) fn addresses(node: &Node) -> Vec<Ipv4Addr> {
     let Ok(host) = std::str::from_utf8(node.host()) else { return Vec::new() };
     let found = CURRENT.with_borrow_mut(|current| current.as_mut().map(|current| current.addresses(host)));
-    found.unwrap_or_else(|| internal(look_up(host).unwrap_or_default()))
+    found.unwrap_or_else(|| as_ipv4_stand_ins(look_up(host).unwrap_or_default()))
 }
 
-fn internal(found: Vec<IpAddr>) -> Vec<Ipv4Addr> {
+fn as_ipv4_stand_ins(found: Vec<IpAddr>) -> Vec<Ipv4Addr> {
     found.into_iter().filter(|ip| !ip.is_unspecified()).map(stand_in).collect()
 }
 
@@ -198,7 +207,7 @@ mod tests {
         });
         for halves in 1..=4 {
             assert_eq!(
-                look_ups.poll("present", start + UNWANTED / 2 * halves),
+                look_ups.poll("present", start + ABANDON_AFTER / 2 * halves),
                 Some(Err(RecvTimeoutError::Timeout))
             );
         }

@@ -57,7 +57,7 @@ pub struct CookieSink {
     cookie: Vec<u8>,
     limit: Option<u64>,
     /// The length of the cookie that was last passed to `set`, if that cookie was refused as too long.
-    refused: Option<usize>,
+    refused_len: Option<usize>,
 }
 
 impl CookieSink {
@@ -65,11 +65,12 @@ impl CookieSink {
     pub fn set(&mut self, cookie: &[u8]) {
         self.cookie.clear();
         let too_long = self.limit.is_some_and(|limit| cookie.len() as u64 > limit);
-        self.refused =
-            (too_long || self.cookie.try_reserve_exact(cookie.len()).is_err()).then_some(cookie.len());
-        if self.refused.is_none() {
-            self.cookie.extend_from_slice(cookie);
+        if too_long || self.cookie.try_reserve_exact(cookie.len()).is_err() {
+            self.refused_len = Some(cookie.len());
+            return;
         }
+        self.refused_len = None;
+        self.cookie.extend_from_slice(cookie);
     }
 
     pub(crate) fn with_limit(limit: u64) -> CookieSink {
@@ -78,7 +79,7 @@ impl CookieSink {
 
     /// Returns the cookie. If the cookie was too long, returns its length as the error.
     pub(crate) fn into_bytes(self) -> Result<Vec<u8>, usize> {
-        self.refused.map_or(Ok(self.cookie), Err)
+        self.refused_len.map_or(Ok(self.cookie), Err)
     }
 }
 
@@ -272,7 +273,9 @@ pub fn default_resolve(node: &mut Node) -> bool {
     if !node.ip.is_unspecified() {
         return true;
     }
-    addresses(node).first().map(|ip| node.ip = *ip).is_some()
+    let Some(&first) = addresses(node).first() else { return false };
+    node.ip = first;
+    true
 }
 
 #[cfg(test)]

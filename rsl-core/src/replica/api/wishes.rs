@@ -17,7 +17,7 @@ impl Replica {
     /// When the change is invalid. Also when an added or moved member does not answer with the expected id,
     /// or would be unable to read the logs.
     pub(crate) fn wish(&self, mut wish: Wish) -> Result<(), ChangeRefused> {
-        let shared = self.run();
+        let shared = self.current_run();
         let _span = shared.span.enter();
         // Remove the IPv4 stand-ins for IPv6 addresses, which are valid only in this process.
         let portable = |nodes| without_stand_ins(MemberSet { nodes, ..MemberSet::default() }).nodes;
@@ -26,6 +26,7 @@ impl Replica {
             Edit::Set(nodes) => *nodes = portable(std::mem::take(nodes)),
             _ => {}
         }
+
         let questions = self.ask(|done| LoopMessage::Questions(wish.edit.clone(), wish.is_forced, done));
         let mut change = questions.ok_or(Refused::ShuttingDown)??;
         if let Edit::Set(nodes) = &wish.edit {
@@ -34,13 +35,15 @@ impl Replica {
         if !wish.is_forced {
             Replica::check_own_family(&change, &shared)?;
         }
+
         let question = Engine::question_for_newcomers(shared.progress.version());
         Replica::look_up_names(&mut change, &shared);
         let asked = change.to_ask_for_wish(&shared).into_iter().map(|node| (node, question.clone()));
-        let probes = Replica::ask_all(&change, &shared, asked.collect());
+        let probes = Replica::query_in_parallel(&change, &shared, asked.collect());
         wish.newcomers = change.review_newcomers(&shared, probes.clone(), |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
         })?;
+
         // Check the old addresses last. The error message of this check assumes that the moved member already
         // runs at its new address with its own directory, which the previous check verifies.
         Replica::check_old_addresses(&change, &shared, &probes)?;

@@ -8,7 +8,7 @@ use crate::engine::{Answer, Event, Question, QuestionId, Status, StopReason};
 use crate::node::{ExecutionOrder, Notification};
 use crate::replica::api::{CookieSink, ReplicaHost, StateMachine};
 use crate::replica::catch_up::{Copier, StateCopy};
-use crate::replica::commit::LAST_WRITE;
+use crate::replica::commit::LAST_WRITE_TIMEOUT;
 use crate::replica::peers::Resolver;
 use crate::replica::shared::{Ending, Refused, Shared};
 use crate::runtime::ThreadGroup;
@@ -35,7 +35,7 @@ pub(crate) enum CallbackTask {
     Start(StateCopy),
     /// Finish stopping the replica, now that the loop has exited. If `unloader` is set, hand this work to the
     /// caller of `unload`.
-    Finish { reason: StopReason, last: Option<Box<Status>>, unloader: Option<Sender<Ending>> },
+    Finish { reason: StopReason, last_status: Option<Box<Status>>, unloader: Option<Sender<Ending>> },
 }
 
 /// Submits tasks to the callback thread.
@@ -60,15 +60,14 @@ impl CallbackTasks {
         &self,
         shared: &Shared,
         reason: StopReason,
-        last: Option<Box<Status>>,
+        last_status: Option<Box<Status>>,
         unloader: Option<Sender<Ending>>,
     ) {
         shared.mailbox.close();
         shared.execution.change(ExecutionOrder::engine_gone);
-        if let Some(CallbackTask::Finish { reason, last, .. }) =
-            self.send(CallbackTask::Finish { reason, last, unloader })
-        {
-            shared.end(reason, last);
+        let undelivered = self.send(CallbackTask::Finish { reason, last_status, unloader });
+        if let Some(CallbackTask::Finish { reason, last_status, .. }) = undelivered {
+            shared.end(reason, last_status);
         }
     }
 }
@@ -81,11 +80,11 @@ pub(crate) struct ThreadGroups {
     /// The threads that run fast reads.
     pub(crate) readers: ThreadGroup,
     /// The resolver thread.
-    pub(crate) resolver: ThreadGroup,
+    pub(crate) resolver_thread: ThreadGroup,
     /// The `Resolver` that the resolver thread runs.
-    pub(crate) resolving: Arc<Resolver>,
+    pub(crate) resolver: Arc<Resolver>,
     /// The loop's threads and the threads that the loop started.
-    pub(crate) native: ThreadGroup,
+    pub(crate) internal: ThreadGroup,
     /// The callback thread.
     pub(crate) callbacks: ThreadGroup,
 }
@@ -96,7 +95,7 @@ pub(crate) trait Reload: Send {
     fn wants(&self, reason: &StopReason) -> bool;
 
     /// Starts the replica again, after it has stopped completely. `load_state` runs on this thread.
-    fn run(&self, last: &Shared, reason: &StopReason);
+    fn run(&self, previous_run: &Shared, reason: &StopReason);
 }
 
 /// The callback thread.
@@ -109,42 +108,42 @@ pub(crate) struct CallbackThread {
     pub(crate) reload: Box<dyn Reload>,
     /// The number of the last notification that must be delivered before the next task runs, or 0 if there is
     /// none.
-    pub(crate) notifying: u64,
+    pub(crate) notify_through: u64,
 }
 
 impl CallbackThread {
-    /// Performs tasks, and returns true when the replica has ended. If `waits` is false, returns false as
-    /// soon as no task is ready.
-    pub(crate) fn run_in(slot: &mut Option<CallbackThread>, waits: bool) -> bool {
+    /// Performs tasks, and returns true when the replica has ended. On a shared worker, returns false as soon
+    /// as no task is ready. Ending the replica consumes the `CallbackThread`, which leaves `slot` empty.
+    pub(crate) fn run_tasks(slot: &mut Option<CallbackThread>, has_own_thread: bool) -> bool {
         while let Some(thread) = slot {
-            if !thread.notify() {
+            if !thread.deliver_notifications() {
                 return false;
             }
             let task = match thread.tasks.try_recv() {
-                Err(TryRecvError::Empty) if waits => thread.tasks.recv().ok(),
+                Err(TryRecvError::Empty) if has_own_thread => thread.tasks.recv().ok(),
                 Err(TryRecvError::Empty) => return false,
                 task => task.ok(),
             };
             match task {
                 // The channel is closed, which means that the replica has failed to start.
                 None => break,
-                Some(CallbackTask::Ask { question, ask, from }) => thread.survive(|| {
+                Some(CallbackTask::Ask { question, ask, from }) => thread.catching_panic(|| {
                     let answer =
                         ask_application(&thread.shared, thread.machine.state_machine(), &ask, from.as_ref());
                     thread.shared.mailbox.event(Event::Answered { question, answer });
                 }),
-                Some(CallbackTask::Notify(last)) => thread.notifying = last,
-                Some(CallbackTask::Resolve) => thread.survive(|| {
+                Some(CallbackTask::Notify(last)) => thread.notify_through = last,
+                Some(CallbackTask::Resolve) => thread.catching_panic(|| {
                     let _inside = thread.shared.callbacks.unlocked();
                     thread
                         .groups
-                        .resolving
-                        .resolve_due(thread.machine.state_machine(), &thread.shared.mailbox);
+                        .resolver
+                        .resolve_pending(thread.machine.state_machine(), &thread.shared.mailbox);
                 }),
-                Some(CallbackTask::Start(copy)) => thread.survive(|| copy.start_or_report()),
-                Some(CallbackTask::Finish { reason, last, unloader }) => {
+                Some(CallbackTask::Start(copy)) => thread.catching_panic(|| copy.start_or_report()),
+                Some(CallbackTask::Finish { reason, last_status, unloader }) => {
                     let Some(thread) = slot.take() else { break };
-                    thread.end(reason, last, unloader, waits);
+                    thread.end(reason, last_status, unloader, has_own_thread);
                 }
             }
         }
@@ -152,7 +151,7 @@ impl CallbackThread {
     }
 
     /// Calls the application and catches a panic, because this thread is still needed to end the replica.
-    fn survive(&self, call: impl FnOnce()) {
+    fn catching_panic(&self, call: impl FnOnce()) {
         if let Err(text) = catch_panic("rsl callbacks", call) {
             self.shared.stop(StopReason::Panicked(text));
         }
@@ -160,13 +159,17 @@ impl CallbackThread {
 
     /// Delivers the notifications that must precede the next task, and returns whether all have been
     /// delivered. On a shared worker thread, returns false instead of waiting for them to become due.
-    fn notify(&mut self) -> bool {
-        let executor = self.shared.executor(&*self.machine);
-        let tell = |due| self.survive(|| executor.deliver(due));
-        if self.notifying > 0 && self.shared.execution.deliver(self.notifying, tell) {
-            self.notifying = 0;
+    fn deliver_notifications(&mut self) -> bool {
+        if self.notify_through == 0 {
+            return true;
         }
-        self.notifying == 0
+        let executor = self.shared.executor(&*self.machine);
+        let deliver = |notifications| self.catching_panic(|| executor.deliver(notifications));
+        let are_delivered = self.shared.execution.deliver(self.notify_through, deliver);
+        if are_delivered {
+            self.notify_through = 0;
+        }
+        are_delivered
     }
 
     /// Runs the final callbacks, or hands them to the caller of `unload` if there is one. On a shared worker,
@@ -175,25 +178,29 @@ impl CallbackThread {
     fn end(
         self,
         reason: StopReason,
-        last: Option<Box<Status>>,
+        last_status: Option<Box<Status>>,
         unloader: Option<Sender<Ending>>,
-        is_thread: bool,
+        has_own_thread: bool,
     ) {
         let shared = Arc::clone(&self.shared);
         let callbacks = self.groups.callbacks.clone();
-        let endings = Arc::clone(&shared.runtime.0.endings);
+        let endings = Arc::clone(&shared.runtime.resources.endings);
         let finish = move || {
-            if let Err(text) = catch_panic("rsl ending", || self.make_last_callbacks(reason, last)) {
+            if let Err(text) = catch_panic("rsl ending", || self.run_final_callbacks(reason, last_status)) {
                 shared.end(StopReason::Panicked(text), None);
             }
         };
-        let ending = Ending { callbacks, finish: Box::new(finish) };
-        let left = match unloader {
-            Some(unloader) => unloader.send(ending).err().map(|SendError(ending)| ending),
-            None => Some(ending),
-        };
-        let Some(Ending { finish, .. }) = left else { return };
-        if is_thread {
+        let mut ending = Ending { callbacks, finish: Box::new(finish) };
+
+        if let Some(unloader) = unloader {
+            match unloader.send(ending) {
+                Ok(()) => return,
+                // The caller of `unload` has stopped waiting.
+                Err(SendError(unsent)) => ending = unsent,
+            }
+        }
+        let Ending { finish, .. } = ending;
+        if has_own_thread {
             finish();
         } else if let Err(error) = endings.run(finish) {
             tracing::error!(%error, "cannot create a thread to end a replica");
@@ -202,45 +209,50 @@ impl CallbackThread {
 
     /// Ends the replica in the order of [PROTO-168] and [PROTO-170]: executes the remaining chosen decrees,
     /// aborts requests, aborts fast reads, and calls ShutDown. No callback follows [HARD-348].
-    fn make_last_callbacks(self, reason: StopReason, last: Option<Box<Status>>) {
+    fn run_final_callbacks(self, reason: StopReason, last_status: Option<Box<Status>>) {
         let CallbackThread { shared, machine, groups, copier, reload, .. } = self;
         copier.end();
         shared.execution.change(ExecutionOrder::stop);
         groups.execution.join();
+
         // Do not wait for a hanging disk, because the application must still be notified of the shutdown.
         // Threads that are blocked on the disk keep the directory locked.
-        let hangs = || shared.progress.writing_for(shared.clock.now()) >= LAST_WRITE;
-        if !hangs() {
+        let disk_hangs = || shared.progress.writing_for(shared.clock.now()) >= LAST_WRITE_TIMEOUT;
+        if !disk_hangs() {
             shared.close_notes();
         }
-        let left = shared.order.lock().take_last(&shared);
-        shared.executor(&*machine).deliver(left);
+        let remaining = shared.order.lock().take_last(&shared);
+        shared.executor(&*machine).deliver(remaining);
         // Dropping the copier releases the directory, which may be opened again as soon as the replica has
         // ended.
         drop(copier);
+
         shared.reads.close();
         groups.readers.join();
-        groups.resolving.stop();
-        groups.resolver.join();
+        groups.resolver.stop();
+        groups.resolver_thread.join();
         let inside = shared.callbacks.unlocked();
         for cookie in shared.reads.drain() {
             machine.notify(Notification::Abort(cookie, Refused::ShuttingDown));
         }
-        if !shared.is_unload_wanted() && shared.failure().is_none() && reload.wants(&reason) {
+
+        let may_restart = !shared.is_unload_wanted() && shared.failure().is_none();
+        if may_restart && reload.wants(&reason) {
             // A restart in place does not call ShutDown, because no callback of this replica may follow
             // ShutDown [DEC-13].
             if shared.request_queue.is_open() {
                 shared.request_queue.ended();
                 machine.notify(Notification::Status(false));
             }
-            groups.native.join();
+            groups.internal.join();
             return reload.run(&shared, &reason);
         }
+
         machine.shut_down();
         drop(inside);
         shared.request_queue.ended();
-        groups.native.join_unless(hangs);
-        shared.end(reason, last);
+        groups.internal.join_unless(disk_hangs);
+        shared.end(reason, last_status);
     }
 }
 

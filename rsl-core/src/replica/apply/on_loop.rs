@@ -11,7 +11,7 @@ use crate::threads::{beside_loop, catch_panic};
 
 /// The longest time that the loop's thread spends executing decrees. The execution thread then takes over the
 /// remaining decrees.
-const LONGEST: Duration = Duration::from_millis(1);
+const MAX_TIME_ON_LOOP: Duration = Duration::from_millis(1);
 
 /// Executes pending decrees on the loop's thread, as far as the `ExecutionOrder` allows. Wakes the execution
 /// thread if work remains.
@@ -20,7 +20,7 @@ pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files:
     let begun = shared.clock.now();
     let mut order = shared.order.lock();
     let mut now = begun;
-    while now.since(begun) < LONGEST
+    while now.since(begun) < MAX_TIME_ON_LOOP
         && let Some(step) = order.lend(shared)
     {
         drop(order);
@@ -28,17 +28,20 @@ pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files:
         let mut performed = Performed::Done;
         let perform = || performed = executor.perform(step, files, started);
         let panic = beside_loop(|| catch_panic("rsl execute", perform)).err();
+
         now = shared.clock.now();
-        if let Performed::Executed(requests, since) = performed {
-            shared.counters.executed(requests, started.since(since), now.since(started));
+        if let Performed::Executed(requests, committed_at) = performed {
+            shared.counters.executed(requests, started.since(committed_at), now.since(started));
         }
-        let is_whole = panic.is_none();
+
+        let is_complete = panic.is_none();
         if let Some(text) = panic {
             shared.stop(StopReason::Panicked(text));
         }
         order = shared.order.lock();
-        order.take_back(is_whole);
+        order.take_back(is_complete);
     }
+
     let has_work = order.has_work(shared);
     drop(order);
     if has_work {

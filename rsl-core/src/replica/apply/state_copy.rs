@@ -31,35 +31,41 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
     let fetch = |source: SocketAddrV4, watch: &Watch| {
         let request = shared.executor(machine).state_request(timeouts.receive, watch);
         let open = |request: &Request| admin::open_copy(Way::Port(source, &shared.tls), request, timeouts);
-        let stream = Resuming {
+        let stream = ResumingReader {
             stream: open(&request)?,
             open: &open,
             begun: Instant::now(),
             received: 0,
-            opened_at: 0,
+            received_before_connection: 0,
         };
         shared.executor(machine).receive_state(&mut watch.reader(stream), watch, files)
     };
+
     thread::scope(|scope| {
         let mut copying = Copying::new(scope, timeouts.receive, &fetch);
-        let mut limit = LogLimit::default();
+        let mut log_limit = LogLimit::default();
         while executor.wants_state() {
-            match copying.poll(|| sources(shared, executor, &mut limit)) {
-                Some((_, Ok((mut copy, position)))) => {
-                    // The copy may be ahead of the local log, and then waits for it.
-                    let arrived = shared.clock.now();
-                    while executor.wants_state() {
-                        match position.next_step(shared, shared.clock.now().since(arrived)) {
-                            CopyStep::Load => return executor.load_state(&mut copy, position),
-                            CopyStep::Wait => thread::sleep(LOG_POLL_INTERVAL),
-                            CopyStep::Discard => break,
-                        }
+            let Some((source, result)) = copying.poll(|| sources(shared, executor, &mut log_limit)) else {
+                continue;
+            };
+            let (mut copy, position) = match result {
+                Ok(copied) => copied,
+                Err(error) => {
+                    if log_limit.allows(shared.clock.now(), Some(source)).is_some() {
+                        tracing::warn!(from = %real(source), %error, "the state cannot be copied from this member");
                     }
+                    continue;
                 }
-                Some((source, Err(error))) if limit.allows(shared.clock.now(), Some(source)).is_some() => {
-                    tracing::warn!(from = %real(source), %error, "the state cannot be copied from this member");
+            };
+
+            // The copy may be ahead of the local log, and then waits for it.
+            let arrived = shared.clock.now();
+            while executor.wants_state() {
+                match position.next_step(shared, shared.clock.now().since(arrived)) {
+                    CopyStep::Load => return executor.load_state(&mut copy, position),
+                    CopyStep::Wait => thread::sleep(LOG_POLL_INTERVAL),
+                    CopyStep::Discard => break,
                 }
-                Some(_) | None => {}
             }
         }
     });
@@ -67,16 +73,24 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
 
 /// Reads a state from another member, and resumes on a new connection if the current connection ends too
 /// early [XFER-55].
-struct Resuming<'a> {
+struct ResumingReader<'a> {
     stream: Box<dyn Read>,
     open: &'a dyn Fn(&Request) -> io::Result<Box<dyn Read>>,
     begun: Instant,
-    /// The number of bytes received so far. `opened_at` is its value when the current connection was opened.
+    /// The number of bytes received so far.
     received: u64,
-    opened_at: u64,
+    received_before_connection: u64,
 }
 
-impl Read for Resuming<'_> {
+impl ResumingReader<'_> {
+    /// Whether this connection has delivered something, and the transfer has run long enough for the sender
+    /// to keep it.
+    fn can_resume(&self) -> bool {
+        self.received > self.received_before_connection && self.begun.elapsed() >= RECONNECT_TIMEOUT
+    }
+}
+
+impl Read for ResumingReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         loop {
             let read = self.stream.read(into);
@@ -87,12 +101,15 @@ impl Read for Resuming<'_> {
                     ErrorKind::TimedOut | ErrorKind::WouldBlock | ErrorKind::Interrupted
                 ),
             };
-            // Resume only if this connection has delivered something, and the transfer has run long enough
-            // for the sender to keep it.
-            if !has_ended || self.received == self.opened_at || self.begun.elapsed() < RECONNECT_TIMEOUT {
-                return read.inspect(|count| self.received += *count as u64);
+            let resumes = has_ended && self.can_resume();
+            if !resumes {
+                if let Ok(count) = &read {
+                    self.received += *count as u64;
+                }
+                return read;
             }
-            self.opened_at = self.received;
+
+            self.received_before_connection = self.received;
             match (self.open)(&Request::Resume(self.received)) {
                 Ok(stream) => self.stream = stream,
                 Err(_) => return read,
@@ -101,15 +118,16 @@ impl Read for Resuming<'_> {
     }
 }
 
+/// Asks the loop for the learn ports from which the state can be copied.
 fn sources(
     shared: &Shared,
     executor: Executor<'_>,
-    limit: &mut LogLimit<Option<SocketAddrV4>>,
+    log_limit: &mut LogLimit<Option<SocketAddrV4>>,
 ) -> Vec<SocketAddrV4> {
     let (sender, sources) = mpsc::channel();
     shared.mailbox.post(LoopMessage::Sources(sender));
     let sources = sources.recv().unwrap_or_default();
-    if sources.is_empty() && executor.wants_state() && limit.allows(shared.clock.now(), None).is_some() {
+    if sources.is_empty() && executor.wants_state() && log_limit.allows(shared.clock.now(), None).is_some() {
         tracing::warn!("the state cannot be copied: this replica reaches no other member of its set");
     }
     sources

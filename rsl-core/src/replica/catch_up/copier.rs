@@ -93,7 +93,13 @@ impl Copier {
         let mut cancellers = self.cancellers.lock();
         cancellers.retain(|canceller| !canceller.is_cancelled());
         cancellers.push(canceller.clone());
-        StateCopy { copier: Arc::clone(self), cookie, sources, canceller, _membership: self.group.join_in() }
+        StateCopy {
+            copier: Arc::clone(self),
+            cookie,
+            sources,
+            canceller,
+            _membership: self.group.register_thread(),
+        }
     }
 
     /// Cancels all copies, and waits for their callbacks.
@@ -110,8 +116,8 @@ impl Copier {
         let mut copied = None;
         let _span = self.shared.span.enter();
         while copied.is_none() && !sources.peers.is_empty() && !canceller.is_cancelled() {
-            let at = usize::try_from(random() >> 32).unwrap_or_default() % sources.peers.len();
-            let peer = sources.peers.swap_remove(at);
+            let index = usize::try_from(random() >> 32).unwrap_or_default() % sources.peers.len();
+            let peer = sources.peers.swap_remove(index);
             match self.copy(peer, &sources, canceller) {
                 Ok(info) => copied = Some(info),
                 Err(why) => tracing::info!(%peer, why, "no checkpoint from this replica"),

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -25,7 +26,7 @@ use crate::wire::admin::Request;
 use crate::wire::{Header, Message};
 
 /// The maximum time that a status query on the learn port waits for the loop.
-const STATUS_WAIT: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections on the learn port are numbered from this value upwards. Connections on the packet port always
 /// have lower numbers.
 const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
@@ -35,7 +36,7 @@ const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
 pub(crate) struct Servers {
     _learn: LearnServer,
     _local: Option<LocalServer>,
-    source: Arc<LearnFiles>,
+    source: Arc<RequestHandler>,
 }
 
 impl Drop for Servers {
@@ -61,51 +62,57 @@ impl Servers {
         files: &Arc<Files>,
         place: Option<Place>,
     ) -> Result<Servers, ServerFailure> {
+        let [_, learn_address] = setup.listeners();
         let settings = LearnSettings {
             bind_retry: BindRetry::LEARN,
             receive_timeout: setup.config.receive_timeout(),
             send_timeout: setup.config.send_timeout(),
-            ..LearnSettings::new(setup.listeners()[1])
+            ..LearnSettings::new(learn_address)
         };
-        let shared = &replica.run();
+        let shared = &replica.current_run();
         let administration = Administration::new(replica, machine, files);
         let socket = administration.socket();
-        let source = Arc::new(LearnFiles {
+        let source = Arc::new(RequestHandler {
             files: Arc::clone(files),
             shared: Arc::clone(shared),
             administration,
             lanes: setup.lanes.clone(),
             next_connection: AtomicU64::new(FIRST_LEARN_CONNECTION),
         });
-        let local = socket.map(|path| {
-            let explain = |error: io::Error| {
-                let text =
-                    format!("the socket {} of the setting admin: {error}; name another path", path.display());
-                io::Error::new(error.kind(), text)
-            };
-            LocalServer::start(&path, Arc::<LearnFiles>::clone(&source)).map_err(explain)
-        });
-        let host = place.map(|place| (place, Arc::clone(&setup.runtime.0.answers)));
-        Ok(Servers {
-            _local: local.transpose().map_err(ServerFailure::Socket)?,
-            // If the learn server fails to start, close the mailbox. Otherwise dropping the local server
-            // would hang, because its pending requests would wait for a loop that never starts.
-            _learn: LearnServer::start_at(
-                settings,
-                Arc::<LearnFiles>::clone(&source),
-                host,
-                &AtomicBool::new(false),
-            )
-            .inspect_err(|_| shared.mailbox.close())
-            .map_err(ServerFailure::LearnPort)?,
-            source,
-        })
+
+        let local = match socket {
+            Some(path) => Some(start_local_server(&path, &source).map_err(ServerFailure::Socket)?),
+            None => None,
+        };
+
+        let host = place.map(|place| (place, Arc::clone(&setup.runtime.resources.answers)));
+        match LearnServer::start_at(
+            settings,
+            Arc::<RequestHandler>::clone(&source),
+            host,
+            &AtomicBool::new(false),
+        ) {
+            Ok(learn) => Ok(Servers { _learn: learn, _local: local, source }),
+            Err(error) => {
+                // Dropping the local server would otherwise hang, because its pending requests would wait for
+                // a loop that never starts.
+                shared.mailbox.close();
+                Err(ServerFailure::LearnPort(error))
+            }
+        }
     }
 }
 
-/// The files that the learn server sends.
+fn start_local_server(path: &Path, source: &Arc<RequestHandler>) -> io::Result<LocalServer> {
+    LocalServer::start(path, Arc::<RequestHandler>::clone(source)).map_err(|error| {
+        let text = format!("the socket {} of the setting admin: {error}; name another path", path.display());
+        io::Error::new(error.kind(), text)
+    })
+}
+
+/// Answers the requests that arrive on the learn port and on the local socket.
 #[derive(Debug)]
-struct LearnFiles {
+struct RequestHandler {
     files: Arc<Files>,
     shared: Arc<Shared>,
     administration: Administration,
@@ -113,7 +120,7 @@ struct LearnFiles {
     next_connection: AtomicU64,
 }
 
-impl LearnSource for LearnFiles {
+impl LearnSource for RequestHandler {
     fn status(&self, query: &Header, from: SocketAddrV4) -> Option<Bytes> {
         let connection = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
         let (answer, receiver) = mpsc::channel();
@@ -122,7 +129,7 @@ impl LearnSource for LearnFiles {
             message: Message::StatusQuery(*query),
             answer,
         });
-        receiver.recv_timeout(STATUS_WAIT).ok()
+        receiver.recv_timeout(STATUS_TIMEOUT).ok()
     }
 
     fn administer_for(

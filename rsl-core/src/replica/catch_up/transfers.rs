@@ -20,11 +20,11 @@ use crate::types::{Instant, LogLimit, MemberId};
 use crate::wire::Message;
 
 /// Fetched log records are passed to the engine in chunks of about this many bytes.
-const PORTION: u64 = 1 << 20;
+const CHUNK_LEN: u64 = 1 << 20;
 /// A transfer pauses while this many bytes of received log records are waiting to be written to disk. It
-/// checks again after each `PAUSE`.
-const MOST_UNWRITTEN: u64 = 32 << 20;
-const PAUSE: Duration = Duration::from_millis(10);
+/// checks again after each `BACKPRESSURE_POLL_INTERVAL`.
+const MAX_UNWRITTEN: u64 = 32 << 20;
+const BACKPRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The running transfers. The engine starts at most a few: one for votes and one for a checkpoint.
 #[derive(Debug)]
@@ -34,15 +34,15 @@ pub(crate) struct Transfers {
     spawner: Arc<dyn ThreadSpawner>,
     group: ThreadGroup,
     running: BTreeMap<FetchId, LearnCanceller>,
-    failures: Arc<Failures>,
+    failures: Arc<FailureLog>,
 }
 
 /// Logs failed transfers, at most once a minute per source.
 #[derive(Debug, Default)]
-struct Failures(Mutex<LogLimit<(&'static str, SocketAddrV4)>>);
+struct FailureLog(Mutex<LogLimit<(&'static str, SocketAddrV4)>>);
 
-impl Failures {
-    fn tell(&self, now: Instant, from: SocketAddrV4, what: &'static str, error: &dyn std::fmt::Display) {
+impl FailureLog {
+    fn warn(&self, now: Instant, from: SocketAddrV4, what: &'static str, error: &dyn std::fmt::Display) {
         if let Some(left_out) = self.0.lock().allows(now, (what, from)) {
             tracing::warn!(from = %crate::net::address::real(from), %error, left_out, "{what}");
         }
@@ -76,32 +76,37 @@ impl Transfers {
     pub(crate) fn start(
         &mut self,
         fetch: FetchId,
-        (from, member, lanes): (SocketAddrV4, Option<MemberId>, Option<Arc<dyn Lanes>>),
+        from: SocketAddrV4,
+        member: Option<MemberId>,
+        lanes: Option<Arc<dyn Lanes>>,
         request: Message,
         kind: FetchKind,
     ) {
         let canceller = LearnCanceller::default();
-        // This removes the transfers that have ended.
+        // A transfer cancels itself when it ends, so this removes the finished ones.
         self.running.retain(|_, canceller| !canceller.is_cancelled());
         self.running.insert(fetch, canceller.clone());
+
         let shared = Arc::clone(&self.shared);
         let files = Arc::clone(&self.files);
         let failures = Arc::clone(&self.failures);
-        let transfer = move || {
+        let body = move || {
             let transfer =
                 Transfer { shared: &shared, fetch, from, member, lanes, canceller, failures: &failures };
             let outcome = match kind {
-                FetchKind::Votes => transfer.votes(&request),
-                FetchKind::Checkpoint { decree, size, promised } => transfer.checkpoint(&request, |source| {
-                    files.copy_from(Some(from), (decree, size, promised), source)
-                }),
+                FetchKind::Votes => transfer.fetch_votes(&request),
+                FetchKind::Checkpoint { decree, size, promised } => transfer
+                    .fetch_checkpoint(&request, |source| {
+                        files.copy_from(Some(from), (decree, size, promised), source)
+                    }),
             };
             transfer.canceller.cancel();
             shared.mailbox.event(Event::FetchEnded { fetch, outcome });
         };
-        if let Err(error) = self.native("transfer", transfer) {
+
+        if let Err(error) = self.spawn("transfer", body) {
             let error = limits::explain_thread(error);
-            self.failures.tell(
+            self.failures.warn(
                 self.shared.clock.now(),
                 from,
                 "cannot create a thread for a transfer",
@@ -130,7 +135,7 @@ impl Transfers {
     /// Deletes files outside the loop, because deleting large files takes long.
     pub(crate) fn clean_up(&self) {
         let files = Arc::clone(&self.files);
-        if let Err(error) = self.native("clean-up", move || files.clean_up()) {
+        if let Err(error) = self.spawn("clean-up", move || files.clean_up()) {
             let error = limits::explain_thread(error);
             tracing::warn!(%error, "cannot create a thread to delete old files");
         }
@@ -145,13 +150,13 @@ impl Transfers {
                 shared.mailbox.event(Event::FilesDamaged);
             }
         };
-        if let Err(error) = self.native("scrub", scrub) {
+        if let Err(error) = self.spawn("scrub", scrub) {
             tracing::warn!(%error, "cannot create a thread to check the files");
         }
     }
 
     /// Runs `body` on a thread of the library. A panic there stops the replica.
-    pub(crate) fn native(&self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    pub(crate) fn spawn(&self, name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         let span = self.shared.span.clone();
         let body = move || span.in_scope(body);
@@ -170,41 +175,35 @@ struct Transfer<'a> {
     member: Option<MemberId>,
     lanes: Option<Arc<dyn Lanes>>,
     canceller: LearnCanceller,
-    failures: &'a Failures,
+    failures: &'a FailureLog,
 }
 
 impl Transfer<'_> {
     /// Reports a failure to the operator, unless the transfer was cancelled.
-    fn failed(&self, what: &'static str, error: &dyn std::fmt::Display) {
+    fn log_failure(&self, what: &'static str, error: &dyn std::fmt::Display) {
         if !self.canceller.is_cancelled() {
-            self.failures.tell(self.shared.clock.now(), self.from, what, error);
+            self.failures.warn(self.shared.clock.now(), self.from, what, error);
         }
     }
 
-    /// If `is_silent` is true, tells the engine that the source of this transfer has timed out. Next time,
-    /// the engine tries the other sources first [XFER-53].
-    fn note_silence(&self, is_silent: bool) {
-        if is_silent {
-            self.shared.mailbox.event(Event::SourceSilent(self.fetch));
-        }
+    /// Tells the engine that the source of this transfer has timed out. Next time, the engine tries the other
+    /// sources first [XFER-53].
+    fn report_timeout(&self) {
+        self.shared.mailbox.event(Event::SourceSilent(self.fetch));
     }
 
     fn open(&self, request: &Message) -> Result<LearnStream, LearnError> {
         let tls = &self.shared.tls;
         let lanes = self.lanes.as_deref();
-        let stream = learn::open_through(
-            self.from,
-            request,
-            self.shared.learn_timeouts(),
-            &self.canceller,
-            tls,
-            lanes,
-        )
-        .inspect_err(|error| {
-            self.note_silence(
-                matches!(error, LearnError::Io { error, .. } if error.kind() == io::ErrorKind::TimedOut),
-            );
-        })?;
+        let timeouts = self.shared.learn_timeouts();
+        let opened = learn::open_through(self.from, request, timeouts, &self.canceller, tls, lanes);
+        if let Err(LearnError::Io { error, .. }) = &opened
+            && error.kind() == io::ErrorKind::TimedOut
+        {
+            self.report_timeout();
+        }
+
+        let stream = opened?;
         match self.member {
             Some(member) if tls.checks_members() => stream.of_member(self.from, member),
             _ => Ok(stream),
@@ -212,68 +211,77 @@ impl Transfer<'_> {
     }
 
     /// Passes the log records of a `FetchVotes` stream to the engine, and stops at the first error [XFER-22].
-    fn votes(&self, request: &Message) -> FetchOutcome {
+    fn fetch_votes(&self, request: &Message) -> FetchOutcome {
         let mut empty = true;
         let mut source = match self.open(request) {
             Ok(stream) => stream,
             Err(error) => {
-                self.failed("cannot learn votes", &error);
+                self.log_failure("cannot learn votes", &error);
                 return FetchOutcome::VotesEnded { empty: false };
             }
         };
+
         let mut stream = RecordStream::new(&mut source, self.shared.transfer_limit());
         let mut records = Vec::new();
-        let mut delivered = 0;
+        let mut delivered_offset = 0;
         loop {
             match stream.next_record() {
                 Ok(Some(record)) => records.push(record),
                 Ok(None) => break,
                 Err(error) => {
-                    self.failed("the stream of votes ended early", &error);
+                    self.log_failure("the stream of votes ended early", &error);
                     // An I/O error does not show that the source's log is empty. A damaged first record,
                     // however, is treated as an empty log.
-                    empty &= !matches!(error, StreamError::Io(_));
+                    if matches!(error, StreamError::Io(_)) {
+                        empty = false;
+                    }
                     break;
                 }
             }
             empty = false;
-            if stream.offset() - delivered >= PORTION {
-                delivered = stream.offset();
+            if stream.offset() - delivered_offset >= CHUNK_LEN {
+                delivered_offset = stream.offset();
                 self.deliver(std::mem::take(&mut records));
             }
         }
+
         if !records.is_empty() {
             self.deliver(records);
         }
-        self.note_silence(source.has_timed_out());
+        if source.has_timed_out() {
+            self.report_timeout();
+        }
         FetchOutcome::VotesEnded { empty }
     }
 
     fn deliver(&self, records: Vec<crate::format::Record>) {
-        while self.shared.progress.unwritten() > MOST_UNWRITTEN && !self.canceller.is_cancelled() {
-            std::thread::sleep(PAUSE);
+        while self.shared.progress.unwritten() > MAX_UNWRITTEN && !self.canceller.is_cancelled() {
+            std::thread::sleep(BACKPRESSURE_POLL_INTERVAL);
         }
         self.shared.mailbox.event(Event::Fetched { fetch: self.fetch, records });
     }
 
-    fn checkpoint<E: std::fmt::Display>(
+    fn fetch_checkpoint<E: std::fmt::Display>(
         &self,
         request: &Message,
         copy: impl FnOnce(&mut dyn io::Read) -> Result<crate::engine::CheckpointInfo, E>,
     ) -> FetchOutcome {
         let failed = |error: &dyn std::fmt::Display| {
-            self.failed("cannot copy a checkpoint", error);
+            self.log_failure("cannot copy a checkpoint", error);
             FetchOutcome::CheckpointFailed
         };
-        match self.open(request) {
-            Ok(mut stream) => match copy(&mut stream) {
-                Ok(info) => FetchOutcome::CheckpointCopied { decree: info.decree, size: info.size },
-                Err(error) => {
-                    self.note_silence(stream.has_timed_out());
-                    failed(&error)
+        let mut stream = match self.open(request) {
+            Ok(stream) => stream,
+            Err(error) => return failed(&error),
+        };
+        match copy(&mut stream) {
+            Ok(info) => FetchOutcome::CheckpointCopied { decree: info.decree, size: info.size },
+            Err(error) => {
+                if stream.has_timed_out() {
+                    self.report_timeout();
                 }
-            },
-            Err(error) => failed(&error),
+                failed(&error)
+            }
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::storage::{Journal, LogWriteError, LogWriter};
 /// Makes the batches of one log durable.
 pub(crate) trait Device: Send + Sync {
     /// Makes the queued batches durable. An implementation calls [`Log::append_waiting`], and then calls
-    /// [`Log::tell`] once the records are durable.
+    /// [`Log::complete_write`] once the records are durable.
     fn commit(&self, log: &Arc<Log>);
 
     /// Whether `commit` returns at once, and a thread of the device does the work.
@@ -35,7 +35,7 @@ pub(crate) struct FileDevice;
 impl Device for FileDevice {
     fn commit(&self, log: &Arc<Log>) {
         log.append_waiting(LogWriter::flush);
-        log.tell(Ok(()));
+        log.complete_write(Ok(()));
     }
 }
 
@@ -72,7 +72,7 @@ impl Journaled for Log {
     }
 
     fn committed(&self, result: Result<(), &io::Error>) {
-        self.tell(result.map_err(|error| LogWriteError {
+        self.complete_write(result.map_err(|error| LogWriteError {
             path: self.files.directory().path().to_owned(),
             reason: format!("its journal cannot be written: {error}"),
         }));

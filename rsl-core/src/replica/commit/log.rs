@@ -23,19 +23,19 @@ const TAKEOVER_DELAY: Duration = Duration::from_millis(20);
 /// If two of the last eight writes took longer than this, the loop's second thread does the next write.
 /// Waking that thread is cheap compared with a slow write. One slow write is not enough, because every disk
 /// stalls occasionally.
-const SLOW: Duration = Duration::from_millis(5);
-const SLOW_WRITES: u32 = 2;
+const SLOW_WRITE: Duration = Duration::from_millis(5);
+const SLOW_WRITE_COUNT: u32 = 2;
 /// After this many checks find no write in progress, the loop's second thread sleeps until a write begins.
 const MAX_IDLE_CHECKS: u32 = 50;
 /// A log write that takes this long is reported as hanging. The report is repeated every `REPORT_INTERVAL`.
-const HANGS: Duration = Duration::from_secs(1);
+const HANG_THRESHOLD: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a stopping replica waits for its last log write before it treats the disk as hanging.
-pub(crate) const LAST_WRITE: Duration = Duration::from_secs(2);
+pub(crate) const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A log write in progress, with the data needed to update the statistics.
 #[derive(Debug)]
-struct Write {
+struct PendingWrite {
     batches: Appended,
     len: u64,
     started: Instant,
@@ -59,27 +59,33 @@ struct State {
     /// The batches that are waiting to be written.
     queue: Vec<Batch>,
     /// When the current log write began, whichever thread performs it.
-    writing: Option<Instant>,
+    writing_since: Option<Instant>,
     /// Whether the current write runs on the loop's thread and therefore blocks the loop.
-    turns_wait: bool,
+    write_blocks_loop: bool,
     /// When the loop's thread began to execute decrees. The loop is blocked meanwhile.
-    executing: Option<Instant>,
+    executing_since: Option<Instant>,
     /// Whether the second thread must both run the loop and write the log. This is the case while the loop's
     /// usual thread is blocked in an execution of decrees that has taken too long.
-    is_alone: bool,
-    /// The result of a write on the loop's thread, and the id of that thread. `write_here` collects the
-    /// result.
-    result: Option<(ThreadId, Result<Written, LogWriteError>)>,
+    is_second_thread_alone: bool,
+    /// The result of a write on the loop's thread, until `write_here` collects it.
+    result: Option<LoopWriteResult>,
     /// A bit mask of the recent writes, in which a set bit means a slow write. The lowest bit is the newest
     /// write.
-    slow: u8,
+    slow_writes: u8,
     /// Whether the loop's second thread is monitoring how long the current log write takes.
-    watched: bool,
+    is_watched: bool,
     /// How many times a log write or an execution of decrees has started.
-    count: u64,
+    start_count: u64,
     /// When the current or last write was reported as hanging.
-    reported: Option<Instant>,
-    ended: bool,
+    hang_reported_at: Option<Instant>,
+    is_draining: bool,
+}
+
+#[derive(Debug)]
+struct LoopWriteResult {
+    /// The thread that did the write. Only that thread may collect the result.
+    thread: ThreadId,
+    result: Result<Written, LogWriteError>,
 }
 
 #[derive(Debug)]
@@ -89,9 +95,9 @@ struct Writer {
     batches: Vec<Batch>,
     /// The result of appending batches to the log. It is kept here while the `Device` makes those batches
     /// durable.
-    appended: Option<Result<Write, LogWriteError>>,
+    appended: Option<Result<PendingWrite, LogWriteError>>,
     /// The length of each log entry in the current write.
-    votes: Vec<u64>,
+    vote_lens: Vec<u64>,
     is_closed: bool,
     space: SpaceCheck,
 }
@@ -125,7 +131,7 @@ impl Log {
             files: log,
             batches: Vec::new(),
             appended: None,
-            votes: Vec::new(),
+            vote_lens: Vec::new(),
             is_closed: false,
             space: SpaceCheck::default(),
         });
@@ -143,18 +149,19 @@ impl Log {
     }
 
     /// Whether the `Device` has its own thread that writes the log. If so, the loop needs no second thread.
-    pub(crate) fn has_other_writer(&self) -> bool {
+    pub(crate) fn device_has_writer(&self) -> bool {
         self.device.has_writer()
     }
 
-    /// Queues a batch. The loop gets [`LoopMessage::Logged`] when the batch is durable. If `may_wait` is set
+    /// Queues a batch. The loop gets [`LoopMessage::Logged`] when the batch is durable. If `may_block` is set
     /// and the disk is fast, this returns true, and the caller must call [`write_here`](Self::write_here) at
     /// once.
-    pub(crate) fn submit(self: &Arc<Self>, batch: Batch, may_wait: bool) -> bool {
+    pub(crate) fn submit(self: &Arc<Self>, batch: Batch, may_block: bool) -> bool {
         self.shared.progress.add_unwritten(batch.bytes());
         let mut state = self.state.lock();
         let is_first = state.queue.is_empty();
         state.queue.push(batch);
+
         if self.device.has_writer() {
             drop(state);
             if is_first {
@@ -162,31 +169,33 @@ impl Log {
             }
             return false;
         }
+
         // The caller writes if the disk is fast or no second thread is free, but never ahead of another
         // batch.
-        let is_worth_it = may_wait && state.slow.count_ones() < SLOW_WRITES;
-        let here = (is_worth_it || state.is_alone) && state.writing.is_none() && is_first;
-        if here {
+        let is_disk_fast = state.slow_writes.count_ones() < SLOW_WRITE_COUNT;
+        let should_write = (may_block && is_disk_fast) || state.is_second_thread_alone;
+        let is_next = is_first && state.writing_since.is_none();
+        let writes_here = should_write && is_next;
+        if writes_here {
             self.begin(&mut state, self.shared.clock.now());
-            state.turns_wait = true;
+            state.write_blocks_loop = true;
         }
+
         // Wake the second thread, to do the write or to watch its duration.
-        if !here || !state.watched {
-            state.watched = true;
+        if !writes_here || !state.is_watched {
+            state.is_watched = true;
             self.duty.notify_all();
         }
-        here
+        writes_here
     }
 
     /// Writes on the loop's thread, and returns the result. Returns `None` if the write took so long that the
     /// other thread has taken over the loop.
     pub(crate) fn write_here(self: &Arc<Self>) -> Option<Result<Written, LogWriteError>> {
         self.write();
-        self.state
-            .lock()
-            .result
-            .take_if(|(writer, _)| *writer == thread::current().id())
-            .map(|(_, result)| result)
+        let finished =
+            self.state.lock().result.take_if(|finished| finished.thread == thread::current().id())?;
+        Some(finished.result)
     }
 
     /// Tries to begin executing decrees on the loop's thread. Returns false if the second thread is busy, and
@@ -194,12 +203,14 @@ impl Log {
     /// [`end_execution`](Self::end_execution).
     pub(crate) fn begin_execution(&self) -> bool {
         let mut state = self.state.lock();
-        if state.is_alone || state.writing.is_some() || !state.queue.is_empty() {
+        let has_writes = state.writing_since.is_some() || !state.queue.is_empty();
+        if state.is_second_thread_alone || has_writes {
             return false;
         }
-        state.executing = Some(self.shared.clock.now());
-        state.count += 1;
-        if !std::mem::replace(&mut state.watched, true) {
+        state.executing_since = Some(self.shared.clock.now());
+        state.start_count += 1;
+        if !state.is_watched {
+            state.is_watched = true;
             self.duty.notify_all();
         }
         true
@@ -209,8 +220,8 @@ impl Log {
     /// taken over the loop.
     pub(crate) fn end_execution(&self) -> bool {
         let mut state = self.state.lock();
-        state.is_alone = false;
-        state.executing.take().is_some()
+        state.is_second_thread_alone = false;
+        state.executing_since.take().is_some()
     }
 
     /// Passes the queued batches of log records to the `Device`, which makes them durable.
@@ -226,76 +237,89 @@ impl Log {
     /// Waits until there is a task for the second thread, and returns it.
     pub(crate) fn wait_for_duty(&self) -> Duty {
         let mut state = self.state.lock();
-        let mut idle = 0;
-        let mut count = state.count;
+        let mut idle_checks = 0;
+        let mut last_start_count = state.start_count;
         loop {
             let now = self.shared.clock.now();
-            if state.writing.is_none() && !state.queue.is_empty() {
+            if state.writing_since.is_none() && !state.queue.is_empty() {
                 self.begin(&mut state, now);
                 return Duty::Write;
             }
-            if state.ended {
+            if state.is_draining {
                 return Duty::End;
             }
-            if state.turns_wait && state.writing.is_some_and(|since| now.since(since) >= TAKEOVER_DELAY) {
-                state.turns_wait = false;
+
+            let is_overdue =
+                |since: Option<Instant>| since.is_some_and(|since| now.since(since) >= TAKEOVER_DELAY);
+            if state.write_blocks_loop && is_overdue(state.writing_since) {
+                state.write_blocks_loop = false;
                 return Duty::RunTurns;
             }
-            if state.executing.take_if(|since| now.since(*since) >= TAKEOVER_DELAY).is_some() {
-                state.is_alone = true;
+            if is_overdue(state.executing_since) {
+                state.executing_since = None;
+                state.is_second_thread_alone = true;
                 return Duty::RunTurns;
             }
             if self.duty.has_tasks() {
                 return Duty::Nothing;
             }
-            idle = if state.count == count && state.writing.is_none() { idle + 1 } else { 0 };
-            count = state.count;
-            if idle > MAX_IDLE_CHECKS {
-                idle = 0;
-                state.watched = false;
+
+            // While the loop's thread is busy, check on it at intervals. Otherwise sleep until it has work.
+            let is_idle = state.start_count == last_start_count && state.writing_since.is_none();
+            idle_checks = if is_idle { idle_checks + 1 } else { 0 };
+            last_start_count = state.start_count;
+            if idle_checks > MAX_IDLE_CHECKS {
+                idle_checks = 0;
+                state.is_watched = false;
                 self.duty.wait(&mut state);
             } else {
-                state.watched = true;
+                state.is_watched = true;
                 self.duty.wait_until(&mut state, std::time::Instant::now() + TAKEOVER_DELAY);
             }
         }
     }
 
     /// Appends the waiting batches, and calls `flush` to write them. The `Device` calls this, and must call
-    /// [`tell`](Self::tell) afterwards.
+    /// [`complete_write`](Self::complete_write) afterwards.
     pub(crate) fn append_waiting(&self, flush: impl FnOnce(&mut LogWriter) -> Result<(), LogWriteError>) {
         let writer = &mut *self.writer.lock();
         let mut state = self.state.lock();
-        let begun = state.writing.unwrap_or_else(|| self.shared.clock.now());
-        if state.writing.is_none() {
+        let begun = state.writing_since.unwrap_or_else(|| self.shared.clock.now());
+        if state.writing_since.is_none() {
             self.begin(&mut state, begun);
         }
         let batches = &mut writer.batches;
         std::mem::swap(&mut state.queue, batches);
         drop(state);
+
         let len = batches.iter().map(Batch::bytes).sum();
         let span = self.shared.span.enter();
         if let Some(event) = writer.space.before_append(&self.files, begun, len) {
             self.shared.mailbox.event(event);
         }
         drop(span);
-        writer.votes.clear();
+
+        writer.vote_lens.clear();
         for (record, _) in batches.iter().flat_map(|batch| &batch.records) {
             if matches!(record, Record::Vote(_)) {
-                writer.votes.push(record.padded_len());
+                writer.vote_lens.push(record.padded_len());
             }
         }
+
         let started = self.shared.clock.now();
-        writer.appended =
-            Some(Appended::new(&self.files, &mut writer.files, batches.drain(..)).and_then(|batches| {
-                batches.through().map_or(Ok(()), |_| flush(&mut writer.files))?;
-                Ok(Write { batches, len, started })
-            }));
+        let appended = Appended::new(&self.files, &mut writer.files, batches.drain(..));
+        writer.appended = Some(appended.and_then(|batches| {
+            let has_records = batches.through().is_some();
+            if has_records {
+                flush(&mut writer.files)?;
+            }
+            Ok(PendingWrite { batches, len, started })
+        }));
     }
 
     /// Reports the result of a write. The device calls this when the appended records are durable, or the
     /// write has failed. After a failure, the replica must not make any further promise [PROTO-30].
-    pub(crate) fn tell(&self, durable: Result<(), LogWriteError>) {
+    pub(crate) fn complete_write(&self, durable: Result<(), LogWriteError>) {
         let mut writer = self.writer.lock();
         let has_appended = writer.appended.is_some();
         let appended = match (writer.appended.take(), durable) {
@@ -306,6 +330,7 @@ impl Log {
             writer.files.journaled();
         }
         drop(writer);
+
         let result = appended.map(|appended| self.finish(appended));
         let mut state = self.state.lock();
         if !has_appended {
@@ -315,25 +340,26 @@ impl Log {
         }
         state.end(self.shared.clock.now());
         self.shared.progress.set_writing(None);
+
         // If the loop waits for this write, `write_here` returns the result. Otherwise the mailbox carries
         // it.
-        if std::mem::take(&mut state.turns_wait) {
-            state.result = Some((thread::current().id(), result));
+        if std::mem::take(&mut state.write_blocks_loop) {
+            state.result = Some(LoopWriteResult { thread: thread::current().id(), result });
             return;
         }
         self.shared.mailbox.post(LoopMessage::Logged(result));
         // Wake the other thread, which may have more batches to write, or may be waiting for the last write.
-        if !state.queue.is_empty() || state.ended {
+        if !state.queue.is_empty() || state.is_draining {
             self.duty.notify_all();
         }
         self.written.notify_all();
     }
 
     /// Updates the counters and completes the batches, after their records have become durable.
-    fn finish(&self, write: Write) -> Written {
+    fn finish(&self, write: PendingWrite) -> Written {
         let took = self.shared.clock.now().since(write.started);
         if write.batches.through().is_some() {
-            self.shared.counters.log_written(self.writer.lock().votes.iter().copied(), took);
+            self.shared.counters.log_written(self.writer.lock().vote_lens.iter().copied(), took);
         }
         self.shared.progress.remove_unwritten(write.len);
         write.batches.finish(&self.files, took)
@@ -341,25 +367,30 @@ impl Log {
 
     /// Logs an error when a write starts to hang, and then once a minute. Stops the replica if the write
     /// exceeds its time limit. Returns when to call this method again.
-    pub(crate) fn report(&self) -> Option<Instant> {
+    pub(crate) fn check_for_hang(&self) -> Option<Instant> {
         let now = self.shared.clock.now();
         let mut state = self.state.lock();
-        let since = state.writing?;
-        let limit = self.shared.config.disk_hang_limit.map(|limit| since + limit);
-        if limit.is_some_and(|limit| now >= limit) {
+        let since = state.writing_since?;
+
+        let stop_at = self.shared.config.disk_hang_limit.map(|limit| since + limit);
+        if stop_at.is_some_and(|stop_at| now >= stop_at) {
             let seconds = now.since(since).as_secs();
             let why = format!("the disk hangs: a write has been running for {seconds} s");
             self.shared.stop(StopReason::LogFailed(why));
             return None;
         }
-        let due = match state.reported {
-            Some(at) => (at + REPORT_INTERVAL).max(since + HANGS),
-            None => since + HANGS,
+
+        let next_check =
+            |next_report: Instant| stop_at.map_or(next_report, |stop_at| stop_at.min(next_report));
+        let next_report = match state.hang_reported_at {
+            Some(at) => (at + REPORT_INTERVAL).max(since + HANG_THRESHOLD),
+            None => since + HANG_THRESHOLD,
         };
-        if now < due {
-            return limit.into_iter().chain([due]).min();
+        if now < next_report {
+            return Some(next_check(next_report));
         }
-        state.reported = Some(now);
+
+        state.hang_reported_at = Some(now);
         drop(state);
         let seconds = now.since(since).as_secs();
         tracing::error!(
@@ -368,17 +399,17 @@ impl Log {
             see = "docs/RECOVERY.md#a-disk-hangs",
             "the disk hangs: a write to the log is not finished"
         );
-        limit.into_iter().chain([now + REPORT_INTERVAL]).min()
+        Some(next_check(now + REPORT_INTERVAL))
     }
 
     /// Waits until the remaining batches are written. No batch may be submitted afterwards. Returns false if
     /// the disk hangs.
-    pub(crate) fn end(&self) -> bool {
-        let until = std::time::Instant::now() + LAST_WRITE;
+    pub(crate) fn drain(&self) -> bool {
+        let until = std::time::Instant::now() + LAST_WRITE_TIMEOUT;
         let mut state = self.state.lock();
-        state.ended = true;
+        state.is_draining = true;
         self.duty.notify_all();
-        while state.writing.is_some() || !state.queue.is_empty() {
+        while state.writing_since.is_some() || !state.queue.is_empty() {
             if self.written.wait_until(&mut state, until).timed_out() {
                 return false;
             }
@@ -390,9 +421,11 @@ impl Log {
     /// `Device`. Afterwards the replica needs only its member directory to restart.
     pub(crate) fn close(&self) {
         let mut writer = self.writer.lock();
-        if !std::mem::replace(&mut writer.is_closed, true)
-            && let Err(error) = writer.files.close().and_then(|()| self.device.detach(self))
-        {
+        if writer.is_closed {
+            return;
+        }
+        writer.is_closed = true;
+        if let Err(error) = writer.files.close().and_then(|()| self.device.detach(self)) {
             // A warning is enough: every record is durable in the log or in the journal, and the replica
             // truncates the unused space when it restarts.
             tracing::warn!(%error, "cannot close the log in order: the next start completes it");
@@ -402,15 +435,16 @@ impl Log {
 
 impl State {
     fn begin(&mut self, now: Instant) {
-        self.writing = Some(now);
-        self.count += 1;
+        self.writing_since = Some(now);
+        self.start_count += 1;
     }
 
     fn end(&mut self, now: Instant) {
-        let Some(since) = self.writing.take() else { return };
+        let Some(since) = self.writing_since.take() else { return };
         let took = now.since(since);
-        self.slow = self.slow << 1 | u8::from(took > SLOW);
-        if self.reported.is_some_and(|at| at >= since) {
+        self.slow_writes = self.slow_writes << 1 | u8::from(took > SLOW_WRITE);
+        let was_reported_as_hanging = self.hang_reported_at.is_some_and(|at| at >= since);
+        if was_reported_as_hanging {
             let seconds = took.as_secs();
             tracing::warn!(alert = true, seconds, "the disk works again: the write to the log is finished");
         }

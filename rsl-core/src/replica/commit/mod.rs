@@ -7,4 +7,4 @@ mod device;
 mod log;
 
 pub(crate) use device::{Device, FileDevice, JournalDevice};
-pub(crate) use log::{Duty, LAST_WRITE, Log};
+pub(crate) use log::{Duty, LAST_WRITE_TIMEOUT, Log};

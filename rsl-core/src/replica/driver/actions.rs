@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::{Driver, Turned};
+use super::{Driver, TurnOutcome};
 use crate::engine::{Apply, Destination, Engine, Question, Role};
 use crate::node::files::check_directory;
 use crate::node::{Action, Observation};
@@ -15,35 +15,35 @@ use crate::wire::{Kind, Message};
 impl Driver {
     /// Performs the node's pending actions. A log write and a stop must come last, so they are returned for
     /// the caller to perform.
-    pub(super) fn perform(&mut self, now: Instant) -> Turned {
+    pub(super) fn perform(&mut self, now: Instant) -> TurnOutcome {
         let mut actions = mem::take(&mut self.actions);
-        let mut turned = Turned::default();
+        let mut outcome = TurnOutcome::default();
         // Actions are large, so they stay in their list.
         for action in &mut actions {
-            self.perform_one(now, action, &mut turned);
-            if turned.stop.is_some() {
+            self.perform_one(now, action, &mut outcome);
+            if outcome.stop.is_some() {
                 break;
             }
         }
         actions.clear();
         self.actions = actions;
-        turned
+        outcome
     }
 
-    fn perform_one(&mut self, now: Instant, action: &mut Action, turned: &mut Turned) {
+    fn perform_one(&mut self, now: Instant, action: &mut Action, outcome: &mut TurnOutcome) {
         match *action {
             Action::CheckDirectory => self.check_directory(),
             Action::StoreIdentity => self.store_identity(),
-            Action::Announce(ref both) => {
-                self.announcement = Some(both.0);
-                if let Err(error) = self.net.announce(both.0, &both.1) {
+            Action::Announce(ref announced) => {
+                let (announcement, greeting) = &**announced;
+                self.announcement = Some(*announcement);
+                if let Err(error) = self.net.announce(*announcement, greeting) {
                     tracing::error!(%error, "cannot encode the announcement of this replica: its peers do not learn its identity");
                 }
             }
             Action::Peers(ref configuration) => {
                 self.shared.resolved.lock().clear();
-                let inherited = self.members.inherited(configuration).into_iter();
-                for node in inherited {
+                for node in self.members.inherited(configuration) {
                     self.shared.mailbox.post(LoopMessage::Resolved(node));
                 }
                 self.members.enter(
@@ -58,10 +58,13 @@ impl Driver {
             Action::Flush => self.net.flush(now, &mut self.events),
             Action::Apply(ref mut work) => self.apply(now, mem::take(work)),
             Action::GiveBack(ref mut writes) => {
+                // Only the writes that cannot be aborted here wait for the callback thread.
                 writes.retain(|(write, fate)| {
-                    !self.machine.abort_at_once((*fate).into(), Cookie(write.token.0))
+                    !self.machine.try_abort_on_loop((*fate).into(), Cookie(write.token.0))
                 });
-                self.notify(self.shared.execution.change(|order, _| order.give_back(mem::take(writes))));
+                let last_notification =
+                    self.shared.execution.change(|order, _| order.give_back(mem::take(writes)));
+                self.notify(last_notification);
             }
             Action::Ask(question, ref ask) => {
                 let from = match ask {
@@ -76,48 +79,50 @@ impl Driver {
             // There is nothing to do, because the resolver thread has already begun to look up the new peers.
             Action::Resolve => {}
             Action::ReadIndex(last, decree) => {
-                self.shared.reads.found(last, decree);
+                self.shared.reads.set_read_index(last, decree);
                 self.net.expect_message();
             }
             Action::BootstrapEnded(ref token, result) => self.callers.end_bootstrap(token, result),
             Action::Fetch(fetch, from, ref request, kind) => {
-                let source = (from, self.net.member_at(from), self.net.lanes_to(from));
-                self.transfers.start(fetch, source, Message::clone(request), kind);
+                let member = self.net.member_at(from);
+                let lanes = self.net.lanes_to(from);
+                self.transfers.start(fetch, from, member, lanes, Message::clone(request), kind);
             }
             Action::CancelFetch(fetch) => self.transfers.cancel(fetch),
             Action::CleanUp => self.transfers.clean_up(),
             Action::Scrub => self.transfers.scrub(),
             Action::Write { ref mut batch, is_urgent } => {
-                assert!(turned.batch.is_none(), "a turn has one batch");
-                turned.batch = Some(mem::take(batch));
-                turned.is_urgent = is_urgent;
+                assert!(outcome.batch.is_none(), "a turn has one batch");
+                outcome.batch = Some(mem::take(batch));
+                outcome.is_urgent = is_urgent;
             }
             Action::Observe(ref observation) => self.observe(observation),
-            Action::Stop(ref reason) => turned.stop = Some(reason.clone()),
+            Action::Stop(ref reason) => outcome.stop = Some(reason.clone()),
         }
     }
 
     /// Queues work for the application, and arranges for a thread to do it.
     fn apply(&mut self, now: Instant, work: Vec<Apply>) {
         let is_awaited = self.is_awaited(&work);
-        let last = self.shared.order.lock().submit(&self.shared, now, work);
-        if self.applies_here && !self.has_ended {
+        let last_notification = self.shared.order.lock().submit(&self.shared, now, work);
+        if self.executes_on_loop && !self.has_ended {
             self.has_unapplied = true;
-        } else if self.wake_ups.is_due_for_work(now, is_awaited) {
+        } else if self.wake_ups.should_wake_for_work(now, is_awaited) {
             self.shared.execution.changed.notify_one();
         }
-        self.notify(last);
+        self.notify(last_notification);
     }
 
     /// False if `work` consists of decrees for which no caller at this member waits.
     fn is_awaited(&self, work: &[Apply]) -> bool {
         let has_no_caller =
             |apply: &Apply| matches!(apply, Apply::Execute { tokens, change: None, .. } if tokens.is_empty());
-        self.node.role() != Role::Secondary
-            || self.has_ended
-            || work.is_empty()
-            || !work.iter().all(has_no_caller)
-            || self.machine.is_watched()
+        let is_running_secondary = self.node.role() == Role::Secondary && !self.has_ended;
+        if !is_running_secondary || work.is_empty() {
+            return true;
+        }
+        let has_caller = !work.iter().all(has_no_caller);
+        has_caller || self.machine.is_watched()
     }
 
     fn observe(&self, observation: &Observation) {
@@ -127,11 +132,11 @@ impl Driver {
                     self.shared.counters.election();
                 }
                 self.shared.reads.wake();
-                self.machine.leader_may_differ();
+                self.machine.leader_may_have_changed();
             }
             Observation::Primary(member) => {
                 *self.shared.current_primary.lock() = self.members.node(member);
-                self.machine.leader_may_differ();
+                self.machine.leader_may_have_changed();
             }
             Observation::Queued(waited) => self.shared.counters.queued(waited),
             Observation::Voted(took) => self.shared.counters.voted(took),
@@ -170,7 +175,7 @@ impl Driver {
         let files = Arc::clone(&self.files);
         let shared = Arc::clone(&self.shared);
         let body = move || shared.mailbox.post(LoopMessage::Identity(files.write_identity()));
-        if let Err(error) = self.transfers.native("identity", body) {
+        if let Err(error) = self.transfers.spawn("identity", body) {
             self.shared.mailbox.post(LoopMessage::Identity(Err(crate::limits::explain_thread(error))));
         }
     }
@@ -182,7 +187,7 @@ impl Driver {
         let body = move || {
             shared.mailbox.post(LoopMessage::DirectoryChecked(Some(check_directory(&files, &shared))))
         };
-        if self.transfers.native("files", body).is_err() {
+        if self.transfers.spawn("files", body).is_err() {
             self.shared.mailbox.post(LoopMessage::DirectoryChecked(None));
         }
     }

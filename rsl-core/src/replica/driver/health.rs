@@ -17,7 +17,7 @@ impl Driver {
         if !status.is_primary && status.role != Role::Primary {
             return Vec::new();
         }
-        let times = Times { clock: self.shared.clock.now(), system: SystemTime::now() };
+        let times = ClockPair { clock: self.shared.clock.now(), system: SystemTime::now() };
         let votes: BTreeMap<_, _> = status.votes.iter().copied().collect();
         let peer = |link: crate::net::PeerHealth| {
             let vote = votes.get(&link.member);
@@ -26,16 +26,16 @@ impl Driver {
                 is_primary: false,
                 connected: link.connected,
                 outstanding: link.outstanding,
-                failed_at: link.failed_at.map(|at| times.system(at)),
-                last_request_sent_at: link.last_send.map(|at| times.system(at)),
-                last_request_voted_at: vote.map(|vote| times.system(vote.at)),
+                failed_at: link.failed_at.map(|at| times.to_system_time(at)),
+                last_request_sent_at: link.last_send.map(|at| times.to_system_time(at)),
+                last_request_voted_at: vote.map(|vote| times.to_system_time(vote.at)),
                 last_request_voted_decree: vote.map_or(Decree::ZERO, |vote| vote.decree),
                 consecutive_failures: link.consecutive_failures,
                 needs_resolve: link.needs_resolve,
                 last_vote_payload: vote.map_or(0, |vote| vote.payload),
             }
         };
-        let proposed_at = status.received_at.map(|at| times.system(at));
+        let proposed_at = status.received_at.map(|at| times.to_system_time(at));
         let own = PeerHealth {
             member: self.shared.node.id,
             is_primary: true,
@@ -58,21 +58,21 @@ impl Driver {
         if status.role != Role::Primary {
             return Vec::new();
         }
-        let lately = self.shared.election_delay().max(2 * self.shared.config.heartbeat_interval);
+        let max_vote_age = self.shared.election_delay().max(2 * self.shared.config.heartbeat_interval);
         let votes: BTreeMap<_, _> = status.votes.iter().copied().collect();
-        let acknowledges = |member| votes.get(&member).is_some_and(|vote| now.since(vote.at) < lately);
+        let acknowledges = |member| votes.get(&member).is_some_and(|vote| now.since(vote.at) < max_vote_age);
         self.net.links().into_iter().map(|link| (link.member, acknowledges(link.member))).collect()
     }
 }
 
 /// Readings of the replica's clock and of the system time, taken at the same moment.
-struct Times {
+struct ClockPair {
     clock: Instant,
     system: SystemTime,
 }
 
-impl Times {
-    fn system(&self, at: Instant) -> SystemTime {
+impl ClockPair {
+    fn to_system_time(&self, at: Instant) -> SystemTime {
         self.system.checked_sub(self.clock.since(at)).unwrap_or(self.system)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mio::Token;
 use mio::event::Event;
 
-use super::Turned;
+use super::TurnOutcome;
 use super::loop_threads::LoopThreads;
 use crate::engine::{Role, StopReason};
 use crate::runtime::Membership;
@@ -33,16 +33,16 @@ impl HostedLoop {
 
     /// Stops the replica by running `end` on a worker thread. Stopping waits for the disk, which would block
     /// the shared event loop.
-    fn end_by(&mut self, end: impl FnOnce(&LoopThreads) + Send + 'static) {
+    fn end_on_worker(&mut self, end: impl FnOnce(&LoopThreads) + Send + 'static) {
         let Some(threads) = self.threads.take() else { return };
         let membership = self.membership.take();
-        let endings = Arc::clone(&threads.log.shared.runtime.0.endings);
-        let ends = move || {
+        let endings = Arc::clone(&threads.log.shared.runtime.resources.endings);
+        let body = move || {
             threads.log.shared.span.in_scope(|| end(&threads));
             drop(threads);
             drop(membership);
         };
-        if let Err(error) = endings.run(Box::new(ends)) {
+        if let Err(error) = endings.run(Box::new(body)) {
             tracing::error!(%error, "cannot create a thread to end a replica");
         }
     }
@@ -67,14 +67,16 @@ impl Client for HostedLoop {
         let mut driver = threads.driver.lock();
         let mut turns = 0;
         let timeout = loop {
-            let wake_at = if driver.node.is_writing() { threads.log.report() } else { None };
-            let Turned { batch, is_urgent: _, stop } = driver.turn();
+            let wake_at = if driver.node.is_writing() { threads.log.check_for_hang() } else { None };
+            let TurnOutcome { batch, is_urgent: _, stop } = driver.turn();
             if let Some(batch) = batch {
-                assert!(!threads.log.submit(batch, false), "the event loop never writes");
+                let may_block = false;
+                let writes_here = threads.log.submit(batch, may_block);
+                assert!(!writes_here, "the event loop never writes");
             }
             if let Some(reason) = stop {
                 drop((driver, span));
-                self.end_by(move |threads| threads.end(&reason));
+                self.end_on_worker(move |threads| threads.end(&reason));
                 return Turn::End;
             }
             turns += 1;
@@ -89,6 +91,6 @@ impl Client for HostedLoop {
     }
 
     fn panicked(&mut self, text: String) {
-        self.end_by(|threads| threads.end_after_panic(StopReason::Panicked(text)));
+        self.end_on_worker(|threads| threads.end_after_panic(StopReason::Panicked(text)));
     }
 }

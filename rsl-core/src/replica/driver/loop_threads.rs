@@ -8,7 +8,7 @@ use std::{io, mem};
 use parking_lot::Mutex;
 
 use super::hosted_loop::HostedLoop;
-use super::{Driver, Turned};
+use super::{Driver, TurnOutcome};
 use crate::engine::StopReason;
 use crate::node::NodeEvent;
 use crate::replica::api::ReplicaHost;
@@ -16,7 +16,7 @@ use crate::replica::apply::execute_on_loop;
 use crate::replica::catch_up::Servers;
 use crate::replica::commit::{Duty, Log};
 use crate::replica::shared::Shared;
-use crate::runtime::{Counted, Poller, Priority, ThreadGroup, pin};
+use crate::runtime::{CountGuard, Poller, Priority, ThreadGroup, pin};
 use crate::threads::event_loop::Place;
 
 /// The two threads of a loop. The thread that holds the driver's lock runs the loop, and releases the lock
@@ -29,10 +29,20 @@ pub(crate) struct LoopThreads {
     pub(crate) log: Arc<Log>,
     servers: Mutex<Option<Servers>>,
     /// The thread that currently runs the loop.
-    turning: Mutex<Option<ThreadId>>,
+    loop_thread: Mutex<Option<ThreadId>>,
     /// A guard that counts this replica among those with dedicated threads. It is `None` if the replica uses
     /// shared threads.
-    _own_threads: Option<Counted>,
+    _own_threads: Option<CountGuard>,
+}
+
+/// The role in which one of the two threads begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FirstRole {
+    /// The thread runs the turns.
+    Loop,
+    /// The thread writes the log while the disk is slow, and takes over the turns if the other one is
+    /// blocked.
+    Standby,
 }
 
 impl LoopThreads {
@@ -40,11 +50,12 @@ impl LoopThreads {
         mut driver: Driver,
         log: Arc<Log>,
         servers: Servers,
-        own: Option<Counted>,
+        own_threads: Option<CountGuard>,
     ) -> Arc<Self> {
         // Execute decrees on the loop's thread only if the replica has dedicated threads. On a shared event
         // loop, a slow application would block other replicas, and no second thread could take over.
-        driver.applies_here = driver.shared.config.apply_on_loop && own.is_some() && !log.has_other_writer();
+        let has_standby_thread = own_threads.is_some() && !log.device_has_writer();
+        driver.executes_on_loop = driver.shared.config.apply_on_loop && has_standby_thread;
         let shared = Arc::clone(&driver.shared);
         let servers = Mutex::new(Some(servers));
         Arc::new(LoopThreads {
@@ -53,82 +64,83 @@ impl LoopThreads {
             driver: Mutex::new(driver),
             log,
             servers,
-            turning: Mutex::default(),
-            _own_threads: own,
+            loop_thread: Mutex::default(),
+            _own_threads: own_threads,
         })
     }
 
     /// Starts the loop. It runs on the shared event loop `place` if that is given, and otherwise on two
     /// dedicated threads.
     pub(crate) fn start(self: &Arc<Self>, group: &ThreadGroup, place: Option<Place>) -> io::Result<()> {
-        let runtime = &self.shared.runtime.0;
+        let runtime = &self.shared.runtime.resources;
         // The panic handler holds only a weak reference. A strong reference could keep the directory locked
         // after the threads have exited.
-        let panicked = |runs_turns| {
+        let panic_handler = |role| {
             let threads = Arc::downgrade(self);
             move |text| {
                 if let Some(threads) = threads.upgrade() {
-                    threads.panicked(runs_turns, text);
+                    threads.panicked(role, text);
                 }
             }
         };
+
         if let Some(place) = place {
-            if !self.log.has_other_writer() {
+            if !self.log.device_has_writer() {
                 let threads = Arc::clone(self);
-                self.log.duty.attach(vec![group.task(
-                    &runtime.logs,
-                    "rsl log",
-                    move || threads.write_log(),
-                    panicked(false),
-                )]);
+                let body = move || threads.stand_by();
+                let task = group.task(&runtime.logs, "rsl log", body, panic_handler(FirstRole::Standby));
+                self.log.duty.attach(vec![task]);
             }
-            self.shared.running();
-            place.start(Box::new(HostedLoop::new(Arc::clone(self), group.join_in())));
+            self.shared.mark_running();
+            place.start(Box::new(HostedLoop::new(Arc::clone(self), group.register_thread())));
             return Ok(());
         }
-        let start = |name, runs_turns| {
+
+        let start = |name, role| {
             let threads = Arc::clone(self);
             group.spawn(
                 &*runtime.threads,
                 name,
                 Priority::Highest,
-                move || threads.run(runs_turns),
-                panicked(runs_turns),
+                move || threads.run(role),
+                panic_handler(role),
             )
         };
-        start("rsl log", false)?;
-        self.shared.running();
-        start("rsl loop", true)
+        start("rsl log", FirstRole::Standby)?;
+        self.shared.mark_running();
+        start("rsl loop", FirstRole::Loop)
     }
 
     /// Ends the loop's second thread after the replica has failed to start.
     pub(crate) fn give_up(self: Arc<Self>) {
-        self.log.end();
+        self.log.drain();
     }
 
-    /// The body of both threads. The thread with `runs_turns` set runs the loop first.
-    fn run(&self, runs_turns: bool) {
+    /// The body of both threads, which alternate between running the turns and standing by.
+    fn run(&self, role: FirstRole) {
         let _span = self.shared.span.enter();
-        if runs_turns && let Some(processors) = &self.shared.config.polling {
+        if role == FirstRole::Loop
+            && let Some(processors) = &self.shared.config.polling
+        {
             pin(processors, Poller::Loop);
         }
         crate::threads::become_loop_thread();
-        if !runs_turns && self.write_log() {
-            return;
+
+        let mut has_ended = false;
+        if role == FirstRole::Standby {
+            has_ended = self.stand_by();
         }
-        loop {
+        while !has_ended {
             if let Some(reason) = self.run_turns() {
                 return self.end(&reason);
             }
-            if self.write_log() {
-                return;
-            }
+            has_ended = self.stand_by();
         }
     }
 
     /// Writes batches to the log until the replica stops, and then returns true. Returns false earlier if
     /// this thread must take over the loop, or if it runs on a shared worker and has nothing to write.
-    fn write_log(&self) -> bool {
+    fn stand_by(&self) -> bool {
         let _span = self.shared.span.enter();
         loop {
             match self.log.wait_for_duty() {
@@ -144,12 +156,13 @@ impl LoopThreads {
 
     /// Runs the loop until the replica ends. Returns `None` if the other thread has taken over the loop.
     fn run_turns(&self) -> Option<StopReason> {
-        *self.turning.lock() = Some(thread::current().id());
+        *self.loop_thread.lock() = Some(thread::current().id());
         let mut driver = self.driver.lock();
         loop {
-            if let Some(reason) = driver.ending.take() {
+            if let Some(reason) = driver.pending_stop.take() {
                 return Some(reason);
             }
+
             if mem::take(&mut driver.has_unapplied) {
                 if self.log.begin_execution() {
                     drop(driver);
@@ -162,12 +175,17 @@ impl LoopThreads {
                     self.shared.execution.changed.notify_one();
                 }
             }
-            let wake_at = if driver.node.is_writing() { self.log.report() } else { None };
-            let Turned { batch, is_urgent, stop } = driver.step(wake_at);
-            driver.ending = stop;
-            if !batch.is_some_and(|batch| self.log.submit(batch, !is_urgent)) {
+
+            let wake_at = if driver.node.is_writing() { self.log.check_for_hang() } else { None };
+            let TurnOutcome { batch, is_urgent, stop } = driver.wait_and_turn(wake_at);
+            driver.pending_stop = stop;
+            let Some(batch) = batch else { continue };
+            let may_block = !is_urgent;
+            let writes_here = self.log.submit(batch, may_block);
+            if !writes_here {
                 continue;
             }
+
             // This thread is about to block in a log write. A primary hands the queued decrees to the
             // execution thread, so that clients need not wait for the write. A secondary applies them later,
             // after it has acknowledged the write.
@@ -177,8 +195,8 @@ impl LoopThreads {
             drop(driver);
             let result = self.log.write_here()?;
             driver = self.driver.lock();
-            if let Some(reason) = driver.give(NodeEvent::Written(result)) {
-                driver.ending = Some(reason);
+            if let Some(reason) = driver.pass_to_node(NodeEvent::Written(result)) {
+                driver.pending_stop = Some(reason);
             }
         }
     }
@@ -186,34 +204,39 @@ impl LoopThreads {
     /// Ends the replica after its last log write. If the disk hangs, the application is notified without
     /// waiting for that write.
     pub(crate) fn end(&self, reason: &StopReason) {
-        let (last, callback_tasks, unloader) = {
-            let mut driver = self.driver.lock();
-            (driver.end(reason), driver.callback_tasks.clone(), driver.callers.unloader.take())
-        };
-        if self.log.end() {
+        let mut driver = self.driver.lock();
+        let last_status = driver.end(reason);
+        let callback_tasks = driver.callback_tasks.clone();
+        let unloader = driver.callers.unloader.take();
+        drop(driver);
+
+        if self.log.drain() {
             self.log.close();
         } else {
             tracing::warn!("the disk hangs: the replica stops before its last log write is finished");
         }
-        callback_tasks.finish(&self.shared, reason.clone(), Some(last), unloader);
+        callback_tasks.finish(&self.shared, reason.clone(), Some(last_status), unloader);
         // Close the ports before the replica is marked as ended.
         drop(self.servers.lock().take());
     }
 
-    /// Handles a panic of this thread. `began` is true for the thread that was assigned to run the loop
-    /// first.
-    fn panicked(&self, began: bool, text: String) {
+    /// Handles a panic of this thread.
+    fn panicked(&self, role: FirstRole, text: String) {
         let reason = StopReason::Panicked(text);
-        let runs_turns = self.turning.lock().map_or(began, |turning| turning == thread::current().id());
-        if !runs_turns {
-            return self.shared.stop(reason);
+        let runs_turns = match *self.loop_thread.lock() {
+            Some(loop_thread) => loop_thread == thread::current().id(),
+            None => role == FirstRole::Loop,
+        };
+        if runs_turns {
+            self.end_after_panic(reason);
+        } else {
+            self.shared.stop(reason);
         }
-        self.end_after_panic(reason);
     }
 
     /// Ends the replica after a panic, without calling into its engine.
     pub(crate) fn end_after_panic(&self, reason: StopReason) {
-        self.log.end();
+        self.log.drain();
         let callback_tasks = self.driver.lock().callback_tasks.clone();
         callback_tasks.finish(&self.shared, reason, None, None);
         drop(self.servers.lock().take());

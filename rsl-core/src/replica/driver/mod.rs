@@ -26,13 +26,13 @@ use crate::replica::catch_up::{Copier, Transfers};
 use crate::replica::files::Files;
 use crate::replica::peers::{Members, Resolver};
 use crate::replica::shared::{LoopMessage, LoopReading, Shared};
-use crate::types::{Configuration, Instant};
+use crate::types::{Configuration, Instant, Node};
 use crate::wire::Announcement;
 
 /// The longest sleep of the loop while it is paused.
-const PAUSED: Duration = Duration::from_millis(10);
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of messages for which the mailbox keeps memory after a burst.
-const KEPT_MAIL: usize = 16;
+const RETAINED_MAIL_CAPACITY: usize = 16;
 
 /// The state of the loop that drives a node.
 pub(crate) struct Driver {
@@ -54,14 +54,14 @@ pub(crate) struct Driver {
     /// A buffer for the messages from other threads.
     mail: Vec<LoopMessage>,
     wake_ups: WakeUps,
-    /// `applies_here` is set if the loop's thread executes decrees. `has_unapplied` is set if decrees are
-    /// queued and no thread has been woken to execute them.
-    applies_here: bool,
+    /// Whether the loop's thread executes decrees itself.
+    executes_on_loop: bool,
+    /// Whether decrees are queued, and no thread has been woken to execute them.
     has_unapplied: bool,
     paused: bool,
     has_ended: bool,
     /// The reason for a pending stop. The replica stops after its last batch has been submitted to the log.
-    ending: Option<StopReason>,
+    pending_stop: Option<StopReason>,
 }
 
 /// The parts of the loop that are created while the replica starts.
@@ -74,7 +74,7 @@ pub(crate) struct DriverSetup {
 
 /// The work that remains for the loop's thread after one iteration.
 #[derive(Debug, Default)]
-struct Turned {
+struct TurnOutcome {
     /// The log records that the loop's thread must make durable, and then report to the node.
     batch: Option<Batch>,
     /// If true, the loop must not block on the disk, because it has to handle the next vote. Another thread
@@ -84,15 +84,17 @@ struct Turned {
     stop: Option<StopReason>,
 }
 
-impl Turned {
-    fn stop(reason: StopReason) -> Turned {
-        Turned { stop: Some(reason), ..Turned::default() }
+impl TurnOutcome {
+    fn stop(reason: StopReason) -> TurnOutcome {
+        TurnOutcome { stop: Some(reason), ..TurnOutcome::default() }
     }
 }
 
 impl Driver {
+    #[expect(clippy::too_many_arguments, reason = "the driver connects all parts of a replica")]
     pub(crate) fn new(
-        (shared, machine): (&Arc<Shared>, &Arc<dyn ReplicaHost>),
+        shared: &Arc<Shared>,
+        machine: &Arc<dyn ReplicaHost>,
         parts: DriverSetup,
         files: &Arc<Files>,
         transfers: Transfers,
@@ -119,34 +121,33 @@ impl Driver {
             events: Vec::new(),
             mail: Vec::new(),
             wake_ups: WakeUps::default(),
-            applies_here: false,
+            executes_on_loop: false,
             has_unapplied: false,
             paused: false,
             has_ended: false,
-            ending: None,
+            pending_stop: None,
         };
         driver.perform(shared.clock.now());
         driver
     }
 
     /// Sleeps until there is work, or until `wake_at`, and then runs one iteration of the loop.
-    fn step(&mut self, wake_at: Option<Instant>) -> Turned {
-        match self.net.wait(self.timeout(wake_at)) {
-            Ok(()) => {
-                if self.is_paused() {
-                    // Sleep to avoid spinning. A paused loop leaves messages unread, so `net.wait` returns
-                    // immediately.
-                    std::thread::sleep(PAUSED);
-                }
-                self.turn()
-            }
-            Err(error) => Turned::stop(StopReason::NetworkFailed(error.to_string())),
+    fn wait_and_turn(&mut self, wake_at: Option<Instant>) -> TurnOutcome {
+        if let Err(error) = self.net.wait(self.timeout(wake_at)) {
+            return TurnOutcome::stop(StopReason::NetworkFailed(error.to_string()));
         }
+        if self.is_paused() {
+            // Sleep to avoid spinning. A paused loop leaves messages unread, so `net.wait` returns
+            // immediately.
+            std::thread::sleep(PAUSE_POLL_INTERVAL);
+        }
+        self.turn()
     }
 
     fn is_paused(&self) -> bool {
-        self.paused
-            || self.shared.config.legacy_main_thread && self.shared.is_promoting.load(Ordering::Relaxed)
+        let waits_for_promotion =
+            self.shared.config.legacy_main_thread && self.shared.is_promoting.load(Ordering::Relaxed);
+        self.paused || waits_for_promotion
     }
 
     /// Ends transfers and the engine. Returns the engine's last state.
@@ -163,52 +164,56 @@ impl Driver {
     /// Returns `None` if there is no deadline.
     fn timeout(&self, wake_at: Option<Instant>) -> Option<Duration> {
         if self.is_paused() || !self.node.takes_messages() {
-            return Some(PAUSED);
+            return Some(PAUSE_POLL_INTERVAL);
         }
-        let deadline = self.node.deadline().into_iter().chain(self.net.deadline()).chain(wake_at).min();
+        let deadline = [self.node.deadline(), self.net.deadline(), wake_at].into_iter().flatten().min();
         deadline.map(|at| self.shared.clock.until(at))
     }
 
     /// Runs one iteration of the loop, which handles all pending events.
-    fn turn(&mut self) -> Turned {
-        let turned = self.run_node();
-        let writes = turned.batch.as_ref().is_some_and(|batch| batch.through.is_some());
-        if self.wake_ups.is_due_after_turn(writes && !self.shared.reads.are_waiting()) {
+    fn turn(&mut self) -> TurnOutcome {
+        let outcome = self.run_node();
+        let writes = outcome.batch.as_ref().is_some_and(|batch| batch.through.is_some());
+        let may_postpone = writes && !self.shared.reads.are_waiting();
+        if self.wake_ups.should_wake_after_turn(may_postpone) {
             self.shared.execution.changed.notify_one();
         }
-        turned
+        outcome
     }
 
     /// Handles the messages from other threads. Returns the reason if one of them stops the replica.
-    fn read_mail(&mut self) -> Option<StopReason> {
+    fn drain_mailbox(&mut self) -> Option<StopReason> {
         let mut mail = std::mem::take(&mut self.mail);
         self.shared.mailbox.take_into(&mut mail);
-        let stop = mail.drain(..).find_map(|message| self.read(message));
-        mail.shrink_to(KEPT_MAIL);
+        let stop = mail.drain(..).find_map(|message| self.handle_message(message));
+        mail.shrink_to(RETAINED_MAIL_CAPACITY);
         self.mail = mail;
         stop
     }
 
-    fn run_node(&mut self) -> Turned {
-        if let Some(reason) = self.read_mail() {
-            return Turned::stop(reason);
+    fn run_node(&mut self) -> TurnOutcome {
+        if let Some(reason) = self.drain_mailbox() {
+            return TurnOutcome::stop(reason);
         }
         if self.paused {
             let now = self.shared.clock.now();
             self.node.paused_turn(now, &mut self.actions);
             return self.perform(now);
-        } else if self.is_paused() || !self.node.takes_messages() {
-            return Turned::default();
         }
+        if self.is_paused() || !self.node.takes_messages() {
+            return TurnOutcome::default();
+        }
+
         self.shared.counters.turn();
         let Driver { shared, net, members, events, .. } = self;
         let now = self.node.turn(&mut Sockets { shared, net, members, events }, &mut self.actions);
-        let turned = self.perform(now);
+        let outcome = self.perform(now);
+
         if !self.callers.introductions.is_empty()
-            && let Some(known) = self.node.introductions()
+            && let Some(introductions) = self.node.introductions()
         {
             for asker in self.callers.introductions.drain(..) {
-                drop(asker.send(known.clone()));
+                drop(asker.send(introductions.clone()));
             }
         }
         // Drop the unanswered queries from the learn port. Unless the node is holding messages back, it
@@ -216,56 +221,45 @@ impl Driver {
         if !self.callers.learn_queries.is_empty() && !self.node.holds_messages() {
             self.callers.learn_queries.clear();
         }
-        turned
+        outcome
     }
 
     /// Passes an event to the node between two iterations of the loop. Returns the reason if the event stops
     /// the replica.
-    fn give(&mut self, event: NodeEvent) -> Option<StopReason> {
+    fn pass_to_node(&mut self, event: NodeEvent) -> Option<StopReason> {
         let now = self.shared.clock.now();
         self.node.handle(now, event, &mut self.actions);
         if self.actions.is_empty() {
             return None;
         }
-        let turned = self.perform(now);
-        assert!(turned.batch.is_none(), "only a turn writes");
-        turned.stop
+        let outcome = self.perform(now);
+        assert!(outcome.batch.is_none(), "only a turn writes");
+        outcome.stop
     }
 
     /// Handles a message from another thread. If the message stops the replica, returns the reason for the
     /// stop.
-    fn read(&mut self, message: LoopMessage) -> Option<StopReason> {
+    fn handle_message(&mut self, message: LoopMessage) -> Option<StopReason> {
         match message {
-            LoopMessage::Engine(event) => return self.give(NodeEvent::Engine(event)),
-            LoopMessage::Identity(written) => return self.give(NodeEvent::IdentityStored(written)),
-            LoopMessage::DirectoryChecked(check) => return self.give(NodeEvent::DirectoryChecked(check)),
-            LoopMessage::Logged(result) => return self.give(NodeEvent::Written(result)),
+            LoopMessage::Engine(event) => return self.pass_to_node(NodeEvent::Engine(event)),
+            LoopMessage::Identity(written) => return self.pass_to_node(NodeEvent::IdentityStored(written)),
+            LoopMessage::DirectoryChecked(check) => {
+                return self.pass_to_node(NodeEvent::DirectoryChecked(check));
+            }
+            LoopMessage::Logged(result) => return self.pass_to_node(NodeEvent::Written(result)),
             LoopMessage::LearnQuery { from, message, answer } => {
                 self.callers.learn_queries.insert(from.connection, answer);
-                return self.give(NodeEvent::Engine(Event::Message { from, message }));
+                return self.pass_to_node(NodeEvent::Engine(Event::Message { from, message }));
             }
             LoopMessage::Bootstrap { members, timeout, done } => {
                 let token = self.callers.begin_bootstrap(done);
-                return self.give(NodeEvent::Engine(Event::Command(Command::Bootstrap {
+                return self.pass_to_node(NodeEvent::Engine(Event::Command(Command::Bootstrap {
                     members,
                     timeout,
                     token,
                 })));
             }
-            LoopMessage::Resolved(node) => {
-                if !self.members.resolved(self.shared.clock.now(), &node, &mut self.net, &mut self.events) {
-                    return None;
-                }
-                let member = node.id;
-                let port = node.rsl_port;
-                self.shared.resolved.lock().insert(member, node);
-                let mut primary = self.shared.current_primary.lock();
-                if primary.as_ref().is_some_and(|primary| primary.id == member) {
-                    *primary = self.members.node(member);
-                }
-                drop(primary);
-                return self.give(NodeEvent::Resolved(member, port));
-            }
+            LoopMessage::Resolved(node) => return self.use_resolved_address(node),
             // A failed send is ignored, because the caller may have stopped waiting.
             LoopMessage::Status(asker) => drop(asker.send(self.node.status())),
             LoopMessage::Health(asker) => drop(asker.send(self.health())),
@@ -288,9 +282,9 @@ impl Driver {
             }
             LoopMessage::Wish(wish) => self.node.wish(self.shared.clock.now(), wish),
             LoopMessage::Wanted(asker) => drop(asker.send(self.node.wanted(self.shared.clock.now()))),
-            LoopMessage::Sources(asker) => drop(asker.send(self.node.state_sources(self.heard_links()))),
+            LoopMessage::Sources(asker) => drop(asker.send(self.node.state_sources(self.reachable_links()))),
             LoopMessage::CopyState { cookie, caller } => {
-                let copy = self.copier.prepare(cookie, self.node.checkpoint_sources(self.heard_links()));
+                let copy = self.copier.prepare(cookie, self.node.checkpoint_sources(self.reachable_links()));
                 match caller {
                     Some(caller) => drop(caller.send(Box::new(|| copy.start()))),
                     None => self.callback_task(CallbackTask::Start(copy)),
@@ -312,8 +306,28 @@ impl Driver {
         None
     }
 
+    /// Tells the network, the application and the node where a member is. Returns the reason if that stops
+    /// the replica.
+    fn use_resolved_address(&mut self, node: Node) -> Option<StopReason> {
+        let is_peer = self.members.resolved(self.shared.clock.now(), &node, &mut self.net, &mut self.events);
+        if !is_peer {
+            return None;
+        }
+        let member = node.id;
+        let port = node.rsl_port;
+        self.shared.resolved.lock().insert(member, node);
+
+        let mut primary = self.shared.current_primary.lock();
+        if primary.as_ref().is_some_and(|primary| primary.id == member) {
+            *primary = self.members.node(member);
+        }
+        drop(primary);
+
+        self.pass_to_node(NodeEvent::Resolved(member, port))
+    }
+
     /// The links to the peers, without those that a test has cut off.
-    fn heard_links(&self) -> Vec<PeerLink> {
+    fn reachable_links(&self) -> Vec<PeerLink> {
         let mut links = self.net.links();
         links.retain(|link| self.shared.hears(link.member));
         links

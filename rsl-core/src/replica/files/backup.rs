@@ -62,8 +62,8 @@ pub fn check_backup_path(path: &Path) -> io::Result<()> {
 
 /// Returns the absolute path of the backup, and the metadata of the file that already exists there, if any.
 fn target(path: &Path) -> io::Result<(PathBuf, Option<fs::Metadata>)> {
-    let (path, earlier) = match fs::metadata(path) {
-        Ok(earlier) if earlier.is_file() => (fs::canonicalize(path)?, Some(earlier)),
+    let (path, replaced) = match fs::metadata(path) {
+        Ok(replaced) if replaced.is_file() => (fs::canonicalize(path)?, Some(replaced)),
         Ok(_) => return Err(io::Error::other(format!("{} is not a regular file", path.display()))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => (std::path::absolute(path)?, None),
         Err(error) => return Err(error),
@@ -73,22 +73,22 @@ fn target(path: &Path) -> io::Result<(PathBuf, Option<fs::Metadata>)> {
             "a replica uses this file or this name in its directory, and a backup would damage it: write the backup somewhere else",
         ));
     }
-    Ok((path, earlier))
+    Ok((path, replaced))
 }
 
 fn replace_backup(
     path: &Path,
     write: impl FnOnce(BackupFile<'_>) -> io::Result<Decree>,
 ) -> io::Result<Decree> {
-    let (path, earlier) = target(path)?;
+    let (path, replaced) = target(path)?;
     let private = Arc::new(PrivateDisk::ForBackup(OnceLock::new()));
     let protect = |_: &Path, stage| {
-        let Some(earlier) = earlier.as_ref() else { return Ok(()) };
+        let Some(replaced) = replaced.as_ref() else { return Ok(()) };
         if stage != Stage::Written {
             return Ok(());
         }
         let file = private.reopen()?;
-        inherit(&file, earlier).and_then(|()| file.sync_all())
+        inherit(&file, replaced).and_then(|()| file.sync_all())
     };
     let disk: Arc<dyn Disk> = Arc::<PrivateDisk>::clone(&private);
     write(BackupFile { disk: &disk, path: &path, random: random(), protect: &protect })
@@ -126,9 +126,11 @@ fn fill_privately(
     own: &Path,
     fill: impl FnOnce(&Path) -> Result<SetId, BackupError>,
 ) -> Result<SetId, BackupError> {
-    let target = own.is_symlink().then(|| own.canonicalize().ok()).flatten();
-    let own = target.as_deref().unwrap_or(own);
-    fill(own).inspect(|_| make_private(own))
+    let target = if own.is_symlink() { own.canonicalize().ok() } else { None };
+    let directory = target.as_deref().unwrap_or(own);
+    let set = fill(directory)?;
+    make_private(directory);
+    Ok(set)
 }
 
 /// Searches the log entries that follow a backup for the point at which a restore would stop. `logs` is the

@@ -44,18 +44,24 @@ impl<'scope, 'env, S: Copy + PartialEq + Send, T: Send> Copying<'scope, 'env, S,
     /// due, sleeps briefly, and returns `None`. `sources` supplies the sources for each new round of
     /// attempts.
     pub fn poll(&mut self, sources: impl FnOnce() -> Vec<S>) -> Option<(S, io::Result<T>)> {
-        if let Some(at) = self.threads.iter().position(|(_, thread)| thread.is_finished()) {
-            let (source, thread) = self.threads.remove(at);
+        if let Some(index) = self.threads.iter().position(|(_, thread)| thread.is_finished()) {
+            let (source, thread) = self.threads.remove(index);
             let result = thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload));
-            return Some((source, result.inspect(|_| self.attempts.give_up())));
+            if result.is_ok() {
+                // The other attempts are not needed.
+                self.attempts.give_up();
+            }
+            return Some((source, result));
         }
+
         if let Some((source, watch)) = self.attempts.poll(Instant(0) + self.begun.elapsed(), sources) {
             let fetch = self.fetch;
             let span = tracing::Span::current();
-            let own = Arc::clone(&watch);
+            let attempt_watch = Arc::clone(&watch);
             // Mark only a failed attempt as ended. A successful attempt counts as running until `poll`
             // returns its result, so that no other source is tried meanwhile.
-            let attempt = move || span.in_scope(|| fetch(source, &own)).inspect_err(|_| own.end());
+            let attempt =
+                move || span.in_scope(|| fetch(source, &attempt_watch)).inspect_err(|_| attempt_watch.end());
             match thread::Builder::new().name("rsl transfer".to_owned()).spawn_scoped(self.scope, attempt) {
                 Ok(thread) => self.threads.push((source, thread)),
                 Err(error) => {

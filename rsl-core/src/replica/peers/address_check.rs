@@ -18,23 +18,31 @@ const ADVICE: &str = "if its machine has several addresses, set listen there to 
 /// How long an address mismatch must last before it is logged. The delay lets name look-ups finish and peers
 /// connect.
 const WARNING_DELAY: Duration = Duration::from_secs(10);
+/// A mismatch is forgotten if it is not seen again for this long.
+const FORGET_AFTER: Duration = Duration::from_secs(60);
 
 /// Compares the actual addresses of members with the addresses that their peers use.
 #[derive(Debug, Default)]
 pub(crate) struct AddressCheck {
-    /// For each peer whose messages came from an unexpected address: when the first and the last such message
-    /// arrived.
-    elsewhere: BTreeMap<MemberId, (Instant, Instant)>,
-    peers: LogLimit<MemberId>,
-    own: LogLimit,
+    /// The peers whose messages came from an unexpected address.
+    mismatches: BTreeMap<MemberId, Mismatch>,
+    peer_warnings: LogLimit<MemberId>,
+    own_warnings: LogLimit,
     /// When this replica first noticed that peers reply to it, but that no peer opens a connection to it.
-    since: Option<Instant>,
+    no_inbound_since: Option<Instant>,
+}
+
+/// When the first and the last message of a peer arrived from an unexpected address.
+#[derive(Debug)]
+struct Mismatch {
+    first_seen: Instant,
+    last_seen: Instant,
 }
 
 impl AddressCheck {
     /// Handles the peers in `elsewhere`, whose messages came from unexpected addresses. Asks the resolver to
     /// look up their names, and logs a warning for each peer that keeps using an unexpected address.
-    pub(crate) fn heard(
+    pub(crate) fn check_peers(
         &mut self,
         now: Instant,
         members: &Configuration,
@@ -45,17 +53,19 @@ impl AddressCheck {
             let Some(node) = members.members.get(member) else { continue };
             resolver.heard_from(node.clone(), from);
             let from = crate::net::address::real_ip(from);
-            self.elsewhere.retain(|_, (_, last)| now.since(*last) < 6 * WARNING_DELAY);
-            let (since, last) = self.elsewhere.entry(member).or_insert((now, now));
-            *last = now;
-            if now.since(*since) >= WARNING_DELAY
-                && let Some(left_out) = self.peers.allows(now, member)
+
+            self.mismatches.retain(|_, mismatch| now.since(mismatch.last_seen) < FORGET_AFTER);
+            let mismatch =
+                self.mismatches.entry(member).or_insert(Mismatch { first_seen: now, last_seen: now });
+            mismatch.last_seen = now;
+            if now.since(mismatch.first_seen) >= WARNING_DELAY
+                && let Some(left_out) = self.peer_warnings.allows(now, member)
             {
                 tracing::warn!(
                     left_out,
                     "member {member} connects from {from}, but the configuration has it at {}: its answers are \
                      dropped, and it does not count for a majority; {ADVICE}",
-                    place(node)
+                    describe_address(node)
                 );
             }
         }
@@ -71,35 +81,35 @@ impl AddressCheck {
         lacks_inbound_peers: bool,
     ) {
         if !lacks_inbound_peers {
-            self.since = None;
+            self.no_inbound_since = None;
             return;
         }
-        let since = *self.since.get_or_insert(now);
+        let since = *self.no_inbound_since.get_or_insert(now);
         if now.since(since) < WARNING_DELAY {
             return;
         }
-        let Some(left_out) = self.own.allows(now, ()) else { return };
-        let known = members.members.get(own.id).filter(|known| differs(known, own));
-        let known = known.map_or_else(|| "another address".to_owned(), place);
+        let Some(left_out) = self.own_warnings.allows(now, ()) else { return };
+        let known = members.members.get(own.id).filter(|known| has_other_address(known, own));
+        let known = known.map_or_else(|| "another address".to_owned(), describe_address);
         tracing::warn!(
             left_out,
             "this replica runs at {}; its peers answer it, but none connects to it: their configuration seems to have \
              member {} at {known}. Its own answers are dropped, and it does not count for a majority; {ADVICE}",
-            place(own),
+            describe_address(own),
             own.id
         );
     }
 }
 
 /// Whether `known`, a peer's entry for this replica, has a different address than `own`.
-fn differs(known: &Node, own: &Node) -> bool {
+fn has_other_address(known: &Node, own: &Node) -> bool {
     let other_ip = !known.ip.is_unspecified() && !own.ip.is_unspecified() && known.ip != own.ip;
     other_ip || known.rsl_port != own.rsl_port
 }
 
 /// Formats the address and port of `node` as they are written in a member list, and adds the host name if
 /// there is one.
-fn place(node: &Node) -> String {
+fn describe_address(node: &Node) -> String {
     let address = address_of(node);
     if node.host_name.is_empty() || node.ip.is_unspecified() {
         return address;
@@ -137,19 +147,19 @@ mod tests {
         let (mut moved, resolver) = (AddressCheck::default(), Resolver::default());
         let (peer, address) = (node("2", 2).id, Ipv4Addr::new(10, 0, 0, 9));
         let mut hear = |seconds| {
-            moved.heard(at(seconds), &members, BTreeMap::from([(peer, address)]), &resolver);
+            moved.check_peers(at(seconds), &members, BTreeMap::from([(peer, address)]), &resolver);
             // The log limit allowed one line, so the next one is suppressed.
-            moved.peers.clone().allows(at(seconds), peer).is_none()
+            moved.peer_warnings.clone().allows(at(seconds), peer).is_none()
         };
         assert!(!hear(100) && !hear(105) && hear(110) && hear(120));
         assert!(!hear(300), "that was long ago");
         let own = node("1", 7);
         let mut lonely = |seconds, lacks_inbound_peers| {
             moved.check_self(at(seconds), &members, &own, lacks_inbound_peers);
-            moved.own.clone().allows(at(seconds), ()).is_none()
+            moved.own_warnings.clone().allows(at(seconds), ()).is_none()
         };
         assert!(!lonely(100, true) && !lonely(105, false) && !lonely(110, true) && lonely(120, true));
-        assert!(differs(&node("1", 1), &own) && !differs(&own, &own));
-        assert_eq!(place(&Node { host_name: "a".into(), ..own }), "10.0.0.7:5 (a)");
+        assert!(has_other_address(&node("1", 1), &own) && !has_other_address(&own, &own));
+        assert_eq!(describe_address(&Node { host_name: "a".into(), ..own }), "10.0.0.7:5 (a)");
     }
 }

@@ -13,13 +13,14 @@ use crate::types::{Configuration, Instant, MemberId, Node};
 #[derive(Debug)]
 pub(crate) struct Members {
     own: Node,
-    /// Both flags apply only to a replica that is configured by host name alone. If `announces_address` is
-    /// set, the replica announces its IP address, because peers cannot see that address on its connections.
-    /// If `chooses_source` is set, the replica binds outgoing connections to that address, although it
-    /// listens on all addresses.
+    /// Whether the replica announces its IP address, because peers cannot see that address on its
+    /// connections. This applies only to a replica that is configured by host name alone.
     announces_address: bool,
+    /// Whether such a replica binds outgoing connections to its address, although it listens on all
+    /// addresses.
     chooses_source: bool,
-    own_ip: Option<Ipv4Addr>,
+    /// The address to announce, once it is resolved.
+    announced_ip: Option<Ipv4Addr>,
     /// The configuration that the engine reported last.
     configuration: Configuration,
     resolver: Arc<Resolver>,
@@ -39,7 +40,7 @@ impl Members {
                 && config.local_ip(&own).is_unspecified()
                 && !config.legacy_main_thread,
             own,
-            own_ip: None,
+            announced_ip: None,
             configuration,
             resolver,
             address_check: AddressCheck::default(),
@@ -63,19 +64,25 @@ impl Members {
         Some(if member == self.own.id { self.own.clone() } else { self.resolver.node(configured) })
     }
 
-    /// Switches to a new configuration, and passes its peers to the network and the resolver. If `holds_back`
-    /// is set, the callback thread makes the first look-ups instead of the resolver thread.
-    pub(crate) fn enter(&mut self, configuration: Configuration, net: &mut PacketService, holds_back: bool) {
+    /// Switches to a new configuration, and passes its peers to the network and the resolver. If
+    /// `resolves_in_callbacks` is set, the callback thread makes the first look-ups instead of the resolver
+    /// thread.
+    pub(crate) fn enter(
+        &mut self,
+        configuration: Configuration,
+        net: &mut PacketService,
+        resolves_in_callbacks: bool,
+    ) {
         let peers: Vec<Node> =
             configuration.members.nodes.iter().filter(|node| node.id != self.own.id).cloned().collect();
         tracing::info!(number = configuration.number, peers = peers.len(), "configuration");
         net.set_peers(configuration.number, &peers);
-        if holds_back {
-            self.resolver.hold_back();
+        if resolves_in_callbacks {
+            self.resolver.pause();
         }
         self.resolver.set_peers(&peers);
         if self.announces_address || self.chooses_source {
-            self.resolver.confirm(self.own.clone());
+            self.resolver.recheck(self.own.clone());
         }
         self.configuration = configuration;
     }
@@ -92,7 +99,8 @@ impl Members {
         if node.id == self.own.id {
             // Do not announce an IPv6 address. It is represented by a placeholder IPv4 address, which is
             // valid only in this process.
-            self.own_ip = Some(node.ip).filter(|ip| self.announces_address && real_ip(*ip).is_ipv4());
+            let is_ipv4 = real_ip(node.ip).is_ipv4();
+            self.announced_ip = if self.announces_address && is_ipv4 { Some(node.ip) } else { None };
             if self.chooses_source {
                 net.set_own_addresses(now, self.resolver.addresses(node.id), events);
             }
@@ -106,18 +114,22 @@ impl Members {
     /// Asks the resolver to look up an unreachable peer again.
     pub(crate) fn unreachable(&self, member: MemberId, net: &mut PacketService) {
         let Some(node) = net.node(member).cloned() else { return };
-        if net.take_answered(member) { self.resolver.confirm(node) } else { self.resolver.want(node) }
+        if net.take_answered(member) {
+            self.resolver.recheck(node)
+        } else {
+            self.resolver.report_unreachable(node)
+        }
     }
 
     /// Logs the members that connect from an unexpected address, and asks the resolver to look up their host
     /// names.
     pub(crate) fn check_addresses(&mut self, now: Instant, net: &mut PacketService) {
-        if let Some(ip) = self.own_ip {
+        if let Some(ip) = self.announced_ip {
             net.announce_address(ip);
         }
         let elsewhere = net.take_elsewhere();
         if !elsewhere.is_empty() {
-            self.address_check.heard(now, &self.configuration, elsewhere, &self.resolver);
+            self.address_check.check_peers(now, &self.configuration, elsewhere, &self.resolver);
         }
         self.address_check.check_self(now, &self.configuration, &self.own, net.lacks_inbound_peers());
     }

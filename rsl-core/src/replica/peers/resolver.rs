@@ -5,6 +5,7 @@
 //! no configuration change [HARD-104]. If a name has several addresses, they are tried one after another, and
 //! the first that works is kept.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -18,17 +19,26 @@ use crate::threads::{Next, Signal};
 use crate::types::{LogLimit, MemberId, Node};
 
 /// How long to wait before retrying the look-up of a peer whose address was not found [WIRE-4].
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between host name look-ups for a peer that also has a configured IP address. The
 /// limit is needed because both messages and connection failures trigger look-ups.
-const NAME_PAUSE: Duration = Duration::from_secs(2);
+const MIN_NAME_LOOK_UP_INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest time for which an address is tried before the next one. A minimum is needed because a peer
 /// that is down refuses connections immediately, at every address.
-const SHORTEST_USE: Duration = Duration::from_millis(500);
+const MIN_ADDRESS_USE: Duration = Duration::from_millis(500);
 
-/// The latest look-up result for each peer, as (configured entry, entry returned by the application,
-/// addresses found).
-pub(crate) type Addresses = std::sync::Arc<Mutex<BTreeMap<MemberId, (Node, Node, Found)>>>;
+/// The latest look-up result for each peer.
+pub(crate) type Addresses = std::sync::Arc<Mutex<BTreeMap<MemberId, KeptResult>>>;
+
+/// A look-up result that survives a restart in place.
+#[derive(Debug)]
+pub(crate) struct KeptResult {
+    /// The peer's entry in the member list.
+    configured: Node,
+    /// The entry that the application returned.
+    resolved: Node,
+    found: PeerAddresses,
+}
 
 /// Looks up the addresses of peers, and remembers the results.
 #[derive(Debug, Default)]
@@ -39,31 +49,31 @@ pub(crate) struct Resolver {
     pub(crate) changed: Signal,
     /// The state of the host name look-ups. Two threads resolve peers, and this lock ensures that only one of
     /// them calls the application at a time.
-    pub(crate) turn: Mutex<Option<Box<LookUps>>>,
+    pub(crate) look_ups: Mutex<Option<Box<LookUps>>>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    wanted: BTreeMap<MemberId, Wanted>,
-    /// The scheduled look-ups, as (time, peer). An entry is stale if `wanted` does not have the same time for
-    /// that peer.
-    attempts: BTreeSet<(Instant, MemberId)>,
+    pending: BTreeMap<MemberId, PendingLookUp>,
+    /// The scheduled look-ups, as (time, peer). An entry is stale if `pending` does not have the same time
+    /// for that peer.
+    timetable: BTreeSet<(Instant, MemberId)>,
     /// The latest look-up result for each peer that has been resolved.
-    found: BTreeMap<MemberId, Found>,
+    found: BTreeMap<MemberId, PeerAddresses>,
     /// The entry that the application returned for each resolved peer. The map is cleared when the
     /// configuration changes.
     nodes: BTreeMap<MemberId, Node>,
-    /// The number of pending calls of [`Resolver::resolve_due`]. The resolver thread pauses while this is
+    /// The number of pending calls of [`Resolver::resolve_pending`]. The resolver thread pauses while this is
     /// above zero.
-    held: usize,
+    pauses: usize,
     /// Limits the warnings about each peer.
-    said: LogLimit<MemberId>,
+    warnings: LogLimit<MemberId>,
     started: Option<Instant>,
     stopped: bool,
 }
 
 #[derive(Debug)]
-struct Wanted {
+struct PendingLookUp {
     /// The peer's entry in the member list.
     node: Node,
     /// When to next try to resolve the peer's address.
@@ -87,20 +97,20 @@ enum Cause {
 
 /// The result of resolving a peer.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
+pub(crate) struct PeerAddresses {
     /// The address that was configured for the peer when it was resolved.
     configured: Ipv4Addr,
     /// The address in use.
     ip: Ipv4Addr,
     /// Whether `ip` is the only address that may be used.
-    is_decided: bool,
+    is_final: bool,
     /// When `ip` last replaced another address.
     changed_at: Option<Instant>,
     /// The addresses of the peer's host name, as far as they are known.
-    named: Vec<Ipv4Addr>,
+    name_addresses: Vec<Ipv4Addr>,
     /// When the resolver last looked up the peer's host name. Its usual call to the application does not
     /// count.
-    named_at: Option<Instant>,
+    name_looked_up_at: Option<Instant>,
 }
 
 impl Resolver {
@@ -113,61 +123,69 @@ impl Resolver {
     pub(crate) fn inherit(&self, members: &[Node]) -> Vec<Node> {
         let mut state = self.state.lock();
         let mut kept = self.kept.lock();
-        kept.retain(|_, (entry, ..)| members.iter().any(|node| node.voting(true) == entry.voting(true)));
-        let is_new = |(id, (_, resolved, found)): (&MemberId, &(Node, Node, Found))| {
-            (!state.found.contains_key(id)).then(|| {
-                state.found.insert(*id, found.clone());
-                resolved.clone()
-            })
-        };
-        kept.iter().filter_map(is_new).collect()
+        // A promotion or a demotion does not change the address of a member.
+        kept.retain(|_, result| {
+            members.iter().any(|node| node.voting(true) == result.configured.voting(true))
+        });
+
+        let mut restored = Vec::new();
+        for (id, result) in kept.iter() {
+            if let Entry::Vacant(entry) = state.found.entry(*id) {
+                entry.insert(result.found.clone());
+                restored.push(result.resolved.clone());
+            }
+        }
+        restored
     }
 
     /// Requests the address of `node`, a configured peer that does not answer. The resolver tries at once,
     /// and then every second until it succeeds.
-    pub(crate) fn want(&self, node: Node) {
+    pub(crate) fn report_unreachable(&self, node: Node) {
         let changed_at = self.state.lock().found.get(&node.id).and_then(|found| found.changed_at);
         // Ignore the failure if the address has only just changed. If the new address keeps failing, the
         // network reports the peer again a second later.
-        if changed_at.is_none_or(|at| at.elapsed() >= SHORTEST_USE) {
-            self.put(node, Cause::Unreachable);
+        if changed_at.is_none_or(|at| at.elapsed() >= MIN_ADDRESS_USE) {
+            self.schedule(node, Cause::Unreachable);
         }
     }
 
-    /// Requests a look-up, like [`want`](Self::want), but keeps the current address if the peer still
-    /// resolves to it.
-    pub(crate) fn confirm(&self, node: Node) {
-        self.put(node, Cause::Closed);
+    /// Requests a look-up, like [`report_unreachable`](Self::report_unreachable), but keeps the current
+    /// address if the peer still resolves to it.
+    pub(crate) fn recheck(&self, node: Node) {
+        self.schedule(node, Cause::Closed);
     }
 
     /// Returns all known addresses of a peer.
     pub(crate) fn addresses(&self, member: MemberId) -> Vec<Ipv4Addr> {
         let state = self.state.lock();
-        let found = state.found.get(&member).filter(|found| !found.is_decided);
-        found.map(|found| all_of(found.configured, &found.named)).unwrap_or_default()
+        let found = state.found.get(&member).filter(|found| !found.is_final);
+        found.map(|found| candidate_addresses(found.configured, &found.name_addresses)).unwrap_or_default()
     }
 
     /// Reports that a message from the peer `node` came from the unexpected address `seen`. The resolver then
     /// checks whether the peer's host name resolves to `seen`.
     pub(crate) fn heard_from(&self, node: Node, seen: Ipv4Addr) {
-        if !node.host().is_empty() && !self.is_recent(node.id) {
-            self.put(node, Cause::Seen(seen));
+        if !node.host().is_empty() && !self.was_looked_up_recently(node.id) {
+            self.schedule(node, Cause::Seen(seen));
         }
     }
 
-    /// Whether the host name of `member` was looked up within the last `NAME_PAUSE`.
-    fn is_recent(&self, member: MemberId) -> bool {
-        let named_at = self.state.lock().found.get(&member).and_then(|found| found.named_at);
-        named_at.is_some_and(|at| at.elapsed() < NAME_PAUSE)
+    /// Whether the host name of `member` was looked up within the last `MIN_NAME_LOOK_UP_INTERVAL`.
+    fn was_looked_up_recently(&self, member: MemberId) -> bool {
+        let name_looked_up_at =
+            self.state.lock().found.get(&member).and_then(|found| found.name_looked_up_at);
+        name_looked_up_at.is_some_and(|at| at.elapsed() < MIN_NAME_LOOK_UP_INTERVAL)
     }
 
-    fn put(&self, node: Node, cause: Cause) {
+    fn schedule(&self, node: Node, cause: Cause) {
         let mut state = self.state.lock();
         let at = Instant::now();
-        state.attempts.insert((at, node.id));
-        if let Some(old) = state.wanted.insert(node.id, Wanted { node, at, cause }).filter(|old| old.at != at)
+        state.timetable.insert((at, node.id));
+        let replaced = state.pending.insert(node.id, PendingLookUp { node, at, cause });
+        if let Some(old) = replaced
+            && old.at != at
         {
-            state.attempts.remove(&(old.at, old.node.id));
+            state.timetable.remove(&(old.at, old.node.id));
         }
         drop(state);
         self.changed.notify_one();
@@ -177,13 +195,13 @@ impl Resolver {
     /// configured address has changed.
     pub(crate) fn set_peers(&self, peers: &[Node]) {
         let mut state = self.state.lock();
-        state.wanted.clear();
+        state.pending.clear();
         state.nodes.clear();
         let configured: BTreeMap<MemberId, Ipv4Addr> = peers.iter().map(|peer| (peer.id, peer.ip)).collect();
         state.found.retain(|id, found| configured.get(id) == Some(&found.configured));
         drop(state);
         for peer in peers {
-            self.put(peer.clone(), Cause::Configured);
+            self.schedule(peer.clone(), Cause::Configured);
         }
     }
 
@@ -218,44 +236,51 @@ impl Resolver {
         }
     }
 
-    /// Pauses the resolver thread until [`resolve_due`](Self::resolve_due) has done the pending look-ups on
-    /// another thread.
-    pub(crate) fn hold_back(&self) {
-        self.state.lock().held += 1;
+    /// Pauses the resolver thread until [`resolve_pending`](Self::resolve_pending) has done the pending
+    /// look-ups on another thread.
+    pub(crate) fn pause(&self) {
+        self.state.lock().pauses += 1;
     }
 
     /// Performs the due look-ups on the calling thread. The resolver thread then retries those that have
     /// failed.
-    pub(crate) fn resolve_due(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) {
+    pub(crate) fn resolve_pending(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) {
         let now = Instant::now();
-        let is_due = |wanted: &&Wanted| wanted.at <= now;
-        let due = |wanted: &Wanted| (wanted.at, wanted.node.clone(), wanted.cause);
-        let mut due: Vec<_> = self.state.lock().wanted.values().filter(is_due).map(due).collect();
+        let mut due = Vec::new();
+        for pending in self.state.lock().pending.values() {
+            if pending.at <= now {
+                due.push((pending.at, pending.node.clone(), pending.cause));
+            }
+        }
         // The look-ups were requested in the order of the member list, and sorting by time restores that
         // order.
         due.sort_by_key(|(at, ..)| *at);
         for (_, node, cause) in due {
             self.look_up(machine, mailbox, &node, cause);
         }
-        self.state.lock().held -= 1;
+        self.state.lock().pauses -= 1;
         self.changed.notify_one();
     }
 
     /// Resolves the address of a peer, and posts the result to the loop.
     fn look_up(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox, node: &Node, cause: Cause) {
-        let mut turn = self.turn.lock();
-        let found = LookUps::during(&mut turn, || self.resolve(machine, node, cause));
-        let failure = turn.as_mut().and_then(|look_ups| look_ups.failure.take());
-        let Some((mut resolved, found)) = found else { return self.warn(node, failure) };
+        let mut look_ups = self.look_ups.lock();
+        let result = LookUps::during(&mut look_ups, || self.resolve(machine, node, cause));
+        let failure = look_ups.as_mut().and_then(|look_ups| look_ups.failure.take());
+        let Some((mut resolved, found)) = result else { return self.warn(node, failure) };
+
         let mut state = self.state.lock();
         // Discard the result if the peer was removed or its configured entry has changed meanwhile. Otherwise
         // the look-up is finished, even if the address is the same as before [HARD-571].
-        if state.wanted.get(&node.id).is_none_or(|wanted| wanted.node != *node) {
+        if state.pending.get(&node.id).is_none_or(|pending| pending.node != *node) {
             return;
         }
-        state.wanted.remove(&node.id);
+        state.pending.remove(&node.id);
         resolved.id = node.id;
-        self.kept.lock().insert(node.id, (node.clone(), resolved.clone(), found.clone()));
+        self.kept.lock().insert(
+            node.id,
+            KeptResult { configured: node.clone(), resolved: resolved.clone(), found: found.clone() },
+        );
         state.found.insert(node.id, found);
         state.nodes.insert(node.id, resolved.clone());
         drop(state);
@@ -265,7 +290,7 @@ impl Resolver {
     fn warn(&self, node: &Node, failure: Option<String>) {
         let mut state = self.state.lock();
         let now = crate::types::Instant(0) + state.started.get_or_insert_with(Instant::now).elapsed();
-        let Some(left_out) = state.said.allows(now, node.id) else { return };
+        let Some(left_out) = state.warnings.allows(now, node.id) else { return };
         drop(state);
         let host = String::from_utf8_lossy(node.host());
         let reason = failure.as_deref().unwrap_or("the application has no address for it");
@@ -278,55 +303,57 @@ impl Resolver {
         machine: Option<&dyn StateMachine>,
         node: &Node,
         cause: Cause,
-    ) -> Option<(Node, Found)> {
-        // Ask the application. If it uses the built-in look-up, `looked_up` gets all addresses of the name.
-        LookUps::take_last();
-        let resolved = ask(machine, node)?;
-        let looked_up = LookUps::take_last();
-        let last = self.state.lock().found.get(&node.id).cloned();
-        let is_known = last.is_some();
-        let is_by_name = node.ip.is_unspecified();
-        let first = || Found {
+    ) -> Option<(Node, PeerAddresses)> {
+        let (resolved, looked_up) = ask_with_all_addresses(machine, node)?;
+        let previous = self.state.lock().found.get(&node.id).cloned();
+        let was_resolved_before = previous.is_some();
+        let has_only_name = node.ip.is_unspecified();
+        let initial = PeerAddresses {
             configured: node.ip,
             ip: resolved.ip,
-            is_decided: false,
+            is_final: false,
             changed_at: None,
-            named: Vec::new(),
-            named_at: None,
+            name_addresses: Vec::new(),
+            name_looked_up_at: None,
         };
-        // The address is final if the application has replaced the configured address, or if the peer has no
-        // host name to look up.
-        if !is_by_name && resolved.ip != node.ip || node.host().is_empty() {
-            let found = Found { is_decided: true, ..first() };
-            return Some((resolved, found));
+
+        let is_overridden_by_application = !has_only_name && resolved.ip != node.ip;
+        if is_overridden_by_application || node.host().is_empty() {
+            return Some((resolved, PeerAddresses { is_final: true, ..initial }));
         }
-        let mut found = last.filter(|last| !last.is_decided).unwrap_or_else(first);
-        let has_whole_name = is_by_name && looked_up.contains(&resolved.ip);
-        if is_by_name {
-            // The built-in look-up finds all addresses of the name. If the application used its own name
-            // service instead, only one address is known.
-            found.named = if has_whole_name { looked_up } else { vec![resolved.ip] };
+
+        let mut found = match previous {
+            Some(previous) if !previous.is_final => previous,
+            _ => initial,
+        };
+        // The built-in look-up finds all addresses of the name. If the application used its own name service
+        // instead, only one address is known.
+        let knows_all_addresses = has_only_name && looked_up.contains(&resolved.ip);
+        if has_only_name {
+            found.name_addresses = if knows_all_addresses { looked_up } else { vec![resolved.ip] };
         }
+
         // Look up the name separately if a peer with a configured address has failed, or any peer was seen
         // elsewhere.
         let needs_name = match cause {
             Cause::Configured => false,
-            Cause::Closed | Cause::Unreachable => is_known && !is_by_name,
+            Cause::Closed | Cause::Unreachable => was_resolved_before && !has_only_name,
             Cause::Seen(_) => true,
         };
-        let asks_name = needs_name && !self.is_recent(node.id);
-        found.named_at = asks_name.then(Instant::now).or(found.named_at);
-        if asks_name && !has_whole_name {
-            let by_name =
-                ask(machine, &Node { ip: Ipv4Addr::UNSPECIFIED, ..node.clone() }).map(|node| node.ip);
-            let looked_up = Some(LookUps::take_last()).filter(|all| !all.is_empty());
-            found.named = looked_up.unwrap_or_else(|| addresses(node));
-            found.named.extend(by_name.or(is_by_name.then_some(resolved.ip)));
+        let refreshes_name = needs_name && !self.was_looked_up_recently(node.id);
+        if refreshes_name {
+            found.name_looked_up_at = Some(Instant::now());
+            if !knows_all_addresses {
+                found.name_addresses = addresses_of_name(machine, node, resolved.ip);
+            }
         }
+
         // Try another address only after a fresh look-up of the name. `Configured` keeps the one in use.
-        let cause = if is_known && is_by_name || asks_name { cause } else { Cause::Configured };
-        let ip = choose(&all_of(node.ip, &found.named), found.ip, cause);
-        if std::mem::replace(&mut found.ip, ip) != ip {
+        let may_switch = refreshes_name || (was_resolved_before && has_only_name);
+        let cause = if may_switch { cause } else { Cause::Configured };
+        let ip = choose_address(&candidate_addresses(node.ip, &found.name_addresses), found.ip, cause);
+        if ip != found.ip {
+            found.ip = ip;
             found.changed_at = Some(Instant::now());
         }
         Some((Node { ip, ..resolved }, found))
@@ -341,23 +368,25 @@ impl Resolver {
                 return Next::End;
             }
             let now = Instant::now();
-            let first = if state.held == 0 { state.attempts.first() } else { None };
+            let first = if state.pauses == 0 { state.timetable.first() } else { None };
             let Some(&(at, member)) = first else {
-                if self.changed.wait(&mut state) {
-                    continue;
+                let has_waited = self.changed.wait(&mut state);
+                if !has_waited {
+                    return Next::Nothing;
                 }
-                return Next::Nothing;
+                continue;
             };
-            let State { wanted, attempts, .. } = &mut *state;
-            let Some(wanted) = wanted.get_mut(&member).filter(|wanted| wanted.at == at) else {
-                attempts.pop_first();
+
+            let State { pending, timetable, .. } = &mut *state;
+            let Some(pending) = pending.get_mut(&member).filter(|pending| pending.at == at) else {
+                timetable.pop_first();
                 continue;
             };
             if at <= now {
-                attempts.pop_first();
-                attempts.insert((now + RETRY, member));
-                wanted.at = now + RETRY;
-                return Next::Work((wanted.node.clone(), wanted.cause));
+                timetable.pop_first();
+                timetable.insert((now + RETRY_INTERVAL, member));
+                pending.at = now + RETRY_INTERVAL;
+                return Next::Work((pending.node.clone(), pending.cause));
             }
             if !self.changed.wait_until(&mut state, at) {
                 return Next::Nothing;
@@ -366,19 +395,19 @@ impl Resolver {
     }
 }
 
-/// The addresses in `named`, followed by the configured address if there is one, without duplicates.
-fn all_of(configured: Ipv4Addr, named: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
+/// The addresses in `name_addresses`, followed by the configured address if there is one, without duplicates.
+fn candidate_addresses(configured: Ipv4Addr, name_addresses: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
     let mut seen = BTreeSet::from([Ipv4Addr::UNSPECIFIED]);
-    named.iter().copied().chain([configured]).filter(|ip| seen.insert(*ip)).collect()
+    name_addresses.iter().copied().chain([configured]).filter(|ip| seen.insert(*ip)).collect()
 }
 
 /// Chooses the next address to use from `all` addresses of a peer. `used` is the address in use so far.
-fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
+fn choose_address(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
     let chosen = match cause {
         Cause::Seen(seen) if all.contains(&seen) => Some(seen),
         _ if !all.contains(&used) => all.first().copied(),
-        // Try the addresses in numerical order, because a name server may list them in a different order each
-        // time.
+        // Take the next higher address, or else the lowest. The order is numerical, because a name server may
+        // list the addresses in a different order each time.
         Cause::Unreachable => all.iter().copied().min_by_key(|ip| (*ip <= used, *ip)),
         // Keep the current address. An earlier match arm has already adopted a message's source address if it
         // is one of the peer's known addresses.
@@ -387,15 +416,45 @@ fn choose(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
     chosen.unwrap_or(used)
 }
 
+/// Like [`ask_application`], but also returns all addresses of the host name if the application has used the
+/// built-in look-up.
+fn ask_with_all_addresses(machine: Option<&dyn StateMachine>, node: &Node) -> Option<(Node, Vec<Ipv4Addr>)> {
+    // Discard the addresses of an earlier look-up.
+    LookUps::take_last();
+    let resolved = ask_application(machine, node)?;
+    Some((resolved, LookUps::take_last()))
+}
+
+/// Finds the addresses of a peer's host name, ignoring its configured address. `resolved_ip` is what the
+/// application has returned for the peer's unchanged entry.
+fn addresses_of_name(
+    machine: Option<&dyn StateMachine>,
+    node: &Node,
+    resolved_ip: Ipv4Addr,
+) -> Vec<Ipv4Addr> {
+    let from_application = ask_application(machine, &Node { ip: Ipv4Addr::UNSPECIFIED, ..node.clone() });
+    let mut all = LookUps::take_last();
+    if all.is_empty() {
+        all = addresses(node);
+    }
+    match from_application {
+        Some(resolved) => all.push(resolved.ip),
+        None if node.ip.is_unspecified() => all.push(resolved_ip),
+        None => {}
+    }
+    all
+}
+
 /// Asks the application for the address of `node`. Uses the built-in resolver if there is no `machine`.
-fn ask(machine: Option<&dyn StateMachine>, node: &Node) -> Option<Node> {
+fn ask_application(machine: Option<&dyn StateMachine>, node: &Node) -> Option<Node> {
     // Pass the effective learn port to the application, which may change it.
     let mut resolved = Node { learn_port: node.effective_learn_port(), ..node.voting(true) };
     let usable = match machine {
         Some(machine) => machine.resolve_node(&mut resolved),
         None => default_resolve(&mut resolved),
     };
-    (usable && !resolved.ip.is_unspecified() && resolved.rsl_port != 0).then_some(resolved)
+    let has_address = !resolved.ip.is_unspecified() && resolved.rsl_port != 0;
+    if usable && has_address { Some(resolved) } else { None }
 }
 
 #[cfg(test)]

@@ -12,12 +12,16 @@ pub(crate) struct ExecutionQueue {
     /// Wakes the execution thread.
     pub(crate) changed: Signal,
     /// Wakes the callback thread when notifications are due.
-    pub(crate) due: Signal,
+    pub(crate) notifications_due: Signal,
 }
 
 impl ExecutionQueue {
     pub(crate) fn new(state: &Arc<NodeState>) -> ExecutionQueue {
-        ExecutionQueue { state: Arc::clone(state), changed: Signal::default(), due: Signal::default() }
+        ExecutionQueue {
+            state: Arc::clone(state),
+            changed: Signal::default(),
+            notifications_due: Signal::default(),
+        }
     }
 
     /// Changes the `ExecutionOrder`, and wakes the execution thread.
@@ -32,12 +36,12 @@ impl ExecutionQueue {
     pub(crate) fn deliver(&self, last: u64, mut deliver: impl FnMut(Vec<Notification>)) -> bool {
         let mut order = self.state.order.lock();
         while !order.is_delivered(last) {
-            if let Some((due, reached)) = order.take_due() {
+            if let Some((notifications, reached)) = order.take_due() {
                 drop(order);
-                deliver(due);
+                deliver(notifications);
                 self.change(|order, _| order.delivered(reached));
                 order = self.state.order.lock();
-            } else if !self.due.wait(&mut order) {
+            } else if !self.notifications_due.wait(&mut order) {
                 return false;
             }
         }
@@ -47,7 +51,7 @@ impl ExecutionQueue {
     /// Records that the execution thread has ended.
     pub(crate) fn ended(&self) {
         self.state.order.lock().ended();
-        self.due.notify_one();
+        self.notifications_due.notify_one();
     }
 
     /// Blocks until there is work to execute. On a shared worker, which must not block, this returns

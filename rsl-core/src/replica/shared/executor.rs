@@ -25,14 +25,18 @@ impl Shared {
     /// the working directory exactly as the program gave it. If that path no longer leads to the file, a path
     /// that does is returned instead [HARD-399].
     pub(crate) fn name_of(&self, file: &Path) -> PathBuf {
-        let given = &self.given_dir;
-        let own = self.config.working_dir();
-        let held = self.held.get().zip(file.file_name()).map(|(directory, name)| directory.join(name));
-        match file.strip_prefix(own) {
-            _ if let Some(held) = held.filter(|held| !file.exists() && held.exists()) => held,
-            Ok(rest) if std::path::absolute(given).is_ok_and(|now| now == own) => given.join(rest),
-            _ => file.to_owned(),
+        // The member directory may have been moved.
+        if let (Some(directory), Some(name)) = (self.stable_dir.get(), file.file_name()) {
+            let moved = directory.join(name);
+            if !file.exists() && moved.exists() {
+                return moved;
+            }
         }
+
+        let working_dir = self.config.working_dir();
+        let Ok(relative) = file.strip_prefix(working_dir) else { return file.to_owned() };
+        let is_given_dir_valid = std::path::absolute(&self.given_dir).is_ok_and(|path| path == working_dir);
+        if is_given_dir_valid { self.given_dir.join(relative) } else { file.to_owned() }
     }
 }
 
@@ -55,8 +59,8 @@ impl ExecutionDriver for Shared {
     fn replaying(&self, vote: &Vote) {
         // The peers are unknown during the replay. So report a primary only if the vote's ballot belongs to
         // this replica [API-104].
-        let own = Some(&self.node).filter(|node| !node.id.is_empty() && node.id == vote.ballot().member);
-        *self.current_primary.lock() = own.cloned();
+        let is_own_ballot = !self.node.id.is_empty() && self.node.id == vote.ballot().member;
+        *self.current_primary.lock() = if is_own_ballot { Some(self.node.clone()) } else { None };
     }
 
     fn finished(&self, vote: &Vote) {

@@ -111,7 +111,7 @@ pub(crate) struct Ending {
 /// The inbox of the loop. Any thread may post; the loop takes all messages at the start of each iteration.
 #[derive(Default)]
 pub(crate) struct Mailbox {
-    notes: Mutex<Notes>,
+    inbox: Mutex<Inbox>,
     /// Whether a thread has woken the loop and the loop has not run since. If so, other threads skip the
     /// system call that wakes it.
     signalled: AtomicBool,
@@ -119,8 +119,8 @@ pub(crate) struct Mailbox {
 }
 
 #[derive(Debug, Default)]
-struct Notes {
-    list: Vec<LoopMessage>,
+struct Inbox {
+    messages: Vec<LoopMessage>,
     /// Whether the loop has ended. Later messages are dropped, so that callers do not wait for an answer
     /// forever.
     closed: bool,
@@ -128,7 +128,7 @@ struct Notes {
 
 impl fmt::Debug for Mailbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Mailbox").field("notes", &self.notes).finish_non_exhaustive()
+        f.debug_struct("Mailbox").field("inbox", &self.inbox).finish_non_exhaustive()
     }
 }
 
@@ -145,26 +145,26 @@ impl Mailbox {
     }
 
     /// Posts a message. It is dropped if the loop has ended.
-    pub(crate) fn post(&self, note: LoopMessage) {
-        let mut notes = self.notes.lock();
-        if !notes.closed {
-            notes.list.push(note);
+    pub(crate) fn post(&self, message: LoopMessage) {
+        let mut inbox = self.inbox.lock();
+        if !inbox.closed {
+            inbox.messages.push(message);
         }
-        drop(notes);
+        drop(inbox);
         self.wake();
     }
 
     /// Marks the loop as ended. Drops all present and later messages.
     pub(crate) fn close(&self) {
-        let mut notes = self.notes.lock();
-        notes.closed = true;
-        let dropped = std::mem::take(&mut notes.list);
-        drop(notes);
+        let mut inbox = self.inbox.lock();
+        inbox.closed = true;
+        let dropped = std::mem::take(&mut inbox.messages);
+        drop(inbox);
         drop(dropped);
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.notes.lock().closed
+        self.inbox.lock().closed
     }
 
     pub(crate) fn event(&self, event: Event) {
@@ -175,17 +175,17 @@ impl Mailbox {
     /// The loop reads it in its next iteration, and is woken only if the report is `urgent`.
     pub(crate) fn executed(&self, decree: Decree, save_state: bool, urgent: bool) {
         let report = Event::Executed { decree, save_state };
-        let mut notes = self.notes.lock();
-        if notes.closed {
+        let mut inbox = self.inbox.lock();
+        if inbox.closed {
             return;
         }
-        match notes.list.last_mut() {
+        match inbox.messages.last_mut() {
             Some(LoopMessage::Engine(last @ Event::Executed { save_state: false, .. })) if !save_state => {
                 *last = report
             }
-            _ => notes.list.push(LoopMessage::Engine(report)),
+            _ => inbox.messages.push(LoopMessage::Engine(report)),
         }
-        drop(notes);
+        drop(inbox);
         if urgent {
             self.wake();
         }
@@ -204,7 +204,7 @@ impl Mailbox {
     /// message that is posted during the call wakes the loop again.
     pub(crate) fn take_into(&self, into: &mut Vec<LoopMessage>) {
         self.signalled.store(false, Ordering::Release);
-        std::mem::swap(&mut self.notes.lock().list, into);
+        std::mem::swap(&mut self.inbox.lock().messages, into);
     }
 
     #[cfg(test)]
@@ -237,7 +237,7 @@ mod tests {
         let seen: Vec<_> = mailbox
             .take()
             .into_iter()
-            .map(|note| match note {
+            .map(|message| match message {
                 LoopMessage::Engine(Event::Executed { decree, save_state }) => (decree.0, save_state),
                 other => panic!("unexpected {other:?}"),
             })

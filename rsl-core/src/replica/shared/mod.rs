@@ -14,7 +14,7 @@ pub use crate::node::{Cookie, Grouping, Refused};
 pub use health::PeerHealth;
 pub(crate) use histogram::Histogram;
 pub(crate) use mailbox::{Ending, LoopMessage, Mailbox};
-pub(crate) use reading::{LoopReading, Reading, Replicas, STUCK};
+pub(crate) use reading::{LoopReading, Reading, Replicas, STUCK_AFTER};
 pub(crate) use reads::ReadCompletion;
 pub(crate) use run::{Life, Shared, Watcher};
 pub use stats::{Span, Stats};

@@ -1,7 +1,7 @@
 //! Collects the data for the metrics: the state of every replica of a runtime at one moment. The replicas
 //! keep running meanwhile.
 
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ use crate::types::{Decree, MemberId, Node, SetId};
 const READING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A log write that has been running this long counts as hanging. The metrics then do not query the disk for
 /// its free space.
-const HANGS: Duration = Duration::from_secs(1);
+const HANG_THRESHOLD: Duration = Duration::from_secs(1);
 /// A log write or an event loop counts as stuck after this time. The time is generous, because a restart
 /// would not help a replica that is only slow.
-pub(crate) const STUCK: Duration = Duration::from_secs(10);
+pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(10);
 /// An application counts as stuck if it finishes no decree for this long.
 const APPLICATION_STUCK: Duration = Duration::from_secs(30);
 
@@ -65,13 +65,13 @@ pub(crate) struct Reading {
     pub(crate) silent_for: Duration,
     /// How long execution has been stalled while decrees are pending. It is zero while stalls are tolerated,
     /// as during a checkpoint.
-    pub(crate) execution_stands_for: Duration,
+    pub(crate) execution_stalled_for: Duration,
     /// How long the current completion callback of the C ABI has been running. All other calls wait for that
     /// callback.
     pub(crate) completing_for: Duration,
     pub(crate) free_space: Option<u64>,
     /// The metrics that the loop has reported, or `None` if the loop has exited or did not reply in time.
-    pub(crate) of_loop: Option<Box<LoopReading>>,
+    pub(crate) from_loop: Option<Box<LoopReading>>,
 }
 
 /// The metrics that only the loop knows.
@@ -134,10 +134,10 @@ impl Replicas {
         self.read_within(READING_TIMEOUT)
     }
 
-    /// Reads the state of all replicas. If a loop does not answer within `patience`, its metrics are left
+    /// Reads the state of all replicas. If a loop does not answer within `timeout`, its metrics are left
     /// out.
-    pub(crate) fn read_within(&self, patience: Duration) -> Vec<Reading> {
-        Replicas::read_runs(self.runs(), patience)
+    pub(crate) fn read_within(&self, timeout: Duration) -> Vec<Reading> {
+        Replicas::read_runs(self.runs(), timeout)
     }
 
     /// Collects the metrics of one replica.
@@ -146,23 +146,27 @@ impl Replicas {
         Replicas::read_runs(vec![(Arc::new(run.node.clone()), run)], READING_TIMEOUT)
     }
 
-    fn read_runs(runs: Vec<(Arc<Node>, Arc<Shared>)>, patience: Duration) -> Vec<Reading> {
-        let ask = |(node, shared): (_, Arc<Shared>)| {
+    fn read_runs(runs: Vec<(Arc<Node>, Arc<Shared>)>, timeout: Duration) -> Vec<Reading> {
+        // Ask all loops before waiting for any, so that they share the timeout.
+        let mut asked = Vec::new();
+        for (node, shared) in runs {
             let (sender, receiver) = channel();
             let mut silent_for = Duration::ZERO;
             if shared.is_running() {
                 silent_for = shared.progress.probe(shared.clock.now());
                 shared.mailbox.post(LoopMessage::Metrics(sender));
             }
-            (node, shared, receiver, silent_for)
-        };
-        let asked: Vec<_> = runs.into_iter().map(ask).collect();
-        let until = std::time::Instant::now() + patience;
-        let read = |(node, shared, receiver, silent_for): (_, Arc<Shared>, Receiver<_>, _)| {
-            let of_loop = receiver.recv_timeout(until.saturating_duration_since(std::time::Instant::now()));
-            Reading::new(node, &shared, if patience.is_zero() { None } else { of_loop.ok() }, silent_for)
-        };
-        asked.into_iter().map(read).collect()
+            asked.push((node, shared, receiver, silent_for));
+        }
+
+        let deadline = std::time::Instant::now() + timeout;
+        let mut readings = Vec::new();
+        for (node, shared, receiver, silent_for) in asked {
+            let answer = receiver.recv_timeout(deadline.saturating_duration_since(std::time::Instant::now()));
+            let from_loop = if timeout.is_zero() { None } else { answer.ok() };
+            readings.push(Reading::new(node, &shared, from_loop, silent_for));
+        }
+        readings
     }
 }
 
@@ -174,14 +178,14 @@ impl Reading {
 
     /// Says what is stuck, if the disk or the application is.
     pub(crate) fn stall(&self) -> Option<String> {
-        if self.writing_for >= STUCK {
+        if self.writing_for >= STUCK_AFTER {
             let seconds = self.writing_for.as_secs();
             return Some(format!(
                 "a write to the log has been running for {seconds} s (see docs/RECOVERY.md#a-disk-hangs)"
             ));
         }
-        if self.execution_stands_for >= APPLICATION_STUCK {
-            let seconds = self.execution_stands_for.as_secs();
+        if self.execution_stalled_for >= APPLICATION_STUCK {
+            let seconds = self.execution_stalled_for.as_secs();
             return Some(format!(
                 "its application has finished no decree for {seconds} s (see docs/RECOVERY.md#the-application-is-slow-or-hangs)"
             ));
@@ -198,14 +202,18 @@ impl Reading {
     fn new(
         node: Arc<Node>,
         shared: &Shared,
-        of_loop: Option<Box<LoopReading>>,
+        from_loop: Option<Box<LoopReading>>,
         silent_for: Duration,
     ) -> Reading {
         let writing_for = shared.progress.writing_for(shared.clock.now());
-        let directory = if writing_for < HANGS { of_loop.as_ref().map(|part| &part.directory) } else { None };
+        let directory = if writing_for < HANG_THRESHOLD {
+            from_loop.as_ref().map(|sample| &sample.directory)
+        } else {
+            None
+        };
         let totals = shared.counters.totals();
         Reading {
-            execution_stands_for: execution_stands_for(shared, &totals),
+            execution_stalled_for: execution_stalled_for(shared, &totals),
             completing_for: shared.completions.as_ref().map_or(Duration::ZERO, |calls| calls.running_for()),
             node,
             life: shared.life(),
@@ -222,18 +230,18 @@ impl Reading {
             writing_for,
             silent_for,
             free_space: directory.and_then(|directory| OsDisk.free_space(directory).ok()),
-            of_loop,
+            from_loop,
         }
     }
 }
 
 /// Returns how long execution has been stalled. Returns zero if `watch_execution` is off, or while the state
 /// is being saved or copied, because a stall is then tolerated.
-fn execution_stands_for(shared: &Shared, totals: &Totals) -> Duration {
+fn execution_stalled_for(shared: &Shared, totals: &Totals) -> Duration {
     let progress = &shared.progress;
     let is_saving = progress.is_saving() || progress.is_taking_snapshot();
-    let is_excused = !shared.config.watch_execution || is_saving || progress.lacks_state();
-    if is_excused || progress.finished() >= progress.passed() {
+    let is_tolerated = !shared.config.watch_execution || is_saving || progress.lacks_state();
+    if is_tolerated || progress.finished() >= progress.passed() {
         return Duration::ZERO;
     }
     let lag = *shared.execution_lag.lock();

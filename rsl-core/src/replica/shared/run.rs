@@ -27,7 +27,7 @@ pub(crate) struct Clock(std::time::Instant);
 
 impl Clock {
     /// The clock's initial value. It is above zero so that times before the start can be represented.
-    const BEFORE: Duration = Duration::from_secs(24 * 3600);
+    const INITIAL_TIME: Duration = Duration::from_secs(24 * 3600);
 
     pub(crate) fn start() -> Clock {
         Clock(std::time::Instant::now())
@@ -39,7 +39,7 @@ impl Clock {
 
     /// Converts an instant of the system's clock to this clock.
     pub(crate) fn at(&self, moment: std::time::Instant) -> Instant {
-        Instant(0) + Self::BEFORE + moment.saturating_duration_since(self.0)
+        Instant(0) + Self::INITIAL_TIME + moment.saturating_duration_since(self.0)
     }
 
     /// The time until `at`.
@@ -67,7 +67,7 @@ pub(crate) struct Shared {
     /// See [`Setup::given_dir`].
     pub(crate) given_dir: std::path::PathBuf,
     /// A path that leads to the member directory even after the directory is moved.
-    pub(crate) held: std::sync::OnceLock<std::path::PathBuf>,
+    pub(crate) stable_dir: std::sync::OnceLock<std::path::PathBuf>,
     /// Set if the replica runs the model of the legacy library instead of the engine. The application then
     /// sees the whole configuration cookie, as it does with the legacy library.
     pub(crate) models_legacy: std::sync::OnceLock<()>,
@@ -230,7 +230,7 @@ impl Shared {
             completions: setup.completions.clone(),
             vote_payload: AtomicU64::new(0),
             changed_delay: Arc::default(),
-            held: std::sync::OnceLock::new(),
+            stable_dir: std::sync::OnceLock::new(),
             models_legacy: std::sync::OnceLock::new(),
             is_promoting: AtomicBool::new(false),
             current_primary: Mutex::new(None),
@@ -267,31 +267,38 @@ impl Shared {
         matches!(*self.life.lock(), Life::Starting)
     }
 
-    pub(crate) fn running(&self) {
+    pub(crate) fn mark_running(&self) {
         *self.life.lock() = Life::Running;
     }
 
     /// Marks the replica as ended. All its threads have finished.
     pub(crate) fn end(&self, reason: StopReason, last: Option<Box<Status>>) {
-        // Update `reason`, which may be out of date. For example, the application may have failed in its
-        // final callbacks, or during startup.
-        let reason = match (reason, self.failure()) {
-            (StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_), _)
-                if self.service.is_abandoned() =>
-            {
-                StopReason::Unloaded
-            }
-            (
-                StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_),
-                Some(why),
-            ) => StopReason::ApplicationFailed(why.to_owned()),
-            (reason, _) => reason,
-        };
+        let reason = self.final_reason(reason);
         self.mailbox.close();
         *self.life.lock() = Life::Ended { reason: reason.clone(), last };
         self.ended.notify_all();
         for watcher in self.watchers.take() {
             watcher(reason.clone());
+        }
+    }
+
+    /// Corrects a reason that suggests a restart, if the replica has meanwhile been unloaded or its
+    /// application has failed. That can happen in the final callbacks, or during a restart in place.
+    fn final_reason(&self, reason: StopReason) -> StopReason {
+        let failure = self.failure();
+        let suggests_restart = matches!(
+            reason,
+            StopReason::CheckpointCopied | StopReason::Relinquished | StopReason::ReloadFailed(_)
+        );
+        if !suggests_restart {
+            return reason;
+        }
+        if self.service.is_abandoned() {
+            return StopReason::Unloaded;
+        }
+        match failure {
+            Some(why) => StopReason::ApplicationFailed(why.to_owned()),
+            None => reason,
         }
     }
 
@@ -326,7 +333,7 @@ impl Shared {
 
     /// Whether consistent reads are accepted. A replica that restarts in place answers them after the
     /// restart.
-    pub(crate) fn takes_reads(&self) -> bool {
+    pub(crate) fn accepts_reads(&self) -> bool {
         match *self.life.lock() {
             Life::Starting => self.is_reload,
             Life::Running => true,
@@ -395,7 +402,8 @@ impl Shared {
         }
     }
 
-    pub(crate) fn hears(&self, from: crate::types::MemberId) -> bool {
+    /// Returns false if a test has cut this replica off from that member.
+    pub(crate) fn hears(&self, from: MemberId) -> bool {
         self.cut_off.as_ref().is_none_or(|cut_off| !cut_off.read().contains(&from))
     }
 }

@@ -36,9 +36,17 @@ impl Setup {
                 "admin is tls, but TLS is off, so nobody can administer this replica: turn TLS on, or set admin to socket"
             );
         }
-        let listed = self.members.as_ref().map_or(&[][..], |members| &members.nodes);
-        let own = Some(&self.node).filter(|own| listed.iter().all(|node| node.id != own.id));
-        forms::warn_about(&listed.iter().chain(own).cloned().collect::<Vec<_>>());
+        self.check_members()
+    }
+
+    fn check_members(&self) -> Result<(), StartError> {
+        let mut nodes = self.members.as_ref().map(|members| members.nodes.clone()).unwrap_or_default();
+        let is_listed = nodes.iter().any(|node| node.id == self.node.id);
+        if !is_listed {
+            nodes.push(self.node.clone());
+        }
+        forms::warn_about(&nodes);
+
         match &self.members {
             Some(members) => {
                 members.verify(self.version)?;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::errors::StartError;
-use super::threads::{Home, spawn};
+use super::threads::{LoopHome, spawn};
 use crate::engine::{Command, Consensus, Event, StopReason};
 use crate::limits;
 use crate::net::{NetSettings, PacketService};
@@ -21,7 +21,7 @@ use crate::replica::files::{FileSettings, SystemTimer, reserve_for, warn_if_publ
 use crate::replica::peers::Addresses;
 use crate::replica::shared::{Refused, Shared};
 use crate::runtime::{OpenJournal, random};
-use crate::settings::Setup;
+use crate::settings::{Config, Setup};
 use crate::storage::{Preallocation, Restore, Retention};
 use crate::threads::event_loop::Place;
 
@@ -92,7 +92,10 @@ impl Replica {
             restore,
             other_core,
         };
-        launch(&launcher, &shared).inspect_err(|_| launcher.abort_reads(&shared))?;
+        if let Err(error) = launch(&launcher, &shared) {
+            launcher.abort_reads(&shared);
+            return Err(error);
+        }
         Ok(replica)
     }
 }
@@ -125,18 +128,21 @@ impl Launcher {
 
 impl Reload for Launcher {
     fn wants(&self, reason: &StopReason) -> bool {
-        let restart = matches!(reason, StopReason::CheckpointCopied | StopReason::Relinquished);
-        let machine = self.machine.state_machine();
-        restart && (self.setup.config.reload_in_place || machine.is_some_and(StateMachine::reload_in_place))
+        if !matches!(reason, StopReason::CheckpointCopied | StopReason::Relinquished) {
+            return false;
+        }
+        self.setup.config.reload_in_place
+            || self.machine.state_machine().is_some_and(StateMachine::reload_in_place)
     }
 
-    fn run(&self, last: &Shared, reason: &StopReason) {
-        let mut next = last.next_run(&self.setup);
-        let payload = last.vote_payload.load(Ordering::Relaxed);
+    fn run(&self, previous: &Shared, reason: &StopReason) {
+        let mut next = previous.next_run(&self.setup);
+        let payload = previous.vote_payload.load(Ordering::Relaxed);
         next.vote_payload.store(payload, Ordering::Relaxed);
         next.last_stop = Some(reason.clone());
         let next = Arc::new(next);
         next.mailbox.event(Event::Command(Command::SetVotePayload(payload)));
+
         tracing::info!(?reason, "the replica restarts in place");
         self.replica.continue_as(Arc::clone(&next));
         next.tell_election_delay();
@@ -148,7 +154,7 @@ impl Reload for Launcher {
             let _inside = next.callbacks.unlocked();
             self.machine.shut_down();
             next.end(StopReason::ReloadFailed(error.to_string()), None);
-        } else if last.is_unload_wanted() {
+        } else if previous.is_unload_wanted() {
             next.stop(StopReason::Unloaded);
         }
     }
@@ -157,30 +163,24 @@ impl Reload for Launcher {
 /// Restores the replica's state, opens its ports, and starts all its threads.
 fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let Launcher { setup, machine, .. } = launcher;
-    let config = &setup.config;
     let _span = shared.span.enter();
-    let mut started = restore_state(launcher, shared, launcher.other_core.is_none())?;
+    let has_identity = launcher.other_core.is_none();
+    let mut started = restore_state(launcher, shared, has_identity)?;
     let device: Box<dyn Device> = match started.journal.take() {
         Some((journal, key)) => Box::new(JournalDevice { journal, key }),
         None => Box::new(FileDevice),
     };
-    // A shared journal needs shared threads, and polling needs dedicated ones. With `None`, the runtime
-    // decides.
-    let shares_threads = if device.has_writer() {
-        Some(true)
-    } else if config.polling.is_some() {
-        Some(false)
-    } else {
-        config.shared_callbacks.then_some(true).or(config.shared_threads)
-    };
-    let place = || setup.runtime.0.event_loops.place().map_err(StartError::Thread);
+
+    let place = || setup.runtime.resources.event_loops.place().map_err(StartError::Thread);
+    let shares_threads = must_share_threads(&setup.config, &*device);
     let (home, loop_place, learn_place) = match setup.runtime.own_threads(shares_threads) {
-        Some(own) => (Home::Own(own), None, None),
+        Some(own) => (LoopHome::Own(own), None, None),
         None => {
             let loop_place = place()?;
-            (Home::Shared(loop_place.clone()), Some(loop_place), Some(place()?))
+            (LoopHome::Shared(loop_place.clone()), Some(loop_place), Some(place()?))
         }
     };
+
     let [packet_port, learn_port] = setup.listeners().map(crate::net::address::real);
     *shared.awaited_port.lock() = Some(packet_port);
     let mut net = listen(setup, loop_place)?;
@@ -189,16 +189,8 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     net.raise_limit(started.recovered.accepted.encoded().len() as u64 + 1024);
 
     *shared.awaited_port.lock() = Some(learn_port);
-    let servers = Servers::start(setup, &launcher.replica, machine, &started.files, learn_place).map_err(
-        |failure| {
-            let explain = |error| limits::explain_thread(limits::explain(error));
-            match failure {
-                ServerFailure::Socket(error) => StartError::AdminSocket(explain(error)),
-                ServerFailure::LearnPort(error) => StartError::ListenLearn(explain(error)),
-            }
-        },
-    )?;
-
+    let servers = Servers::start(setup, &launcher.replica, machine, &started.files, learn_place)
+        .map_err(server_error)?;
     *shared.awaited_port.lock() = None;
 
     let settings = node_settings(setup, shared);
@@ -215,6 +207,29 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     );
     let parts = DriverSetup { node, actions, net, configuration: started.recovered.voting_configuration };
     spawn(launcher, shared, parts, Log::new(started.log, device, &started.files, shared), servers, home)
+}
+
+/// Whether the replica must share its threads (`true`) or have its own (`false`). With `None`, the runtime
+/// decides.
+fn must_share_threads(config: &Config, device: &dyn Device) -> Option<bool> {
+    let has_shared_journal = device.has_writer();
+    if has_shared_journal {
+        Some(true)
+    } else if config.polling.is_some() {
+        Some(false)
+    } else if config.shared_callbacks {
+        Some(true)
+    } else {
+        config.shared_threads
+    }
+}
+
+fn server_error(failure: ServerFailure) -> StartError {
+    let explain = |error| limits::explain_thread(limits::explain(error));
+    match failure {
+        ServerFailure::Socket(error) => StartError::AdminSocket(explain(error)),
+        ServerFailure::LearnPort(error) => StartError::ListenLearn(explain(error)),
+    }
 }
 
 fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
@@ -272,20 +287,22 @@ fn restore_state(
         },
         timer: Arc::new(SystemTimer(Instant::now())),
     };
+
     let open_journal = |path: &Path| match own_journal {
         Some((disk, _)) => {
-            OpenJournal::open(&disk.0, path, config.repair_damage, None, &setup.runtime.0.transfers)
+            OpenJournal::open(&disk.0, path, config.repair_damage, None, &setup.runtime.resources.transfers)
         }
         None => setup.runtime.journal(setup.disk(), path, config.repair_damage),
     };
     if !has_identity {
         shared.models_legacy.get_or_init(|| ());
     }
+
     let path = start.data_directory()?;
     shared.checkpoint_dir.lock().clone_from(&path);
     let executor = shared.executor(&**machine);
     let started = start.run(open_journal, &mut Restoring::for_start(executor, &path), &mut random)?;
-    shared.held.get_or_init(|| started.files.directory().disk().real_path(&path));
+    shared.stable_dir.get_or_init(|| started.files.directory().disk().real_path(&path));
     if !shared.is_reload {
         warn_if_public(&path);
     }
@@ -297,6 +314,7 @@ fn restore_state(
 fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartError> {
     let config = &setup.config;
     let alert = config.max_message_alert_size();
+    let [packet_address, _] = setup.listeners();
     let settings = NetSettings {
         packet_limit: config.packet_limit(),
         // Add 1 KiB to the alert threshold, because the same margin is added to the message limit.
@@ -304,10 +322,11 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
         send_timeout: config.send_timeout(),
         max_outstanding: config.max_outstanding_per_replica(),
         receive_memory: 8 * config.packet_limit(),
-        ..NetSettings::new(setup.listeners()[0])
+        ..NetSettings::new(packet_address)
     };
     let mut net = PacketService::start_at(settings, place.clone(), &AtomicBool::new(false))
         .map_err(|error| StartError::Listen(limits::explain(error)))?;
+
     if setup.is_exposed() {
         tracing::warn!(
             "this replica listens on all addresses without TLS, so whoever reaches its ports can read its state; set listen, or use TLS"
@@ -320,12 +339,16 @@ fn listen(setup: &Setup, place: Option<Place>) -> Result<PacketService, StartErr
             "known_by_certificate has no effect without TLS: members are known by their addresses"
         );
     }
+
     // The timeout is at least two seconds, so that one or two lost packets do not cause a reconnect.
     net.set_stall_timeout(config.election_delay.min(config.send_timeout).max(Duration::from_secs(2)));
-    let trunks = setup.trunks.as_ref().or(setup.runtime.0.trunks.as_ref());
+    let trunks = setup.trunks.as_ref().or(setup.runtime.resources.trunks.as_ref());
     if let Some(lanes) = &setup.lanes {
         net.set_lanes(Arc::clone(lanes));
-    } else if let (Some(trunks), Some(place)) = (trunks.filter(|_| config.trunks), place) {
+    } else if config.trunks
+        && let Some(trunks) = trunks
+        && let Some(place) = place
+    {
         net.set_trunks(Arc::clone(trunks), place);
     }
     net.set_polling(config.polling.is_some());

@@ -9,33 +9,36 @@ use crate::engine::StopReason;
 use crate::limits;
 use crate::node::ExecutionOrder;
 use crate::replica::Refused;
-use crate::replica::api::{LookUps, answer_read};
+use crate::replica::api::{LookUps, ReplicaHost, answer_read};
 use crate::replica::apply::{CallbackTasks, CallbackThread, ExecutionThread, ThreadGroups};
 use crate::replica::catch_up::{Copier, Servers, Transfers};
 use crate::replica::commit::Log;
 use crate::replica::driver::{Driver, DriverSetup, LoopThreads};
+use crate::replica::files::Files;
+use crate::replica::peers::Resolver;
 use crate::replica::shared::Shared;
-use crate::runtime::{Counted, Poller, Priority, ThreadGroup, ThreadSpawner, pin};
+use crate::runtime::{CountGuard, Poller, Priority, ThreadGroup, ThreadSpawner, pin};
 use crate::threads::event_loop::Place;
 use crate::threads::{Signal, Task};
 
 /// Where the loop of a replica runs.
-pub(crate) enum Home {
+pub(crate) enum LoopHome {
     /// The loop runs on two dedicated threads. The guard tells the runtime that these threads exist.
-    Own(Counted),
+    Own(CountGuard),
     /// The loop runs on an event loop that it shares with other replicas.
     Shared(Place),
 }
 
 /// Starts the threads or tasks that run callbacks.
-struct Callbacks<'a> {
+struct CallbackStarter<'a> {
     shared: &'a Arc<Shared>,
+    machine: &'a Arc<dyn ReplicaHost>,
     /// Creates the callback threads. If `None`, the callbacks run as tasks on the threads that replicas
     /// share.
     spawner: Option<&'a dyn ThreadSpawner>,
 }
 
-impl Callbacks<'_> {
+impl CallbackStarter<'_> {
     /// Runs `body` on a new thread, or as a task on the shared workers. `body` returns true when it has
     /// finished. The caller must [`attach`] a returned task to the signal that wakes it.
     fn start(
@@ -54,9 +57,83 @@ impl Callbacks<'_> {
                 let body = move || assert!(body(), "a thread waits for its work");
                 group.spawn(spawner, name, priority, body, panicked).map(|()| Vec::new())
             }
-            None => Ok(vec![group.task(&self.shared.runtime.0.callbacks, name, body, panicked)]),
+            None => Ok(vec![group.task(&self.shared.runtime.resources.callbacks, name, body, panicked)]),
         }
     }
+
+    fn start_resolver(&self, groups: &ThreadGroups) -> io::Result<()> {
+        let machine = Arc::clone(self.machine);
+        let shared = Arc::clone(self.shared);
+        let resolver = Arc::clone(&groups.resolver);
+        let body = move || {
+            let _inside = shared.callbacks.unlocked();
+            resolver.run(machine.state_machine(), &shared.mailbox)
+        };
+        let tasks = self.start(&groups.resolver_thread, "rsl resolver", Priority::Normal, body)?;
+        attach(&groups.resolver.changed, tasks);
+        Ok(())
+    }
+
+    /// `task_signal` is notified when the thread gets a `CallbackTask`.
+    fn start_callback_thread(
+        &self,
+        group: &ThreadGroup,
+        thread: CallbackThread,
+        task_signal: &Signal,
+    ) -> io::Result<()> {
+        let mut slot = Some(thread);
+        let has_own_thread = self.spawner.is_some();
+        let body = move || CallbackThread::run_tasks(&mut slot, has_own_thread);
+        let tasks = self.start(group, "rsl callbacks", Priority::Highest, body)?;
+        attach(&self.shared.execution.notifications_due, tasks.clone());
+        attach(task_signal, tasks);
+        Ok(())
+    }
+
+    /// With `polling`, the thread is pinned to one of these processors and never sleeps.
+    fn start_execution(
+        &self,
+        group: &ThreadGroup,
+        files: Arc<Files>,
+        polling: Option<Vec<usize>>,
+    ) -> io::Result<()> {
+        let mut executor = ExecutionThread::new(Arc::clone(self.shared), Arc::clone(self.machine), files);
+        self.shared.execution.changed.set_polling(polling.is_some());
+        let body = move || {
+            if let Some(processors) = &polling {
+                pin(processors, Poller::Execution);
+            }
+            executor.run()
+        };
+        let tasks = self.start(group, "rsl execute", Priority::Normal, body)?;
+        attach(&self.shared.execution.changed, tasks);
+        Ok(())
+    }
+
+    fn start_readers(&self, group: &ThreadGroup, count: u32) -> io::Result<()> {
+        let mut tasks = Vec::new();
+        for _ in 0..count {
+            let machine = Arc::clone(self.machine);
+            let shared = Arc::clone(self.shared);
+            let body = move || run_reader(&shared, &*machine);
+            tasks.extend(self.start(group, "rsl reader", Priority::Normal, body)?);
+        }
+        attach(&self.shared.reads.changed, tasks);
+        Ok(())
+    }
+}
+
+/// The body of a reader thread. Returns true when it has finished.
+fn run_reader(shared: &Shared, machine: &dyn ReplicaHost) -> bool {
+    let answer = |request: Option<&[u8]>, cookie| {
+        let Some(machine) = machine.state_machine() else { return };
+        match shared.failure() {
+            // After a failure, the state may contain a partly executed decree, so no read may see it.
+            Some(_) => machine.abort_request(Refused::ShuttingDown, cookie),
+            None => answer_read(machine, request, cookie),
+        }
+    };
+    shared.reads.run(&shared.callbacks, shared.config.serialize_fast_reads, answer)
 }
 
 fn attach(signal: &Signal, tasks: Vec<Arc<Task>>) {
@@ -73,105 +150,72 @@ pub(crate) fn spawn(
     parts: DriverSetup,
     log: Arc<Log>,
     servers: Servers,
-    home: Home,
+    home: LoopHome,
 ) -> Result<(), StartError> {
     let Launcher { setup, machine, .. } = launcher;
-    let runtime = &shared.runtime.0;
-    // `native` creates the library's own threads. Callbacks use the service's spawner if it has `given` one.
-    // Otherwise they get dedicated threads only if the loop does.
-    let is_hosted = matches!(home, Home::Shared(_));
-    let native: Arc<dyn ThreadSpawner> =
-        if is_hosted { Arc::new(Arc::clone(&runtime.transfers)) } else { Arc::clone(&runtime.threads) as _ };
-    let given = if setup.config.shared_callbacks { None } else { setup.spawner.as_ref() };
-    let callbacks =
-        Callbacks { shared, spawner: given.or((!is_hosted).then_some(&native)).map(|spawner| &**spawner) };
-    let groups = ThreadGroups {
-        resolving: Arc::new(crate::replica::peers::Resolver::new(&launcher.addresses)),
-        ..ThreadGroups::default()
+    let runtime = &shared.runtime.resources;
+
+    // Callbacks use the service's spawner if it has one. Otherwise they get dedicated threads only if the
+    // loop does.
+    let shares_threads = matches!(home, LoopHome::Shared(_));
+    let library_spawner: Arc<dyn ThreadSpawner> = if shares_threads {
+        Arc::new(Arc::clone(&runtime.transfers))
+    } else {
+        Arc::clone(&runtime.threads) as _
     };
-    let files = Arc::clone(&log.files);
-    *groups.resolving.turn.lock() = Some(LookUps::new(&runtime.threads, setup.local_ip()));
+    let service_spawner = if setup.config.shared_callbacks { None } else { setup.spawner.as_ref() };
+    let spawner = match service_spawner {
+        Some(spawner) => Some(&**spawner),
+        None if shares_threads => None,
+        None => Some(&*library_spawner),
+    };
+    let starter = CallbackStarter { shared, machine, spawner };
+
+    let groups =
+        ThreadGroups { resolver: Arc::new(Resolver::new(&launcher.addresses)), ..ThreadGroups::default() };
+    *groups.resolver.look_ups.lock() = Some(LookUps::new(&runtime.threads, setup.local_ip()));
     let (sender, receiver) = mpsc::channel();
     let callback_tasks = CallbackTasks { sender, signal: Arc::default() };
-    let signal = Arc::clone(&callback_tasks.signal);
-    let copier = Copier::new(shared, machine, &files, given.unwrap_or(&native));
-    let transfers = Transfers::new(shared, &files, &native, &groups.native);
+    let task_signal = Arc::clone(&callback_tasks.signal);
+
+    let files = Arc::clone(&log.files);
+    let copier = Copier::new(shared, machine, &files, service_spawner.unwrap_or(&library_spawner));
+    let transfers = Transfers::new(shared, &files, &library_spawner, &groups.internal);
     let driver =
-        Driver::new((shared, machine), parts, &files, transfers, &copier, callback_tasks, &groups.resolving);
-    let (own, place) = match home {
-        Home::Own(own) => (Some(own), None),
-        Home::Shared(place) => (None, Some(place)),
+        Driver::new(shared, machine, parts, &files, transfers, &copier, callback_tasks, &groups.resolver);
+    let (own_threads, place) = match home {
+        LoopHome::Own(own_threads) => (Some(own_threads), None),
+        LoopHome::Shared(place) => (None, Some(place)),
     };
-    let threads = LoopThreads::new(driver, log, servers, own);
-    // Start the resolver, the callback thread, the execution thread, the readers, and last the loop.
-    let started = (|| {
-        let for_machine = Arc::clone(machine);
-        let for_shared = Arc::clone(shared);
-        let resolver = Arc::clone(&groups.resolving);
-        let resolve = move || {
-            let _inside = for_shared.callbacks.unlocked();
-            resolver.run(for_machine.state_machine(), &for_shared.mailbox)
-        };
-        attach(
-            &groups.resolving.changed,
-            callbacks.start(&groups.resolver, "rsl resolver", Priority::Normal, resolve)?,
-        );
-        let mut thread = Some(CallbackThread {
+    let threads = LoopThreads::new(driver, log, servers, own_threads);
+
+    let start_all = || {
+        starter.start_resolver(&groups)?;
+        let callback_thread = CallbackThread {
             shared: Arc::clone(shared),
             machine: Arc::clone(machine),
             tasks: receiver,
             groups: groups.clone(),
             copier,
             reload: Box::new(launcher.clone()),
-            notifying: 0,
-        });
-        let waits = callbacks.spawner.is_some();
-        let body = move || CallbackThread::run_in(&mut thread, waits);
-        let task = callbacks.start(&groups.callbacks, "rsl callbacks", Priority::Highest, body)?;
-        attach(&shared.execution.due, task.clone());
-        attach(&signal, task);
-        let mut executor = ExecutionThread::new(Arc::clone(shared), Arc::clone(machine), files);
-        let polling = if is_hosted { None } else { setup.config.polling.clone() };
-        shared.execution.changed.set_polling(polling.is_some());
-        let execute = move || {
-            if let Some(processors) = &polling {
-                pin(processors, Poller::Execution);
-            }
-            executor.run()
+            notify_through: 0,
         };
-        attach(
-            &shared.execution.changed,
-            callbacks.start(&groups.execution, "rsl execute", Priority::Normal, execute)?,
-        );
-        let mut tasks = Vec::new();
-        for _ in 0..setup.config.reader_thread_count() {
-            let machine = Arc::clone(machine);
-            let shared = Arc::clone(shared);
-            let read = move || {
-                let answer = |request: Option<&[u8]>, cookie| {
-                    let Some(machine) = machine.state_machine() else { return };
-                    match shared.failure() {
-                        // After a failure, the state may contain a partly executed decree, so no read may see
-                        // it.
-                        Some(_) => machine.abort_request(Refused::ShuttingDown, cookie),
-                        None => answer_read(machine, request, cookie),
-                    }
-                };
-                shared.reads.run(&shared.callbacks, shared.config.serialize_fast_reads, answer)
-            };
-            tasks.extend(callbacks.start(&groups.readers, "rsl reader", Priority::Normal, read)?);
-        }
-        attach(&shared.reads.changed, tasks);
-        threads.start(&groups.native, place)
-    })();
-    started.map_err(|error| {
+        starter.start_callback_thread(&groups.callbacks, callback_thread, &task_signal)?;
+        let polling = if shares_threads { None } else { setup.config.polling.clone() };
+        starter.start_execution(&groups.execution, files, polling)?;
+        starter.start_readers(&groups.readers, setup.config.reader_thread_count())?;
+        threads.start(&groups.internal, place)
+    };
+    start_all().map_err(|error| {
         // End the threads that were already started, so that the caller can try again [HARD-542].
         shared.mailbox.close();
         threads.give_up();
         shared.execution.change(ExecutionOrder::stop);
         shared.reads.close();
-        groups.resolving.stop();
-        for group in [groups.resolver, groups.callbacks, groups.execution, groups.readers, groups.native] {
+        groups.resolver.stop();
+        for group in
+            [groups.resolver_thread, groups.callbacks, groups.execution, groups.readers, groups.internal]
+        {
             group.join();
         }
         StartError::Thread(limits::explain_thread(error))

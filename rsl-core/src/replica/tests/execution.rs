@@ -169,7 +169,7 @@ impl Fixture {
     fn new(log: Vec<Vote>) -> Fixture {
         let config = Config::builder("unused").execution_queue_size(ByteSize::mib(1)).build().unwrap();
         let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, node())));
-        shared.running();
+        shared.mark_running();
         let (machine, (sender, numbers)) = (Arc::<Recorder>::default(), mpsc::channel());
         let host = host_of(&shared, &machine);
         let for_shared = Arc::clone(&shared);
@@ -521,7 +521,7 @@ fn the_end_has_an_order() {
     let (sender, receiver) = mpsc::channel();
     sender.send(CallbackTask::Notify(promotion)).unwrap();
     sender
-        .send(CallbackTask::Finish { reason: StopReason::Relinquished, last: None, unloader: None })
+        .send(CallbackTask::Finish { reason: StopReason::Relinquished, last_status: None, unloader: None })
         .unwrap();
     let mut executor = fixture.executor();
     groups
@@ -553,9 +553,9 @@ fn the_end_has_an_order() {
         groups,
         copier,
         reload: Box::new(Never),
-        notifying: 0,
+        notify_through: 0,
     };
-    assert!(CallbackThread::run_in(&mut Some(thread), true));
+    assert!(CallbackThread::run_tasks(&mut Some(thread), true));
     let events = machine.events();
     let tail: Vec<&Event> = events.iter().filter(|e| !matches!(e, Event::Before | Event::After)).collect();
     assert_eq!(tail[0], &Event::Status(true));

@@ -94,9 +94,9 @@ fn a_hanging_application_and_a_silent_member_are_shown() {
     leader.change_election_delay(std::time::Duration::from_secs(2));
     until(|| lag() > 1.0 && acknowledges(gone) == Some(0.0) && acknowledges(hanging) == Some(1.0));
     // As `/healthz` reads it, without waiting for the loop.
-    let readings = || hanging.shared().runtime.0.replicas.read_within(std::time::Duration::ZERO);
+    let readings = || hanging.shared().runtime.resources.replicas.read_within(std::time::Duration::ZERO);
     let stands =
-        |reading: &Reading| *reading.node == *hanging.node() && reading.execution_stands_for.as_secs() >= 1;
+        |reading: &Reading| *reading.node == *hanging.node() && reading.execution_stalled_for.as_secs() >= 1;
     until(|| readings().iter().any(stands));
     recorder.unblock();
     until(|| lag() == 0.0);
@@ -116,7 +116,7 @@ fn a_slow_snapshot_is_no_hanging_application() {
     until(|| saver.shared().progress.is_taking_snapshot());
     replicate(leader, b"x", 3).unwrap();
     until(|| value(&text(), saver, "rsl_execution_lag_seconds", "") > Some(0.1));
-    assert!(Reading::at_once(&saver.shared()).execution_stands_for.is_zero());
+    assert!(Reading::at_once(&saver.shared()).execution_stalled_for.is_zero());
     drop(gate);
     until(|| !saver.shared().progress.is_taking_snapshot());
     cluster.unload();

@@ -14,7 +14,7 @@ use std::sync::{Arc, LazyLock, Mutex, RwLock};
 use serde::ser::{self, Serialize};
 
 use super::Error;
-use crate::replicated::command_hash::mix;
+use crate::replicated::command_hash::{Order, mix};
 
 /// With its feature `arbitrary_precision`, `serde_json` writes a number as a struct of this name that holds a
 /// text.
@@ -27,7 +27,7 @@ pub(super) enum Form {
     Json,
     /// JSON may fail to restore the state, because a map has numeric keys. If `serde` buffers that map while
     /// loading, it reads the keys as strings.
-    Doubtful,
+    JsonIfVerified,
     Binary,
 }
 
@@ -46,7 +46,7 @@ impl Survey {
     #[inline(never)]
     pub(super) fn of(state: &impl Serialize, max_depth: u32) -> Result<Survey, Error> {
         let anchor = 0u8;
-        let pass = Pass { stack: address(black_box(&anchor)), max_depth, found: Cell::default() };
+        let pass = Pass { stack_start: address(black_box(&anchor)), max_depth, found: Cell::default() };
         let hash = pass.run(state)?;
         Ok(Survey { hash, ..pass.found.get() })
     }
@@ -56,7 +56,7 @@ impl Survey {
 struct Pass {
     /// The stack address at which hashing began. A value between this address and the current stack frame is
     /// a temporary.
-    stack: usize,
+    stack_start: usize,
     max_depth: u32,
     found: Cell<Survey>,
 }
@@ -83,12 +83,12 @@ impl Pass {
             is_buffered: false,
             is_some: false,
         };
-        Ok(root.nested(state)?.hash)
+        Ok(root.hash_child(state)?.hash)
     }
 
     fn is_temporary<T: ?Sized>(&self, value: &T) -> bool {
         let end = end_of_stack();
-        (end.min(self.stack)..end.max(self.stack)).contains(&address(value))
+        (end.min(self.stack_start)..end.max(self.stack_start)).contains(&address(value))
     }
 
     fn needs(&self, form: Form) {
@@ -102,15 +102,22 @@ fn strip_any<'a>(name: &'a str, types: &[&str]) -> Option<&'a str> {
 }
 
 /// The name of a generic type up to its `<`, such as `alloc::vec::Vec<`.
-fn generic<T>() -> &'static str {
+fn generic_prefix<T>() -> &'static str {
     type_name::<T>().split_inclusive('<').next().unwrap_or_default()
 }
 
 /// The name of a type without the pointers, options and locks around it.
-fn unwrapped(mut name: &str) -> &str {
+fn without_wrappers(mut name: &str) -> &str {
     static WRAPPERS: LazyLock<[&str; 6]> = LazyLock::new(|| {
-        let locks = [generic::<Mutex<()>>(), generic::<RwLock<()>>()];
-        ["&", generic::<Option<()>>(), generic::<Box<()>>(), generic::<Arc<()>>(), locks[0], locks[1]]
+        let locks = [generic_prefix::<Mutex<()>>(), generic_prefix::<RwLock<()>>()];
+        [
+            "&",
+            generic_prefix::<Option<()>>(),
+            generic_prefix::<Box<()>>(),
+            generic_prefix::<Arc<()>>(),
+            locks[0],
+            locks[1],
+        ]
     });
     while let Some(inner) = strip_any(name, &*WRAPPERS) {
         name = inner;
@@ -119,15 +126,21 @@ fn unwrapped(mut name: &str) -> &str {
 }
 
 fn is_list(name: &str) -> bool {
-    static LISTS: LazyLock<[&str; 4]> =
-        LazyLock::new(|| [generic::<Vec<()>>(), "[", generic::<VecDeque<()>>(), generic::<LinkedList<()>>()]);
-    strip_any(unwrapped(name), &*LISTS).is_some()
+    static LISTS: LazyLock<[&str; 4]> = LazyLock::new(|| {
+        [
+            generic_prefix::<Vec<()>>(),
+            "[",
+            generic_prefix::<VecDeque<()>>(),
+            generic_prefix::<LinkedList<()>>(),
+        ]
+    });
+    strip_any(without_wrappers(name), &*LISTS).is_some()
 }
 
 fn is_map(name: &str) -> bool {
     static MAPS: LazyLock<[&str; 2]> =
-        LazyLock::new(|| [generic::<HashMap<(), ()>>(), generic::<BTreeMap<(), ()>>()]);
-    strip_any(unwrapped(name), &*MAPS).is_some()
+        LazyLock::new(|| [generic_prefix::<HashMap<(), ()>>(), generic_prefix::<BTreeMap<(), ()>>()]);
+    strip_any(without_wrappers(name), &*MAPS).is_some()
 }
 
 /// The kind of JSON value that a value is written as.
@@ -160,10 +173,10 @@ const fn append(hash: u64, word: u64) -> u64 {
 /// multiplications.
 #[inline]
 fn text_hash(text: &str) -> u64 {
-    let (words, rest) = text.as_bytes().as_chunks();
+    let (words, tail) = text.as_bytes().as_chunks();
     let step = |(next, other), word: &[u8; 8]| (other, append(next, u64::from_le_bytes(*word)));
     let (next, other) = words.iter().fold((text.len() as u64, 1), step);
-    mix(append(next, rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))), other)
+    mix(append(next, tail.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))), other)
 }
 
 #[inline]
@@ -182,21 +195,21 @@ const fn integer(bits: u128) -> Hashed {
 /// The hash of a list. Up to seven items whose hashes are below 256 are packed into one word, so that a list
 /// of bytes is hashed quickly.
 #[derive(Clone, Copy)]
-struct List {
+struct ListHash {
     hash: u64,
     /// A buffer of small items that are not yet mixed into `hash`, one byte per item. A leading 1 bit marks
     /// where the bytes begin.
-    waiting: u64,
+    packed: u64,
 }
 
-impl List {
-    const EMPTY: List = List { hash: 0, waiting: 1 };
+impl ListHash {
+    const EMPTY: ListHash = ListHash { hash: 0, packed: 1 };
 
     #[inline]
     const fn flush(&mut self) -> u64 {
-        if self.waiting > 1 {
-            self.hash = append(self.hash, self.waiting);
-            self.waiting = 1;
+        if self.packed > 1 {
+            self.hash = append(self.hash, self.packed);
+            self.packed = 1;
         }
         self.hash
     }
@@ -207,8 +220,8 @@ impl List {
             self.hash = append(self.flush(), item);
             return;
         }
-        self.waiting = self.waiting << 8 | item;
-        if self.waiting >= 1 << 56 {
+        self.packed = self.packed << 8 | item;
+        if self.packed >= 1 << 56 {
             self.flush();
         }
     }
@@ -234,19 +247,19 @@ struct Hasher<'a> {
 }
 
 impl<'a> Hasher<'a> {
-    fn nested<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
+    fn hash_child<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         // Treat a slice as a temporary. A field cannot have a slice type, so the slice comes from a
         // `Serialize` implementation, which may have just built it on the heap.
-        let is_stored =
-            self.is_stored && size_of::<&T>() == size_of::<usize>() && !self.pass.is_temporary(value);
-        Hasher { is_stored, ..self }.lent(value)
+        let is_slice = size_of::<&T>() != size_of::<usize>();
+        let is_stored = self.is_stored && !is_slice && !self.pass.is_temporary(value);
+        Hasher { is_stored, ..self }.hash_unchecked(value)
     }
 
-    /// Hashes a value like `nested`, but does not check whether the value is a temporary made by a
+    /// Hashes a value like `hash_child`, but does not check whether the value is a temporary made by a
     /// `Serialize` implementation. That check would misjudge the items of a collection, which `serde` passes
     /// through temporary references.
     #[inline]
-    fn lent<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
+    fn hash_unchecked<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         if self.depth > self.pass.max_depth {
             return Ok(NULL);
         }
@@ -264,16 +277,21 @@ impl<'a> Hasher<'a> {
     }
 
     /// Begins a compound value. JSON wraps a variant in a map, which adds a level.
-    fn parts(self, variant: Option<&'static str>, has_order: bool) -> Result<CompoundDigest<'a>, Error> {
+    fn begin_compound(
+        self,
+        variant: Option<&'static str>,
+        order: Order,
+    ) -> Result<CompoundDigest<'a>, Error> {
         let inner = if variant.is_some() { self.deeper().deeper() } else { self.deeper() };
         Ok(CompoundDigest {
             inner,
             variant,
-            has_order,
-            list: List::EMPTY,
+            order,
+            list: ListHash::EMPTY,
             sum: 0,
-            key: (0, false),
-            lends: true,
+            key_hash: 0,
+            is_key_a_field: false,
+            stores_items: true,
         })
     }
 
@@ -288,15 +306,16 @@ impl<'a> Hasher<'a> {
 
     /// Hashes the number as `serde_json` would have read it without the feature `arbitrary_precision`.
     fn json_number(self, number: &str) -> Hashed {
-        match number.parse::<i128>() {
-            Ok(whole) if (i64::MIN.into()..=u64::MAX.into()).contains(&whole) && number != "-0" => {
-                integer(whole.cast_unsigned())
-            }
-            _ => number
-                .parse()
-                .ok()
-                .filter(|number: &f64| number.is_finite())
-                .map_or(text(number), |it| self.float(it)),
+        let fits_64_bits = |whole: i128| (i64::MIN.into()..=u64::MAX.into()).contains(&whole);
+        if let Ok(whole) = number.parse::<i128>()
+            && fits_64_bits(whole)
+            && number != "-0"
+        {
+            return integer(whole.cast_unsigned());
+        }
+        match number.parse::<f64>() {
+            Ok(float) if float.is_finite() => self.float(float),
+            _ => text(number),
         }
     }
 }
@@ -305,15 +324,16 @@ impl<'a> Hasher<'a> {
 struct CompoundDigest<'a> {
     inner: Hasher<'a>,
     variant: Option<&'static str>,
-    has_order: bool,
+    order: Order,
     /// The combined hash of the value's elements, if their order matters. Otherwise `sum` holds that hash.
-    list: List,
+    list: ListHash,
     sum: u64,
-    /// The hash of the map key whose value comes next, and whether that key is the name of a field.
-    key: (u64, bool),
+    /// The hash of the map key whose value comes next.
+    key_hash: u64,
+    is_key_a_field: bool,
     /// Whether the value is a collection of the standard library. If such a collection is part of the state
     /// rather than a temporary (`is_stored`), so are its items.
-    lends: bool,
+    stores_items: bool,
 }
 
 fn in_variant(variant: &str, hash: u64) -> Hashed {
@@ -323,7 +343,7 @@ fn in_variant(variant: &str, hash: u64) -> Hashed {
 impl CompoundDigest<'_> {
     #[inline]
     fn add(&mut self, hash: u64) {
-        if self.has_order {
+        if self.order == Order::Significant {
             self.list.add(hash);
         } else {
             self.sum = self.sum.wrapping_add(mix(1, hash));
@@ -332,7 +352,7 @@ impl CompoundDigest<'_> {
 
     #[inline]
     fn item(&self, item: &(impl Serialize + ?Sized)) -> Result<Hashed, Error> {
-        Hasher { is_stored: self.inner.is_stored && self.lends, ..self.inner }.lent(item)
+        Hasher { is_stored: self.inner.is_stored && self.stores_items, ..self.inner }.hash_unchecked(item)
     }
 
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
@@ -340,7 +360,7 @@ impl CompoundDigest<'_> {
         // enum.
         self.inner.is_buffered |= type_name::<T>() == "str";
         let value =
-            Hasher { field: name, ..self.inner }.nested(value).map_err(|error| error.in_field(name))?;
+            Hasher { field: name, ..self.inner }.hash_child(value).map_err(|error| error.in_field(name))?;
         if name == JSON_NUMBER {
             self.sum = value.hash;
         } else if value.hash != 0 {
@@ -350,7 +370,7 @@ impl CompoundDigest<'_> {
     }
 
     fn finish(mut self) -> Result<Hashed, Error> {
-        let hash = if self.has_order { self.list.flush() } else { self.sum };
+        let hash = if self.order == Order::Significant { self.list.flush() } else { self.sum };
         let whole = Hashed { hash, kind: Kind::Compound };
         Ok(self.variant.map_or(whole, |variant| in_variant(variant, hash)))
     }
@@ -400,11 +420,11 @@ impl<'a> ser::Serializer for Hasher<'a> {
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Result<Hashed, Error> {
-        let mut parts = self.parts(None, true)?;
+        let mut compound = self.begin_compound(None, Order::Significant)?;
         for byte in bytes {
-            parts.add(integer((*byte).into()).hash);
+            compound.add(integer((*byte).into()).hash);
         }
-        parts.finish()
+        compound.finish()
     }
 
     fn serialize_none(self) -> Result<Hashed, Error> {
@@ -414,7 +434,7 @@ impl<'a> ser::Serializer for Hasher<'a> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         // Directly nested options count towards the depth, because they too can nest without limit.
         let inner = if self.is_some { self.deeper() } else { self };
-        let value = Hasher { is_some: true, ..inner }.nested(value)?;
+        let value = Hasher { is_some: true, ..inner }.hash_child(value)?;
         // JSON writes `Some(x)` as `x`, so it cannot tell `Some(None)` from `None`.
         if value.kind != Kind::Null {
             return Ok(value);
@@ -440,7 +460,7 @@ impl<'a> ser::Serializer for Hasher<'a> {
         _: &'static str,
         value: &T,
     ) -> Result<Hashed, Error> {
-        self.nested(value)
+        self.hash_child(value)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -450,20 +470,21 @@ impl<'a> ser::Serializer for Hasher<'a> {
         variant: &'static str,
         value: &T,
     ) -> Result<Hashed, Error> {
-        Ok(in_variant(variant, self.deeper().nested(value)?.hash))
+        Ok(in_variant(variant, self.deeper().hash_child(value)?.hash))
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<CompoundDigest<'a>, Error> {
-        let has_order = self.is_stored && is_list(self.type_name);
-        Ok(CompoundDigest { lends: has_order, ..self.parts(None, has_order)? })
+        let is_stored_list = self.is_stored && is_list(self.type_name);
+        let order = if is_stored_list { Order::Significant } else { Order::Ignored };
+        Ok(CompoundDigest { stores_items: is_stored_list, ..self.begin_compound(None, order)? })
     }
 
     fn serialize_tuple(self, _: usize) -> Result<CompoundDigest<'a>, Error> {
-        self.parts(None, true)
+        self.begin_compound(None, Order::Significant)
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<CompoundDigest<'a>, Error> {
-        self.parts(None, true)
+        self.begin_compound(None, Order::Significant)
     }
 
     fn serialize_tuple_variant(
@@ -473,15 +494,18 @@ impl<'a> ser::Serializer for Hasher<'a> {
         variant: &'static str,
         _: usize,
     ) -> Result<CompoundDigest<'a>, Error> {
-        self.parts(Some(variant), true)
+        self.begin_compound(Some(variant), Order::Significant)
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<CompoundDigest<'a>, Error> {
-        Ok(CompoundDigest { lends: is_map(self.type_name), ..self.parts(None, false)? })
+        Ok(CompoundDigest {
+            stores_items: is_map(self.type_name),
+            ..self.begin_compound(None, Order::Ignored)?
+        })
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<CompoundDigest<'a>, Error> {
-        self.parts(None, false)
+        self.begin_compound(None, Order::Ignored)
     }
 
     fn serialize_struct_variant(
@@ -491,11 +515,11 @@ impl<'a> ser::Serializer for Hasher<'a> {
         variant: &'static str,
         _: usize,
     ) -> Result<CompoundDigest<'a>, Error> {
-        self.parts(Some(variant), false)
+        self.begin_compound(Some(variant), Order::Ignored)
     }
 }
 
-macro_rules! parts {
+macro_rules! impl_compound {
     ($($trait:ident { $($methods:tt)* })*) => {$(
         impl ser::$trait for CompoundDigest<'_> {
             type Ok = Hashed;
@@ -509,14 +533,14 @@ macro_rules! parts {
         }
     )*};
     (tuples: $($trait:ident::$method:ident),*) => {
-        parts!($($trait {
+        impl_compound!($($trait {
             fn $method<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
-                self.inner.nested(item).map(|item| self.add(item.hash))
+                self.inner.hash_child(item).map(|item| self.add(item.hash))
             }
         })*);
     };
     (structs: $($trait:ident),*) => {
-        parts!($($trait {
+        impl_compound!($($trait {
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
                 self.field(name, value)
             }
@@ -524,35 +548,39 @@ macro_rules! parts {
     };
 }
 
-parts!(tuples: SerializeTuple::serialize_element, SerializeTupleStruct::serialize_field);
-parts!(tuples: SerializeTupleVariant::serialize_field);
-parts!(structs: SerializeStruct, SerializeStructVariant);
-parts!(SerializeSeq {
+impl_compound!(tuples: SerializeTuple::serialize_element, SerializeTupleStruct::serialize_field);
+impl_compound!(tuples: SerializeTupleVariant::serialize_field);
+impl_compound!(structs: SerializeStruct, SerializeStructVariant);
+impl_compound!(SerializeSeq {
     #[inline]
     fn serialize_element<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
         self.item(item).map(|item| self.add(item.hash))
     }
 });
-parts!(SerializeMap {
+impl_compound!(SerializeMap {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         // `serde` passes a struct with `#[serde(flatten)]` as a map, so a `str` key is a field name.
-        let (key, is_field) = (self.item(key)?, type_name::<T>() == "str");
+        let key = self.item(key)?;
+        let is_field = type_name::<T>() == "str";
         // The keys of JSON are strings. A number survives as one only if its type is known at the load.
         match key.kind {
             Kind::Null | Kind::Compound => self.inner.pass.needs(Form::Binary),
-            Kind::Scalar if self.inner.is_buffered || !self.lends => self.inner.pass.needs(Form::Doubtful),
+            Kind::Scalar if self.inner.is_buffered || !self.stores_items => {
+                self.inner.pass.needs(Form::JsonIfVerified);
+            }
             Kind::Scalar | Kind::Text => {}
         }
         self.inner.is_buffered |= is_field;
-        self.key = (key.hash, is_field);
+        self.key_hash = key.hash;
+        self.is_key_a_field = is_field;
         Ok(())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        let (key, is_field) = self.key;
-        let value = if is_field { self.inner.nested(value)? } else { self.item(value)? };
-        if value.hash != 0 || !is_field {
-            self.add(mix(key, value.hash));
+        let value = if self.is_key_a_field { self.inner.hash_child(value)? } else { self.item(value)? };
+        let is_default_field = self.is_key_a_field && value.hash == 0;
+        if !is_default_field {
+            self.add(mix(self.key_hash, value.hash));
         }
         Ok(())
     }

@@ -141,11 +141,18 @@ fn save_with_digest<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: 
             "the field `{field}` is nested more than {MAX_DEPTH} levels deep: keep its nodes in a map, and let them name each other by key"
         )));
     }
+
     let mut into = BufWriter::new(into);
-    if depth <= JSON_DEPTH && (form == Form::Json || (form == Form::Doubtful && is_read_back(state, json))) {
+    let is_json_exact = || match form {
+        Form::Json => true,
+        Form::JsonIfVerified => survives_json(state, json),
+        Form::Binary => false,
+    };
+    if depth <= JSON_DEPTH && is_json_exact() {
         (json.write)(&mut into, state)?;
         return into.flush().map(|()| hash);
     }
+
     into.write_all(MAGIC)?;
     into.write_u32::<LE>(depth)?;
     if depth <= JSON_DEPTH {
@@ -160,7 +167,7 @@ fn save_with_digest<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: 
     into.flush().map(|()| hash)
 }
 
-fn is_read_back<T>(state: &T, json: &Json<T>) -> bool {
+fn survives_json<T>(state: &T, json: &Json<T>) -> bool {
     let mut bytes = Vec::new();
     let written = (json.write)(&mut BufWriter::new(&mut bytes), state);
     written.is_ok() && (json.parse)(&bytes).is_ok()
@@ -170,18 +177,19 @@ fn is_read_back<T>(state: &T, json: &Json<T>) -> bool {
 /// they cannot.
 pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>) -> Option<String> {
     let mut bytes = vec![0; MAX_CHECKED];
-    let mut cure = "repair its `Serialize`";
+    let mut advice = "repair its `Serialize`";
     let mut check = || {
-        let mut rest = &mut bytes[..];
-        let saved = save(initial, &mut rest, json);
-        let length = MAX_CHECKED - rest.len();
+        let mut unused = &mut bytes[..];
+        let saved = save(initial, &mut unused, json);
+        let length = MAX_CHECKED - unused.len();
         // A state that is too large, or is saved as CBOR, is not checked.
         if length == MAX_CHECKED || bytes.starts_with(MAGIC) {
             return Ok(());
         }
         saved?;
-        cure = "let `Deserialize` read all that `Serialize` writes, and give a field that is not written `#[serde(default)]`";
-        if survey(&(json.parse)(&bytes[..length])?)?.hash == survey(initial)?.hash {
+        advice = "let `Deserialize` read all that `Serialize` writes, and give a field that is not written `#[serde(default)]`";
+        let loaded = (json.parse)(&bytes[..length])?;
+        if survey(&loaded)?.hash == survey(initial)?.hash {
             Ok(())
         } else {
             Err(io::Error::other("it comes back as another value"))
@@ -189,7 +197,7 @@ pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>)
     };
     let why = check().err()?;
     Some(format!(
-        "the library cannot save and load the initial {}: {why}. No checkpoint will work, so {cure} (see docs/SERVICES.md#types-in-rust)",
+        "the library cannot save and load the initial {}: {why}. No checkpoint will work, so {advice} (see docs/SERVICES.md#types-in-rust)",
         std::any::type_name::<T>()
     ))
 }

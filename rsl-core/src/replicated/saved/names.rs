@@ -42,12 +42,12 @@ struct Place {
 pub(super) struct Names {
     places: Vec<Place>,
     /// The place that is being read. After an error, it is the place that has failed.
-    pub(super) at: PlaceId,
+    pub(super) current: PlaceId,
 }
 
 impl Names {
     pub(super) fn new() -> Names {
-        Names { places: vec![Place::default()], at: ROOT }
+        Names { places: vec![Place::default()], current: ROOT }
     }
 
     fn add(&mut self, parent: PlaceId, name: Option<&str>) -> PlaceId {
@@ -58,35 +58,44 @@ impl Names {
     /// Moves to the next part of `parent`. That part counts as an item until it gets a [name](Self::name).
     #[inline]
     pub(super) fn enter(&mut self, parent: PlaceId) {
-        self.at = self.places[parent].items.unwrap_or_else(|| self.add(parent, None));
-        self.places[parent].items = Some(self.at);
+        let items = self.places[parent].items.unwrap_or_else(|| self.add(parent, None));
+        self.places[parent].items = Some(items);
+        self.current = items;
     }
 
     /// Moves from the current item to the field `name` of the same parent, and counts that name.
     /// `is_buffered` also marks all places around the field.
     pub(super) fn name(&mut self, name: &str, is_buffered: bool) {
-        let parent = self.places[self.at].parent;
+        let parent = self.places[self.current].parent;
         if let Some(known) = self.places[parent].fields.get(name) {
-            self.at = *known;
+            self.current = *known;
         } else {
-            self.at = self.add(parent, Some(name));
-            self.places[parent].fields.insert(name.into(), self.at);
+            self.current = self.add(parent, Some(name));
+            self.places[parent].fields.insert(name.into(), self.current);
         }
-        self.places[self.at].surplus += 1;
-        let mut around = self.at;
-        while is_buffered && !self.places[around].is_buffered {
-            self.places[around].is_buffered = true;
-            around = self.places[around].parent;
+        self.places[self.current].surplus += 1;
+
+        if is_buffered {
+            self.mark_buffered();
+        }
+    }
+
+    /// Marks the current place and all places around it.
+    fn mark_buffered(&mut self) {
+        let mut place = self.current;
+        while !self.places[place].is_buffered {
+            self.places[place].is_buffered = true;
+            place = self.places[place].parent;
         }
     }
 
     /// Takes back the last name. A variant without content is saved as a text, and not as a key.
-    pub(super) fn uncount(&mut self) {
-        self.places[self.at].surplus -= 1;
+    pub(super) fn uncount_name(&mut self) {
+        self.places[self.current].surplus -= 1;
     }
 
     pub(super) fn ignore(&mut self) {
-        self.places[self.at].is_ignored = true;
+        self.places[self.current].is_ignored = true;
     }
 
     /// The names that lead to a place, such as `accounts.credit`.
@@ -102,7 +111,7 @@ impl Names {
 
     /// Adds the field that was being read to an error.
     pub(super) fn locate(&self, error: io::Error) -> io::Error {
-        match &*self.path(self.at) {
+        match &*self.path(self.current) {
             "" => error,
             path => io::Error::new(error.kind(), format!("in the field `{path}`: {error}")),
         }
@@ -115,7 +124,8 @@ impl Names {
             return unknown;
         }
         // If `Serialize` fails, the names that it has not reached remain unknown.
-        let _ = write_to(loaded, Recount { places: &mut self.places, open: Vec::new() });
+        let _ = write_to(loaded, NameSubtractor { places: &mut self.places, open: Vec::new() });
+
         let mut is_missing = vec![false; self.places.len()];
         for (id, place) in self.places.iter().enumerate() {
             is_missing[id] = place.surplus > 0 || is_missing[place.parent];
@@ -123,8 +133,7 @@ impl Names {
             let is_suspect = place.is_ignored || (place.is_buffered && !is_missing[place.parent]);
             if place.surplus > 0 && is_suspect && unknown.len() < MAX_REPORTED {
                 let path = self.path(id);
-                let mut rests = removed.iter().filter_map(|name| path.strip_suffix(name));
-                if !rests.any(|rest| rest.is_empty() || rest.ends_with('.')) {
+                if !removed.iter().any(|name| ends_with_field(&path, name)) {
                     unknown.insert(path);
                 }
             }
@@ -133,8 +142,13 @@ impl Names {
     }
 }
 
+/// Whether `name` consists of the last components of `path`.
+fn ends_with_field(path: &str, name: &str) -> bool {
+    path.strip_suffix(name).is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.'))
+}
+
 /// Subtracts the names that the loaded state saves.
-struct Recount<'a> {
+struct NameSubtractor<'a> {
     places: &'a mut [Place],
     /// The lists and maps that have begun and not ended, the innermost last.
     open: Vec<Compound>,
@@ -146,24 +160,24 @@ struct Compound {
     places: Vec<PlaceId>,
     is_map: bool,
     /// After a key, the places of its value.
-    of_value: Option<Vec<PlaceId>>,
+    value_places: Option<Vec<PlaceId>>,
 }
 
-impl Recount<'_> {
+impl NameSubtractor<'_> {
     /// Returns the places of the next key or value. `text` is what JSON has for it if it is a key.
     fn next(&mut self, text: Option<&str>) -> Vec<PlaceId> {
         let Some(outer) = self.open.last_mut() else { return vec![ROOT] };
-        if let Some(places) = outer.of_value.take() {
+        if let Some(places) = outer.value_places.take() {
             return places;
         }
         let items = Vec::from_iter(outer.places.iter().filter_map(|place| self.places[*place].items));
         // This is a key. Its value belongs to the items, and to any field of that name.
         if outer.is_map {
-            let of_value = outer.of_value.insert(items.clone());
+            let value_places = outer.value_places.insert(items.clone());
             for place in &outer.places {
                 if let Some(&field) = text.and_then(|text| self.places[*place].fields.get(text)) {
                     self.places[field].surplus -= 1;
-                    of_value.push(field);
+                    value_places.push(field);
                 }
             }
         }
@@ -181,15 +195,19 @@ fn key_in_json(key: Header) -> Option<String> {
     }
 }
 
-impl Sink for Recount<'_> {
+impl Sink for NameSubtractor<'_> {
     fn header(&mut self, header: Header) -> io::Result<()> {
-        let is_key = self.open.last().is_some_and(|outer| outer.is_map && outer.of_value.is_none());
+        let is_key = self.open.last().is_some_and(|outer| outer.is_map && outer.value_places.is_none());
         match header {
             Header::Tag(_) => {}
             Header::Break => drop(self.open.pop()),
             Header::Array(_) | Header::Map(_) => {
                 let places = self.next(None);
-                self.open.push(Compound { places, is_map: matches!(header, Header::Map(_)), of_value: None });
+                self.open.push(Compound {
+                    places,
+                    is_map: matches!(header, Header::Map(_)),
+                    value_places: None,
+                });
             }
             _ if is_key => drop(self.next(key_in_json(header).as_deref())),
             _ => drop(self.next(None)),

@@ -30,16 +30,16 @@ pub(super) fn read<T: Serialize + DeserializeOwned + Send>(
     }
 }
 
-/// Overwrites a state with its `own` bytes, but empties each list that `serde` reads in place. Any other
-/// `Deserialize`, such as a conversion to an array, gets all that its `Serialize` has written.
-pub(super) fn empty_lists<T: DeserializeOwned>(own: &[u8], depth: u32, state: &mut T) -> Result<(), Error> {
-    T::deserialize_in_place(&mut Reader { empties_lists: true, ..Reader::new(own, depth) }, state)
+/// Overwrites a state with its own `saved` bytes, but empties each list that `serde` reads in place. Any
+/// other `Deserialize`, such as a conversion to an array, gets all that its `Serialize` has written.
+pub(super) fn empty_lists<T: DeserializeOwned>(saved: &[u8], depth: u32, state: &mut T) -> Result<(), Error> {
+    T::deserialize_in_place(&mut Reader { empties_lists: true, ..Reader::new(saved, depth) }, state)
 }
 
 struct Reader<R> {
     from: R,
     /// A header that was read ahead.
-    next: Option<Header>,
+    peeked: Option<Header>,
     /// The bytes of the string that was read last.
     bytes: Vec<u8>,
     levels_left: u32,
@@ -52,11 +52,14 @@ fn damaged() -> Error {
 
 impl<R: Read> Reader<R> {
     const fn new(from: R, depth: u32) -> Reader<R> {
-        Reader { from, next: None, bytes: Vec::new(), levels_left: depth + 1, empties_lists: false }
+        Reader { from, peeked: None, bytes: Vec::new(), levels_left: depth + 1, empties_lists: false }
     }
 
     fn pull(&mut self) -> Result<Header, Error> {
-        match self.next.take().map_or_else(|| Decoder::from(&mut self.from).pull(), Ok) {
+        if let Some(header) = self.peeked.take() {
+            return Ok(header);
+        }
+        match Decoder::from(&mut self.from).pull() {
             Ok(header) => Ok(header),
             Err(ciborium_ll::Error::Io(error)) => Err(error.into()),
             Err(ciborium_ll::Error::Syntax(_)) => Err(damaged()),
@@ -64,9 +67,13 @@ impl<R: Read> Reader<R> {
     }
 
     /// Consumes the next header if it equals `wanted`, and returns whether it did.
-    fn takes(&mut self, wanted: Header) -> Result<bool, Error> {
-        self.next = Some(self.pull()?).filter(|header| *header != wanted);
-        Ok(self.next.is_none())
+    fn consume_if(&mut self, wanted: Header) -> Result<bool, Error> {
+        let header = self.pull()?;
+        let is_wanted = header == wanted;
+        if !is_wanted {
+            self.peeked = Some(header);
+        }
+        Ok(is_wanted)
     }
 
     /// Reads `length` bytes. The buffer grows as bytes arrive, so that a wrong length reserves no memory.
@@ -81,7 +88,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads a number of more than 64 bits, after its tag.
-    fn wide(&mut self) -> Result<u128, Error> {
+    fn wide_integer(&mut self) -> Result<u128, Error> {
         let Header::Bytes(Some(length)) = self.pull()? else { return Err(damaged()) };
         self.content(length)?.try_into().map(u128::from_be_bytes).map_err(|_| damaged())
     }
@@ -95,7 +102,7 @@ impl<R: Read> Reader<R> {
 
     /// Reads a list or a map with `visit`, and then consumes the end marker. The visitor of a tuple would
     /// leave that marker unread.
-    fn parts<T>(
+    fn compound<T>(
         &mut self,
         visit: impl FnOnce(&mut CompoundReader<'_, R>) -> Result<T, Error>,
     ) -> Result<T, Error> {
@@ -118,7 +125,7 @@ struct CompoundReader<'a, R> {
 
 impl<R: Read> CompoundReader<'_, R> {
     fn has_next(&mut self) -> Result<bool, Error> {
-        self.has_ended = self.has_ended || self.reader.takes(Header::Break)?;
+        self.has_ended = self.has_ended || self.reader.consume_if(Header::Break)?;
         Ok(!self.has_ended)
     }
 }
@@ -153,8 +160,8 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
                 Ok(bits) => visitor.visit_i64(!bits),
                 Err(_) => visitor.visit_i128(!i128::from(bits)),
             },
-            Header::Tag(tag::BIGPOS) => visitor.visit_u128(self.wide()?),
-            Header::Tag(tag::BIGNEG) => visitor.visit_i128(!self.wide()?.cast_signed()),
+            Header::Tag(tag::BIGPOS) => visitor.visit_u128(self.wide_integer()?),
+            Header::Tag(tag::BIGNEG) => visitor.visit_i128(!self.wide_integer()?.cast_signed()),
             Header::Tag(SOME) => self.nested(|reader| visitor.visit_some(reader)),
             Header::Float(number) => visitor.visit_f64(number),
             Header::Simple(value @ (simple::FALSE | simple::TRUE)) => {
@@ -162,8 +169,8 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
             }
             Header::Simple(simple::NULL) => visitor.visit_unit(),
             Header::Text(Some(length)) => visitor.visit_str(self.text(length)?),
-            Header::Array(None) => self.parts(|parts| visitor.visit_seq(parts)),
-            Header::Map(None) => self.parts(|parts| visitor.visit_map(parts)),
+            Header::Array(None) => self.compound(|parts| visitor.visit_seq(parts)),
+            Header::Map(None) => self.compound(|parts| visitor.visit_map(parts)),
             _ => Err(damaged()),
         }
     }
@@ -178,9 +185,9 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.takes(Header::Simple(simple::NULL))? {
+        if self.consume_if(Header::Simple(simple::NULL))? {
             visitor.visit_none()
-        } else if self.takes(Header::Tag(SOME))? {
+        } else if self.consume_if(Header::Tag(SOME))? {
             self.nested(|reader| visitor.visit_some(reader))
         } else {
             visitor.visit_some(self)
@@ -207,9 +214,9 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
     ) -> Result<V::Value, Error> {
         match self.pull()? {
             Header::Text(Some(length)) => visitor.visit_enum(StrDeserializer::new(self.text(length)?)),
-            Header::Map(None) => self.parts(|parts| visitor.visit_enum(MapAccessDeserializer::new(parts))),
+            Header::Map(None) => self.compound(|parts| visitor.visit_enum(MapAccessDeserializer::new(parts))),
             other => {
-                self.next = Some(other);
+                self.peeked = Some(other);
                 self.deserialize_any(visitor)
             }
         }

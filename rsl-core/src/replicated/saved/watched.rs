@@ -36,7 +36,7 @@ pub(super) struct Watched<'a, T> {
 }
 
 fn wrap<T>(inner: T, names: &mut Names, role: Role) -> Watched<'_, T> {
-    Watched { inner, place: names.at, names, role }
+    Watched { inner, place: names.current, names, role }
 }
 
 pub(super) fn watched<D>(deserializer: D, names: &mut Names) -> Watched<'_, D> {
@@ -102,7 +102,7 @@ macro_rules! visit {
             let value = self.inner.$method(wrap(parts, self.names, self.role));
             // After an error the place stays, so that the message can name the field.
             if value.is_ok() {
-                self.names.at = self.place;
+                self.names.current = self.place;
             }
             value
         }
@@ -196,7 +196,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Watched<'_, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {
-        self.names.uncount();
+        self.names.uncount_name();
         self.inner.unit_variant()
     }
 

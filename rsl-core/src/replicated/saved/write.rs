@@ -19,7 +19,7 @@ pub(super) fn write(state: &impl Serialize, into: impl Write) -> Result<(), Erro
 }
 
 pub(super) fn write_to(state: &impl Serialize, sink: impl Sink) -> Result<(), Error> {
-    state.serialize(&mut Writer { sink, somes: 0 })
+    state.serialize(&mut Writer { sink, enclosing_somes: 0 })
 }
 
 /// Takes the items of CBOR.
@@ -47,7 +47,7 @@ impl<W: Write> Sink for Encoder<W> {
 struct Writer<W: Sink> {
     sink: W,
     /// The number of `Some` wrappers directly around the next value.
-    somes: usize,
+    enclosing_somes: usize,
 }
 
 /// A list or a map that is being written. `ends` is the number of end markers to write: two inside an enum
@@ -59,12 +59,12 @@ struct CompoundWriter<'a, W: Sink> {
 
 impl<W: Sink> Writer<W> {
     fn put(&mut self, header: Header) -> Result<(), Error> {
-        self.somes = 0;
+        self.enclosing_somes = 0;
         Ok(self.sink.header(header)?)
     }
 
     fn text(&mut self, text: &str) -> Result<(), Error> {
-        self.somes = 0;
+        self.enclosing_somes = 0;
         Ok(self.sink.string(text)?)
     }
 
@@ -138,12 +138,15 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
     }
 
     fn serialize_none(self) -> Result<(), Error> {
-        (0..self.somes).try_for_each(|_| self.sink.header(Header::Tag(SOME)))?;
+        for _ in 0..self.enclosing_somes {
+            self.sink.header(Header::Tag(SOME))?;
+        }
+
         self.put(Header::Simple(simple::NULL))
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
-        self.somes += 1;
+        self.enclosing_somes += 1;
         value.serialize(self)
     }
 
@@ -218,7 +221,7 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
     }
 }
 
-macro_rules! parts {
+macro_rules! impl_compound {
     ($($trait:ident: $($method:ident($($name:ident)?)),+;)*) => {$(
         impl<W: Sink> ser::$trait for CompoundWriter<'_, W> {
             type Ok = ();
@@ -236,7 +239,7 @@ macro_rules! parts {
     )*};
 }
 
-parts! {
+impl_compound! {
     SerializeSeq: serialize_element();
     SerializeTuple: serialize_element();
     SerializeTupleStruct: serialize_field();

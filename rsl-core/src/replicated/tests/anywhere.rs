@@ -17,7 +17,7 @@ async fn each_member_answers_its_writes_and_has_them() {
             old
         );
     }
-    assert!(set.member(0).0.replica.is_pipelining(), "a new set begins with version 7");
+    assert!(set.member(0).inner.replica.is_pipelining(), "a new set begins with version 7");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,7 +111,7 @@ async fn a_stream_has_each_command_once_until_its_reader_falls_behind() {
 async fn a_lease_ends_before_another_member_leads() {
     let leased = |settings: Settings| settings.setup(|setup| setup.read_lease(Duration::from_secs(2)));
     let set = TestSet::start(3, Texts::default).await.with(leased).await;
-    let has_lease = |member: &usize| set.member(*member).0.replica.is_current();
+    let has_lease = |member: &usize| set.member(*member).inner.replica.is_current();
     let mut leader = None;
     until(|| {
         leader = (0..3).find(has_lease);

@@ -64,7 +64,7 @@ fn kept(name: &str) -> PathBuf {
 }
 
 fn refusal(member: &Replicated<Total>) -> Option<String> {
-    let findings = member.0.replica.ask(crate::replica::shared::LoopMessage::Findings)?;
+    let findings = member.inner.replica.ask(crate::replica::shared::LoopMessage::Findings)?;
     Some(findings.differences).filter(|text| findings.has_stopped && !text.is_empty())
 }
 

@@ -54,7 +54,7 @@ async fn one_call_replaces_all_members_and_the_set_continues_without_its_caller(
     until(|| new.iter().all(|member| member.members() == all[3..])).await;
     old.iter().for_each(|member| member.replica().unload());
     write(&new, "b=2").await;
-    assert_eq!(new[0].0.replica.configuration().1, super::super::settings::member_set(&all[3..]).into());
+    assert_eq!(new[0].inner.replica.configuration().1, super::super::settings::member_set(&all[3..]).into());
     new.iter().for_each(|member| member.replica().unload());
 }
 
@@ -79,9 +79,9 @@ async fn a_cancellation_ends_the_call_that_waits() {
     write(std::slice::from_ref(&first), "a=1").await;
     first.add_member(all[1].clone().non_voting()).await.unwrap();
     second.shutdown().await;
-    let before = first.0.replica.configuration().0;
+    let before = first.inner.replica.configuration().0;
     let cancel = async {
-        until(|| first.0.replica.configuration().0 > before).await;
+        until(|| first.inner.replica.configuration().0 > before).await;
         first.cancel_member_change().await
     };
     let (promoted, cancelled) = tokio::join!(first.promote_member(all[1].id()), cancel);
@@ -123,7 +123,7 @@ async fn a_leader_removes_itself() {
     }
     write(&set, "a=1").await;
     let leaving = set.remove(leader(&set).await);
-    leaving.remove_member(leaving.0.replica.node().id).await.unwrap();
+    leaving.remove_member(leaving.inner.replica.node().id).await.unwrap();
     write(&set, "b=2").await;
     assert_eq!(leaving.members().len(), 2);
     set.iter().chain([&leaving]).for_each(|member| member.replica().unload());
@@ -134,7 +134,7 @@ async fn a_removal_that_would_cost_the_majority_is_refused() {
     let (directory, all) = (Place::new(), members(3));
     let set = three_with_one_dead(&directory, &all).await;
     let (primary, follower) = (&set[leader(&set).await], &set[1 - leader(&set).await]);
-    let error = follower.remove_member(follower.0.replica.node().id).await.unwrap_err();
+    let error = follower.remove_member(follower.inner.replica.node().id).await.unwrap_err();
     assert!(error.to_string().starts_with("the new set would have no majority"), "{error}");
     assert_eq!(primary.members().len(), 3);
     set.iter().for_each(|member| member.replica().unload());
@@ -146,7 +146,7 @@ async fn a_queued_change_undoes_no_other() {
     let (directory, all) = (Place::new(), members(3));
     let set = [start(&directory.0, 1, &all[..1]).await];
     write(&set, "a=1").await;
-    let replica = &set[0].0.replica;
+    let replica = &set[0].inner.replica;
     let propose = |member| replica.propose_edit(&add(member), Cookie::OPERATOR, Check::Nothing).map(drop);
     replica.pause();
     propose(&all[1]).unwrap();
@@ -169,10 +169,10 @@ async fn nobody_waits_for_a_member_that_was_removed() {
     write(&set, "a=1").await;
     set[0].add_member(all[1].clone().non_voting()).await.unwrap();
     set[1].shutdown().await;
-    let before = set[0].0.replica.configuration().0;
+    let before = set[0].inner.replica.configuration().0;
     let mut promoted = std::pin::pin!(set[0].promote_member(all[1].id()));
     late::begin(promoted.as_mut());
-    until(|| set[0].0.replica.configuration().0 > before).await;
+    until(|| set[0].inner.replica.configuration().0 > before).await;
     set[0].remove_member(all[1].id()).await.unwrap();
     let error = tokio::time::timeout(TEST_TIMEOUT, promoted).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("has taken the place of this one"), "{error}");
@@ -186,7 +186,7 @@ async fn a_member_of_the_other_address_family_is_refused() {
     let set = [start(&directory.0, 1, &all[..1]).await];
     write(&set, "a=1").await;
     let node = crate::types::Node { ip: [0; 4].into(), host_name: "::1".into(), ..all[1].node.clone() };
-    let refused = set[0].0.replica.propose_edit(&Edit::Add(node), Cookie::OPERATOR, Check::Majority);
+    let refused = set[0].inner.replica.propose_edit(&Edit::Add(node), Cookie::OPERATOR, Check::Majority);
     assert_eq!(refused, Err(ChangeRefused::OtherFamily(all[1].id(), "::1".parse().unwrap())));
     set[0].shutdown().await;
 }

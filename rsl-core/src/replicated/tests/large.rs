@@ -98,7 +98,7 @@ async fn a_leader_whose_digest_has_failed_takes_the_next_one() {
         slow.fails.store(true, Ordering::SeqCst);
     });
     let has_failed = || findings(member).service.is_some_and(|report| report.failed_digest.is_some());
-    member.0.replica.ask(|done| LoopMessage::Order(Order::Check, done)).unwrap().unwrap();
+    member.inner.replica.ask(|done| LoopMessage::Order(Order::Check, done)).unwrap().unwrap();
     until(has_failed).await;
     member.read_local(|slow| slow.fails.store(false, Ordering::SeqCst));
     set.write(&1).await;

@@ -96,7 +96,7 @@ async fn once(member: &Replicated<OnDisk<Ledger>>) -> u64 {
 /// Makes the store of a member durable, and stops it.
 async fn stop_in_sync(set: &mut Set, member: usize) {
     commands(set).await;
-    crate::node::Host::stored_position(&*set.member(member).0.machine).unwrap();
+    crate::node::Host::stored_position(&*set.member(member).inner.machine).unwrap();
     set.stop(member).await;
 }
 
@@ -327,7 +327,7 @@ async fn no_change_removes_all_who_have_the_state() {
     let only = only(&place, &members[..1]).await;
     let settings = Settings::joining(&other.0, members[1].clone());
     let new = Replicated::start_on_disk(settings, Ledger::open(&other.0).unwrap()).await.unwrap();
-    let (replica, wanted) = (only.0.replica.clone(), settings::member_set(&members[1..]));
+    let (replica, wanted) = (only.inner.replica.clone(), settings::member_set(&members[1..]));
     let change = move || replica.propose_members(wanted, Cookie::NONE, Check::Nothing);
     let error = tokio::task::spawn_blocking(change).await.unwrap().unwrap_err().to_string();
     assert!(error.contains("no new voter has the state"), "{error}");

@@ -234,9 +234,9 @@ async fn a_leader_has_the_last_write_of_its_predecessor() {
     let (set, running) = SlowSet::new().await;
     // The last entry is committed only by the next leader, which needs a second for it.
     running[leader(&running).await].write_many(&[0; 50]).await.unwrap();
-    running.iter().for_each(|member| member.0.replica.pause());
+    running.iter().for_each(|member| member.inner.replica.pause());
     for member in &running {
-        member.0.replica.unload();
+        member.inner.replica.unload();
     }
     set.paces.iter().for_each(|pace| pace.applies_slowly.store(true, Ordering::SeqCst));
     let (first, second, third) = tokio::join!(set.start(0), set.start(1), set.start(2));
@@ -246,7 +246,11 @@ async fn a_leader_has_the_last_write_of_its_predecessor() {
     let told = running.iter().find(is_told).unwrap();
     // A read would wait for the batch, so the progress has to show it.
     assert_eq!(
-        told.0.machine.core.state_within(Duration::from_millis(100)).map(|state| state.application().0.count),
+        told.inner
+            .machine
+            .core
+            .state_within(Duration::from_millis(100))
+            .map(|state| state.application().0.count),
         Some(50)
     );
 }

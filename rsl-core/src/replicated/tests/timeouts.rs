@@ -82,12 +82,12 @@ async fn calls_do_not_wait_for_a_restart_in_place() {
     let member = &set[old];
     gates[old].set_closed(true);
     member.transfer_leadership().await;
-    until(|| member.0.replica.shared().is_starting()).await;
+    until(|| member.inner.replica.shared().is_starting()).await;
     let written = ends(member.write_anywhere(&1, SHORT)).await;
     assert!(matches!(written, Err(WriteError::NotTaken)), "{written:?}");
     assert_eq!(ends(member.read(|_| ())).await, Err(ReadError::TimedOut));
     let (done, result) = tokio::sync::oneshot::channel();
-    member.0.replica.when_current(SHORT, |result| done.send(result).unwrap()).unwrap();
+    member.inner.replica.when_current(SHORT, |result| done.send(result).unwrap()).unwrap();
     assert_eq!(ends(result).await, Ok(Err(Refused::FastReadStale)));
     let id = RequestId { client: 2, number: 1 };
     let (written, ()) = tokio::join!(biased; member.write_once_anywhere(id, &1, TEST_TIMEOUT), async { gates[old].set_closed(false) });

@@ -43,7 +43,7 @@ async fn a_member_is_added_with_tls_by_name() {
     let added = tokio::time::timeout(Duration::from_secs(60), set[0].add_member(all[1].clone()));
     added.await.expect("the leader sees the new member catch up").unwrap();
     for member in &set {
-        assert!(member.0.replica.shared().tls.is_enabled());
+        assert!(member.inner.replica.shared().tls.is_enabled());
         member.shutdown().await;
     }
 }

@@ -77,8 +77,10 @@ async fn a_new_disk_replays_commands_with_a_field_that_the_service_has_dropped()
         for id in 1..=3 {
             later.push(start_count::<Plain>(&place, &members, id, has_digest).await);
         }
-        until(|| later.iter().all(|member| member.0.replica.shared().service.readable_through() >= decree))
-            .await;
+        until(|| {
+            later.iter().all(|member| member.inner.replica.shared().service.readable_through() >= decree)
+        })
+        .await;
         later.pop().unwrap().shutdown().await;
         std::fs::remove_dir_all(place.0.join("3")).unwrap();
         later.push(start_count(&place, &members, 3, has_digest).await);

@@ -89,7 +89,7 @@ async fn other_answers_stop_a_member_only_by_the_setting() {
         }
         set[2].ready().await.unwrap();
         assert_eq!(set[2].write_anywhere(&100, TEST_TIMEOUT).await.unwrap(), 7);
-        let findings = || set[2].0.replica.ask(crate::replica::shared::LoopMessage::Findings).unwrap();
+        let findings = || set[2].inner.replica.ask(crate::replica::shared::LoopMessage::Findings).unwrap();
         until(|| {
             findings()
                 .differences
@@ -141,6 +141,6 @@ async fn a_kept_directory_has_its_version_and_skips_its_poison() {
     let member = Replicated::start(settings, || Versioned { own: 2, set: 0, quirk: 0 }).await.unwrap();
     assert_eq!(member.version(), 2);
     assert_eq!(member.write_anywhere(&2, TEST_TIMEOUT).await.unwrap(), 2);
-    assert_eq!(member.0.machine.core.state().rules().skipped.len(), 1);
+    assert_eq!(member.inner.machine.core.state().rules().skipped.len(), 1);
     member.shutdown().await;
 }

@@ -12,13 +12,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::files::{Files, Series};
-use super::recording::{COMMANDS, Recording, STRIDE};
-use super::subject::{Home, Subject, call};
+use super::recording::{BATCHES_PER_ROUND, COMMANDS, Recording, Step};
+use super::subject::{StoreDirectory, Subject, call_on_thread};
 use crate::replicated::Replicable;
 use crate::testing::Flaw;
 
 /// The number of batches that are applied without a `sync` while crashes are simulated.
-const UNSYNCED: usize = 3;
+const UNSYNCED_BATCHES: usize = 3;
 /// The pause between two copies of the store's files during a batch. It is shorter than most commits that
 /// wait for a disk.
 const COPY_INTERVAL: Duration = Duration::from_micros(200);
@@ -26,7 +26,7 @@ const COPY_INTERVAL: Duration = Duration::from_micros(200);
 /// The reader that is passed to `load`. It copies the store's files to capture what a crash during the load
 /// would leave. It does so on calls 1, 2, 4, 8 and so on of `read`, and near the end of the input.
 struct CopyingReader<'a> {
-    rest: &'a [u8],
+    unread: &'a [u8],
     reads: u64,
     directory: &'a Path,
     copies: Series,
@@ -35,10 +35,10 @@ struct CopyingReader<'a> {
 impl Read for CopyingReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.reads += 1;
-        if self.reads.is_power_of_two() || self.rest.len() <= into.len() {
+        if self.reads.is_power_of_two() || self.unread.len() <= into.len() {
             self.copies.add(self.directory);
         }
-        self.rest.read(into)
+        self.unread.read(into)
     }
 }
 
@@ -51,30 +51,30 @@ fn notes(application: &mut impl Replicable) -> io::Result<Vec<Option<Vec<u8>>>> 
 impl<A: Replicable> Subject<A> {
     /// Simulates a crash. The store's files keep their current contents, and anything that the application
     /// writes while it is dropped is discarded.
-    fn kill(self) -> Home {
+    fn crash(self) -> StoreDirectory {
         let files = Files::copy(self.home.path());
         let home = self.close();
-        for of_member in files.iter() {
-            of_member.restore();
+        if let Some(files) = &files {
+            files.restore();
         }
         home
     }
 }
 
 impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
-    fn restart(&self, home: Home, flaw: fn(String) -> Flaw) -> Result<Subject<A>, Flaw> {
+    fn restart(&self, home: StoreDirectory, flaw: fn(String) -> Flaw) -> Result<Subject<A>, Flaw> {
         self.origin.restart(home).map_err(|why| flaw(format!("the store cannot be opened: {why}")))
     }
 
     /// Checks that a clean restart loses no data.
     pub(super) fn check_restart(&self) -> Result<(), Flaw> {
-        self.restored(Flaw::LoadDiffers, "a restart on the same store", |subject, at| {
+        self.replay_with_restores(Flaw::LoadDiffers, "a restart on the same store", |subject, position| {
             subject.sync()?;
             let subject = self.restart(subject.close(), Flaw::LoadDiffers)?;
-            if self.position(&subject) == Some(at) {
+            if self.position(&subject) == Some(position) {
                 return Ok(subject);
             }
-            Err(match self.compare(&subject, at) {
+            Err(match self.compare(&subject, position) {
                 Ok(()) => Flaw::NotesNotStored("the state is there, but its notes are not".to_owned()),
                 Err(why) => Flaw::SyncNotDurable(why),
             })
@@ -83,40 +83,42 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
 
     /// Checks that a crash directly after `sync` loses nothing.
     pub(super) fn check_sync(&self) -> Result<(), Flaw> {
-        self.disturbed(Flaw::SyncNotDurable, "a `sync` and a crash", |subject, _| {
+        self.replay_with_disturbance(Flaw::SyncNotDurable, "a `sync` and a crash", |subject, _| {
             subject.sync()?;
-            self.restart(subject.kill(), Flaw::SyncNotDurable)
+            self.restart(subject.crash(), Flaw::SyncNotDurable)
         })?;
         // Also test the `sync` that follows a load. This is the only case in which `sync` must store the
         // library's metadata (`Notes`) although no batch was applied.
-        let bytes = self.subject_at(STRIDE)?.save()?;
+        let bytes = self.subject_after(BATCHES_PER_ROUND)?.save()?;
         let subject = self.origin.empty()?;
-        self.origin.load(&subject, &bytes, STRIDE, Flaw::LoadDiffers)?;
-        self.restart(subject.kill(), Flaw::SyncNotDurable)
-            .and_then(|subject| self.resume(&subject, STRIDE, STRIDE).map_err(Flaw::SyncNotDurable))
-            .map_err(|flaw| flaw.at("after a load, its `sync` and a crash"))
+        self.origin.load(&subject, &bytes, BATCHES_PER_ROUND, Flaw::LoadDiffers)?;
+        self.restart(subject.crash(), Flaw::SyncNotDurable)
+            .and_then(|subject| {
+                self.resume(&subject, BATCHES_PER_ROUND, BATCHES_PER_ROUND).map_err(Flaw::SyncNotDurable)
+            })
+            .map_err(|flaw| flaw.in_context("after a load, its `sync` and a crash"))
     }
 
     /// Checks that a load leaves the library's metadata in the store (`Notes`) unchanged, and that a second
     /// load succeeds after a crash during the first.
     pub(super) fn check_interrupted_load(&self) -> Result<(), Flaw> {
-        let subject = self.subject_at(STRIDE)?;
-        let at = STRIDE;
-        // Save the state with the library's data (`whole`) and without it (`state`). Then apply more batches,
-        // so that a load has something to replace.
-        let whole = subject.save()?;
+        let subject = self.subject_after(BATCHES_PER_ROUND)?;
+        let position = BATCHES_PER_ROUND;
+        // Save the state with the library's data (`checkpoint`) and without it (`state`). Then apply more
+        // batches, so that a load has something to replace.
+        let checkpoint = subject.save()?;
         let mut state = Vec::new();
-        call(|| subject.core.read(|application| application.write_state(&mut state)))
+        call_on_thread(|| subject.core.read(|application| application.write_state(&mut state)))
             .map_err(Flaw::LoadDiffers)?;
-        self.follow(&subject, at, at + STRIDE).map_err(Flaw::NotDeterministic)?;
+        self.replay(&subject, position, position + BATCHES_PER_ROUND).map_err(Flaw::NotDeterministic)?;
         subject.sync()?;
         let mut home = subject.close();
 
         // Call the application's `load` directly, because `Core` would overwrite the library's metadata in
         // the store (`Notes`) after the load.
         let mut from =
-            CopyingReader { rest: &state, reads: 0, directory: home.path(), copies: Series::default() };
-        let [before, after] = call(|| {
+            CopyingReader { unread: &state, reads: 0, directory: home.path(), copies: Series::default() };
+        let [before, after] = call_on_thread(|| {
             let mut application = self.origin.application(&home);
             let before = notes(&mut application)?;
             application.read_state(&mut from)?;
@@ -127,27 +129,30 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         if before != after {
             return Err(Flaw::LoadChangesNotes("it removes them, or the snapshot brings others".to_owned()));
         }
+
         // Each copy stands for a crash during the load. The notes must be unchanged in all of them.
         let Series(copies) = from.copies;
         for files in &copies {
             files.restore();
-            let why = match call(|| notes(&mut self.origin.application(&home))) {
+            let why = match call_on_thread(|| notes(&mut self.origin.application(&home))) {
                 Ok(found) if found == before => continue,
                 Ok(_) => "they differ".to_owned(),
                 Err(why) => format!("they cannot be read: {why}"),
             };
             return Err(Flaw::LoadChangesNotes(format!("after a crash in a load, {why}")));
         }
+
         // After each of these crashes, a second load must produce the saved state.
         for files in &copies {
             files.restore();
             let load_again = || {
                 let subject = self.origin.open(home).map_err(Flaw::LoadKeepsOldState)?;
-                self.origin.load(&subject, &whole, at, Flaw::LoadKeepsOldState)?;
-                self.resume(&subject, at, at + 1).map_err(Flaw::LoadKeepsOldState)?;
+                self.origin.load(&subject, &checkpoint, position, Flaw::LoadKeepsOldState)?;
+                self.resume(&subject, position, position + 1).map_err(Flaw::LoadKeepsOldState)?;
                 Ok(subject.close())
             };
-            home = load_again().map_err(|flaw: Flaw| flaw.at("after a crash in a load and another load"))?;
+            home = load_again()
+                .map_err(|flaw: Flaw| flaw.in_context("after a crash in a load and another load"))?;
         }
         Ok(())
     }
@@ -156,37 +161,43 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     /// as the one caused by a command that cannot be decoded. Both are risky, because many stores flush their
     /// pending changes when they are dropped.
     pub(super) fn check_unfinished_batches(&self) -> Result<(), Flaw> {
-        self.disturbed(Flaw::NotAtomic, "a stop without `sync`", |subject, at| {
+        self.replay_with_disturbance(Flaw::NotAtomic, "a stop without `sync`", |subject, position| {
             subject.sync()?;
-            self.follow(&subject, at, self.after(at, UNSYNCED)).map_err(Flaw::NotDeterministic)?;
+            self.replay(&subject, position, self.advanced(position, UNSYNCED_BATCHES))
+                .map_err(Flaw::NotDeterministic)?;
             self.restart(subject.close(), Flaw::NotAtomic)
         })?;
-        self.disturbed(Flaw::NotAtomic, "a panic in the next batch and a restart", |subject, at| {
-            subject.sync()?;
-            let vote = &self.steps[at].vote;
-            let mut left = vote.request_count();
-            let panic_after_last = || {
-                left -= 1;
-                if left == 0 {
-                    // Unlike `panic!`, this prints nothing.
-                    resume_unwind(Box::new("the test interrupts a batch"));
-                }
-            };
-            drop(call(|| subject.core.execute(vote, panic_after_last)));
-            self.restart(subject.close(), Flaw::NotAtomic)
-        })
+        self.replay_with_disturbance(
+            Flaw::NotAtomic,
+            "a panic in the next batch and a restart",
+            |subject, position| {
+                subject.sync()?;
+                let vote = &self.steps[position].vote;
+                let mut requests_left = vote.request_count();
+                let panic_after_last = || {
+                    requests_left -= 1;
+                    if requests_left == 0 {
+                        // Unlike `panic!`, this prints nothing.
+                        resume_unwind(Box::new("the test interrupts a batch"));
+                    }
+                };
+                drop(call_on_thread(|| subject.core.execute(vote, panic_after_last)));
+                self.restart(subject.close(), Flaw::NotAtomic)
+            },
+        )
     }
 
     /// Checks that a crash at any moment of a batch keeps or loses the whole batch.
     pub(super) fn check_crashes(&self) -> Result<(), Flaw> {
-        self.disturbed(Flaw::NotAtomic, "a crash soon after a `sync`", |subject, at| {
+        self.replay_with_disturbance(Flaw::NotAtomic, "a crash soon after a `sync`", |subject, position| {
             subject.sync()?;
-            let Series(copies) = self.copies_during_batches(&subject, at).map_err(Flaw::NotDeterministic)?;
+            let Series(copies) =
+                self.copies_during_batches(&subject, position).map_err(Flaw::NotDeterministic)?;
             let mut home = subject.close();
             for files in copies {
                 files.restore();
                 let subject = self.restart(home, Flaw::NotAtomic)?;
-                self.resume(&subject, at, at + 1).map_err(Flaw::NotAtomic)?;
+                self.resume(&subject, position, position + 1).map_err(Flaw::NotAtomic)?;
                 home = subject.close();
             }
             self.restart(home, Flaw::NotAtomic)
@@ -197,7 +208,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
     /// consecutive commits of the application, so a second thread also copies the files at intervals. That
     /// thread does not run on Windows, because a correct store could then fail to replace a file that the
     /// thread has open.
-    fn copies_during_batches(&self, subject: &Subject<A>, at: usize) -> Result<Series, String> {
+    fn copies_during_batches(&self, subject: &Subject<A>, position: usize) -> Result<Series, String> {
         let copies = Mutex::new(Series::default());
         let directory = subject.home.path();
         let copy = || copies.lock().add(directory);
@@ -210,8 +221,11 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
                     }
                 });
             }
-            let mut votes = self.steps[at..self.after(at, UNSYNCED)].iter().map(|step| &step.vote);
-            votes.try_for_each(|vote| call(|| subject.core.execute(vote, copy)).map(|_| copy()))
+            for Step { vote, .. } in &self.steps[position..self.advanced(position, UNSYNCED_BATCHES)] {
+                call_on_thread(|| subject.core.execute(vote, copy))?;
+                copy();
+            }
+            Ok::<_, String>(())
         })?;
         Ok(copies.into_inner())
     }

@@ -6,9 +6,9 @@ use std::{fs, io};
 
 /// The size of the largest store that is copied. The limit is needed because several copies are in memory at
 /// once.
-const MOST_BYTES: u64 = 32 << 20;
+const MAX_STORE_BYTES: u64 = 32 << 20;
 /// The maximum number of copies of a store's files that one `Series` keeps.
-const MOST_COPIES: usize = 12;
+const MAX_COPIES: usize = 12;
 
 /// The contents of each file, by path. A directory has the value `None`.
 #[derive(PartialEq)]
@@ -19,7 +19,8 @@ impl Files {
     /// writing, so the copy counts as consistent only if two reads of the files give the same bytes.
     pub(super) fn copy(directory: &Path) -> Option<Files> {
         let first = Files::read(directory).ok()?;
-        (Files::read(directory).ok()? == first).then_some(first)
+        let second = Files::read(directory).ok()?;
+        if first == second { Some(first) } else { None }
     }
 
     fn read(directory: &Path) -> io::Result<Files> {
@@ -30,9 +31,11 @@ impl Files {
             let metadata = fs::symlink_metadata(&path)?;
             bytes += metadata.len();
             let contents = if metadata.is_dir() {
-                fs::read_dir(&path)?.try_for_each(|entry| entry.map(|entry| unread.push(entry.path())))?;
+                for entry in fs::read_dir(&path)? {
+                    unread.push(entry?.path());
+                }
                 None
-            } else if metadata.is_file() && bytes <= MOST_BYTES {
+            } else if metadata.is_file() && bytes <= MAX_STORE_BYTES {
                 Some(fs::read(&path)?)
             } else {
                 return Err(io::ErrorKind::Unsupported.into());
@@ -61,9 +64,13 @@ pub(super) struct Series(pub(super) Vec<Files>);
 
 impl Series {
     pub(super) fn add(&mut self, directory: &Path) {
-        if self.0.len() < MOST_COPIES {
-            let changed = Files::copy(directory).filter(|files| self.0.last() != Some(files));
-            self.0.extend(changed);
+        let Series(copies) = self;
+        if copies.len() >= MAX_COPIES {
+            return;
+        }
+        let Some(files) = Files::copy(directory) else { return };
+        if copies.last() != Some(&files) {
+            copies.push(files);
         }
     }
 }

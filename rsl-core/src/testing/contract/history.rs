@@ -11,8 +11,8 @@ use std::io;
 use bytes::Bytes;
 
 use super::encoded;
-use super::recording::{Recording, STRIDE, other_answer, vote_of};
-use super::subject::{Origin, Subject, call, caught};
+use super::recording::{BATCHES_PER_ROUND, Recording, first_answer_difference, vote_of};
+use super::subject::{Origin, Subject, call_on_thread, catching_panic};
 use crate::node::replicated::{Kind, Time};
 use crate::replicated::Replicable;
 use crate::replicated::probe::{Answers, Saved};
@@ -37,12 +37,12 @@ struct Step<'a> {
     view: Option<&'a str>,
 }
 
-fn put(field: &[u8], into: &mut Vec<u8>) {
+fn write_field(field: &[u8], into: &mut Vec<u8>) {
     into.extend((field.len() as u64).to_le_bytes());
     into.extend(field);
 }
 
-fn take<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn read_field<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = u64::from_le_bytes(from.split_off(..8)?.try_into().ok()?);
     from.split_off(..usize::try_from(length).ok()?)
 }
@@ -55,7 +55,7 @@ impl<'a> Step<'a> {
     fn write(&self, has_views: bool, into: &mut Vec<u8>) {
         let mut answers = Vec::new();
         for answer in &self.answers {
-            put(answer.as_deref().unwrap_or_default(), &mut answers);
+            write_field(answer.as_deref().unwrap_or_default(), &mut answers);
         }
         let vote = self.vote.as_ref().map_or(&[][..], |vote| vote.encoded());
         let mut digest = Vec::from_iter(self.digest.into_iter().flat_map(u64::to_le_bytes));
@@ -63,37 +63,42 @@ impl<'a> Step<'a> {
             digest.extend(self.scheme.to_le_bytes());
         }
         for field in [vote, self.checkpoint, &self.decree.0.to_le_bytes(), &digest, &answers] {
-            put(field, into);
+            write_field(field, into);
         }
         if has_views {
-            put(self.view.map(|view| format!("\x01{view}")).unwrap_or_default().as_bytes(), into);
+            write_field(self.view.map(|view| format!("\x01{view}")).unwrap_or_default().as_bytes(), into);
         }
     }
 
     fn read(from: &mut &'a [u8], has_views: bool) -> Option<Step<'a>> {
-        let vote = match take(from)? {
+        let vote = match read_field(from)? {
             [] => None,
             bytes => match Message::decode(&Bytes::copy_from_slice(bytes)).ok()? {
                 Message::Vote(vote) => Some(vote),
                 _ => return None,
             },
         };
-        let checkpoint = take(from)?;
-        let decree = Decree(number(take(from)?)?);
-        let (digest, scheme) = take(from)?.split_at_checked(8).unwrap_or_default();
+
+        let checkpoint = read_field(from)?;
+        let decree = Decree(number(read_field(from)?)?);
+        let (digest, scheme) = read_field(from)?.split_at_checked(8).unwrap_or_default();
         let digest = number(digest);
         let scheme = scheme.try_into().map_or(0, u32::from_le_bytes);
-        let mut answers = take(from)?;
-        let answers = std::iter::from_fn(|| {
-            take(&mut answers).map(|answer| (!answer.is_empty()).then_some(answer.to_vec()))
-        });
-        let view = if has_views { str::from_utf8(take(from)?).ok()?.strip_prefix('\x01') } else { None };
-        Some(Step { vote, checkpoint, decree, digest, scheme, answers: answers.collect(), view })
+        let mut encoded_answers = read_field(from)?;
+        let mut answers = Vec::new();
+        while let Some(answer) = read_field(&mut encoded_answers) {
+            answers.push(if answer.is_empty() { None } else { Some(answer.to_vec()) });
+        }
+        let view =
+            if has_views { str::from_utf8(read_field(from)?).ok()?.strip_prefix('\x01') } else { None };
+        Some(Step { vote, checkpoint, decree, digest, scheme, answers, view })
     }
 
     /// Returns the recorded digest, unless `subject` uses a different version of the digest algorithm.
     fn digest_for<A: Replicable>(&self, subject: &Subject<A>) -> Option<u64> {
-        self.digest.filter(|_| subject.core.digest_scheme().is_none_or(|scheme| scheme == self.scheme))
+        let digest = self.digest?;
+        let has_same_scheme = subject.core.digest_scheme().is_none_or(|scheme| scheme == self.scheme);
+        if has_same_scheme { Some(digest) } else { None }
     }
 
     /// Checks that `subject` has the recorded digest. A later build may add a digest, but must not remove it.
@@ -102,14 +107,14 @@ impl<'a> Step<'a> {
         match self.digest_for(subject) {
             Some(digest) if subject.digest() == Some(digest) => Ok(()),
             Some(_) => Err(format!("the state after decree {} has another digest", self.decree)),
-            None => other_answer::<A::Answer>(&self.answers, answers)
+            None => first_answer_difference::<A::Answer>(&self.answers, answers)
                 .map_or(Ok(()), |other| Err(format!("in decree {} {other}", self.decree))),
         }
     }
 
     fn compare_view<A: Replicable>(&self, subject: &Subject<A>, view: View<'_, A>) -> Result<(), String> {
         let Some(recorded) = self.view else { return Ok(()) };
-        let found = caught(|| subject.core.read(view))?;
+        let found = catching_panic(|| subject.core.read(view))?;
         if found == recorded {
             return Ok(());
         }
@@ -152,7 +157,7 @@ pub(in crate::testing) fn record_views<A: Replicable>(
 ) -> Result<Vec<u8>, Flaw> {
     let subject = origin.empty()?;
     let vote = vote_of(Decree(1), vec![Kind::Version(version).bare(None)]);
-    call(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails)?;
+    call_on_thread(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails)?;
     origin.saved = Some(Saved { bytes: subject.save()?, decree: vote.decree(), time: Time::default() });
     let mut bytes = MAGIC_WITH_VIEWS.to_vec();
     Step { vote: Some(vote), ..Step::first(&subject) }.write(true, &mut bytes);
@@ -172,11 +177,12 @@ fn finish<A: Replicable>(
 ) -> Result<Vec<u8>, Flaw> {
     let commands = encoded(commands);
     let show = |state: &A| view.map(|view| view(state));
-    let recording = Recording::first(origin, &commands, &show)?;
+    let recording = Recording::new(origin, &commands, &show)?;
     let subject = origin.start()?;
-    for (at, step) in recording.steps.iter().enumerate() {
-        recording.follow(&subject, at, at + 1).map_err(Flaw::NotDeterministic)?;
-        let checkpoint = if has_checkpoints && at % STRIDE == 0 { subject.save()? } else { Vec::new() };
+    for (position, step) in recording.steps.iter().enumerate() {
+        recording.replay(&subject, position, position + 1).map_err(Flaw::NotDeterministic)?;
+        let checkpoint =
+            if has_checkpoints && position % BATCHES_PER_ROUND == 0 { subject.save()? } else { Vec::new() };
         let step = Step {
             vote: Some(step.vote.clone()),
             checkpoint: &checkpoint,
@@ -205,29 +211,34 @@ pub(in crate::testing) fn check_history<A: Replicable>(
         )
     };
     let (fields, sum) = bytes.split_last_chunk().ok_or_else(damaged)?;
-    let (magic, mut rest) = fields.split_first_chunk().ok_or_else(damaged)?;
+    let (magic, mut unread) = fields.split_first_chunk().ok_or_else(damaged)?;
     let has_views = magic == MAGIC_WITH_VIEWS;
-    if checksum(fields).to_le_bytes() != *sum || !(has_views || magic == MAGIC) {
+    let has_known_magic = has_views || magic == MAGIC;
+    if checksum(fields).to_le_bytes() != *sum || !has_known_magic {
         return Err(damaged());
-    } else if view.is_some() && !has_views {
+    }
+    if view.is_some() && !has_views {
         return Err(io::Error::other("it was recorded without a view"));
     }
+
     let mut steps = Vec::new();
-    while !rest.is_empty() {
-        steps.push(Step::read(&mut rest, has_views).ok_or_else(damaged)?);
+    while !unread.is_empty() {
+        steps.push(Step::read(&mut unread, has_views).ok_or_else(damaged)?);
     }
-    let digests = || repeat(origin, &steps, &|step, subject, answers| step.compare_digest(subject, answers));
+
+    let digests =
+        || replay_steps(origin, &steps, &|step, subject, answers| step.compare_digest(subject, answers));
     let Some(view) = view else { return Ok(digests()) };
     // All views come first, so that a build that changes its digest on purpose still has them checked.
-    let views = repeat(origin, &steps, &|step, subject, _| step.compare_view(subject, view));
-    Ok(views.and_then(|()| digests().map_err(|flaw| flaw.at("although all views are the same"))))
+    let views = replay_steps(origin, &steps, &|step, subject, _| step.compare_view(subject, view));
+    Ok(views.and_then(|()| digests().map_err(|flaw| flaw.in_context("although all views are the same"))))
 }
 
 /// Compares a step with a state, and with the answers that have led to that state.
 type Compare<'a, A> = &'a dyn Fn(&Step<'_>, &Subject<A>, &Answers) -> Result<(), String>;
 
 /// Replays the log from its beginning, and from each checkpoint.
-fn repeat<A: Replicable>(
+fn replay_steps<A: Replicable>(
     origin: &Origin<A>,
     steps: &[Step<'_>],
     compare: Compare<'_, A>,
@@ -235,7 +246,7 @@ fn repeat<A: Replicable>(
     let replay = |subject: &Subject<A>, steps: &[Step<'_>]| -> Result<(), String> {
         for step in steps {
             if let Some(vote) = &step.vote {
-                compare(step, subject, &call(|| subject.core.execute(vote, || ()))?)?;
+                compare(step, subject, &call_on_thread(|| subject.core.execute(vote, || ()))?)?;
             }
         }
         Ok(())
@@ -245,12 +256,12 @@ fn repeat<A: Replicable>(
         replay(&origin.empty()?, steps)
             .map_err(|why| Flaw::HistoryDiffers(format!("in a replay of the log, {why}")))?;
     }
-    for (at, step) in steps.iter().enumerate().filter(|(_, step)| !step.checkpoint.is_empty()) {
+    for (position, step) in steps.iter().enumerate().filter(|(_, step)| !step.checkpoint.is_empty()) {
         let subject = origin.empty()?;
         let mut saved = step.checkpoint;
-        call(|| subject.core.load(Some((&mut saved, step.decree))))
+        call_on_thread(|| subject.core.load(Some((&mut saved, step.decree))))
             .and_then(|()| compare(step, &subject, &Vec::new()))
-            .and_then(|()| replay(&subject, &steps[at + 1..]))
+            .and_then(|()| replay(&subject, &steps[position + 1..]))
             .map_err(|why| {
                 Flaw::HistoryDiffers(format!("from the checkpoint of decree {} on, {why}", step.decree))
             })?;

@@ -6,93 +6,102 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use super::recording::{Recording, SECOND, STRIDE, vote};
-use super::subject::{Subject, call, caught};
+use super::recording::{BATCHES_PER_ROUND, Recording, SECOND, vote};
+use super::subject::{Subject, call_on_thread, catching_panic};
 use crate::node::replicated::Time;
 use crate::replicated::{Replicable, Snapshot};
 use crate::testing::Flaw;
 
-fn write(snapshot: Snapshot) -> Result<Vec<u8>, String> {
+fn write_snapshot(snapshot: Snapshot) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    call(|| snapshot(&mut bytes)).map_err(|why| format!("the snapshot cannot be written: {why}"))?;
+    call_on_thread(|| snapshot(&mut bytes))
+        .map_err(|why| format!("the snapshot cannot be written: {why}"))?;
     Ok(bytes)
 }
 
 impl<A: Replicable> Subject<A> {
     fn snapshot(&self) -> Result<Option<Snapshot>, Flaw> {
-        call(|| self.core.snapshot()).map_err(|why| Flaw::LoadDiffers(format!("`snapshot` fails: {why}")))
+        call_on_thread(|| self.core.snapshot())
+            .map_err(|why| Flaw::LoadDiffers(format!("`snapshot` fails: {why}")))
     }
 }
 
 impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
-    /// Loads `bytes`, the state after `at` batches, into a new copy of the application.
-    fn loaded(&self, bytes: &[u8], at: usize, flaw: fn(String) -> Flaw) -> Result<Subject<A>, Flaw> {
+    /// Loads `bytes`, the state after `position` batches, into a new copy of the application.
+    fn loaded(&self, bytes: &[u8], position: usize, flaw: fn(String) -> Flaw) -> Result<Subject<A>, Flaw> {
         let subject = self.origin.empty()?;
-        self.origin.load(&subject, bytes, at, flaw)?;
+        self.origin.load(&subject, bytes, position, flaw)?;
         Ok(subject)
     }
 
     pub(super) fn check_load(&self) -> Result<(), Flaw> {
-        self.restored(Flaw::LoadDiffers, "a restart from a checkpoint", |subject, at| {
-            self.loaded(&subject.save()?, at, Flaw::LoadDiffers)
+        self.replay_with_restores(Flaw::LoadDiffers, "a restart from a checkpoint", |subject, position| {
+            self.loaded(&subject.save()?, position, Flaw::LoadDiffers)
         })?;
         // A state on disk is always saved through a snapshot, so the check above has covered snapshots.
         if self.origin.note.is_some() {
             return Ok(());
         }
-        self.restored(Flaw::LoadDiffers, "a restart from a snapshot", |subject, at| {
+        self.replay_with_restores(Flaw::LoadDiffers, "a restart from a snapshot", |subject, position| {
             let Some(snapshot) = subject.snapshot()? else { return Ok(subject) };
-            self.loaded(&write(snapshot).map_err(Flaw::LoadDiffers)?, at, Flaw::LoadDiffers)
+            self.loaded(&write_snapshot(snapshot).map_err(Flaw::LoadDiffers)?, position, Flaw::LoadDiffers)
         })
     }
 
     /// Checks that `load` removes a store's previous contents. The check loads an older state over a newer
     /// state, so that there are rows to remove even if no command deletes any.
     pub(super) fn check_load_into_used_store(&self) -> Result<(), Flaw> {
-        self.restored(Flaw::LoadKeepsOldState, "a load of the state", |subject, at| {
+        self.replay_with_restores(Flaw::LoadKeepsOldState, "a load of the state", |subject, position| {
             let bytes = subject.save()?;
-            self.follow(&subject, at, self.after(at, STRIDE)).map_err(Flaw::LoadKeepsOldState)?;
-            self.origin.load(&subject, &bytes, at, Flaw::LoadKeepsOldState)?;
+            self.replay(&subject, position, self.advanced(position, BATCHES_PER_ROUND))
+                .map_err(Flaw::LoadKeepsOldState)?;
+            self.origin.load(&subject, &bytes, position, Flaw::LoadKeepsOldState)?;
             Ok(subject)
         })
     }
 
     /// Checks that a snapshot which is written late neither sees the later batches nor blocks them.
     pub(super) fn check_snapshot(&self) -> Result<(), Flaw> {
-        // On a busy computer, the batches may occasionally take longer than `patience`. So report that
+        // On a busy computer, the batches may occasionally take longer than `timeout`. So report that
         // snapshots block batches only if the batches time out after every snapshot.
-        let patience = Duration::from_secs(1) + 2 * self.took;
+        let timeout = Duration::from_secs(1) + 2 * self.took;
         let mut always_blocks = true;
-        self.disturbed(Flaw::SnapshotSeesLaterCommands, "a snapshot", |subject, at| {
+        self.replay_with_disturbance(Flaw::SnapshotSeesLaterCommands, "a snapshot", |subject, position| {
             let Some(snapshot) = subject.snapshot()? else {
                 always_blocks = false;
                 return Ok(subject);
             };
             let (applying, applied) = mpsc::channel::<()>();
-            let (followed, written) = thread::scope(|scope| {
+            let (replayed, written) = thread::scope(|scope| {
                 // Write the snapshot after the batches are applied. The timeout avoids a deadlock if the
                 // unwritten snapshot blocks the batches.
-                let writer = scope.spawn(move || (applied.recv_timeout(patience), write(snapshot)));
-                let followed =
-                    self.follow(&subject, at, self.after(at, STRIDE)).map_err(Flaw::SnapshotBlocks);
-                let followed = followed.and_then(|()| subject.sync());
+                let writer = scope.spawn(move || (applied.recv_timeout(timeout), write_snapshot(snapshot)));
+                let replayed = self
+                    .replay(&subject, position, self.advanced(position, BATCHES_PER_ROUND))
+                    .map_err(Flaw::SnapshotBlocks);
+                let replayed = replayed.and_then(|()| subject.sync());
                 drop(applying);
-                (followed, writer.join())
+                (replayed, writer.join())
             });
-            followed?;
+            replayed?;
             let (waited, bytes) = written.expect("the writer catches a panic");
             always_blocks &= waited == Err(RecvTimeoutError::Timeout);
-            self.loaded(&bytes.map_err(Flaw::SnapshotSeesLaterCommands)?, at, Flaw::SnapshotSeesLaterCommands)
+            self.loaded(
+                &bytes.map_err(Flaw::SnapshotSeesLaterCommands)?,
+                position,
+                Flaw::SnapshotSeesLaterCommands,
+            )
         })?;
         if always_blocks {
-            return Err(Flaw::SnapshotBlocks(format!("they wait for {patience:.1?}, until it is written")));
+            return Err(Flaw::SnapshotBlocks(format!("they wait for {timeout:.1?}, until it is written")));
         }
         Ok(())
     }
 
-    /// Replays the recorded batches like [`disturbed`](Self::disturbed), and calls `restore` every few
-    /// batches. Checks that `restore` loses neither an applied batch nor the application's alarm.
-    pub(super) fn restored(
+    /// Replays the recorded batches like [`replay_with_disturbance`](Self::replay_with_disturbance), and
+    /// calls `restore` every few batches. Checks that `restore` loses neither an applied batch nor the
+    /// application's alarm.
+    pub(super) fn replay_with_restores(
         &self,
         flaw: fn(String) -> Flaw,
         event: &str,
@@ -101,39 +110,47 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         // Collect the places at which `restore` has dropped or delayed the alarm, and examine them
         // afterwards.
         let mut postponed = Vec::new();
-        self.disturbed(flaw, event, |subject, at| {
-            let subject = restore(subject, at)?;
-            if let Some(alarm) = self.steps[..at].last().and_then(|step| step.pending_alarm())
+        self.replay_with_disturbance(flaw, event, |subject, position| {
+            let subject = restore(subject, position)?;
+            if let Some(alarm) = self.steps[..position].last().and_then(|step| step.pending_alarm())
                 && subject.core.alarm().is_none_or(|restored| restored > alarm)
             {
-                postponed.push((at, alarm));
+                postponed.push((position, alarm));
             }
             Ok(subject)
         })?;
-        postponed.into_iter().try_for_each(|(at, alarm)| {
-            let subject = restore(self.subject_at(at)?, at)?;
-            self.check_nothing_is_due(&subject, at, alarm)
-                .map_err(|why| Flaw::AlarmLost(why).at(&format!("after {event} at batch {at}")))
-        })
+
+        for (position, alarm) in postponed {
+            let subject = restore(self.subject_after(position)?, position)?;
+            self.check_nothing_is_due(&subject, position, alarm).map_err(|why| {
+                Flaw::AlarmLost(why).in_context(&format!("after {event} at batch {position}"))
+            })?;
+        }
+        Ok(())
     }
 
     /// After a load or a restart, the application no longer reports its alarm for the time `lost`. Checks
     /// that this is harmless, as it is when the alarm belonged to a lease that has been renewed. The check
     /// fails only if the state stays unchanged until just before `lost`, and then changes when the time
     /// passes `lost`.
-    fn check_nothing_is_due(&self, subject: &Subject<A>, at: usize, lost: Time) -> Result<(), String> {
-        let step = &self.steps[at - 1];
-        let restored = subject.core.alarm();
+    fn check_nothing_is_due(&self, subject: &Subject<A>, position: usize, lost: Time) -> Result<(), String> {
+        let step = &self.steps[position - 1];
+        let restored_alarm = subject.core.alarm();
         // Applies an empty batch that advances the time, and returns the view of the state.
         let view_at = |batch, time| {
             let vote = vote(self.origin.decree(batch), Some(Time(time)), &[]);
-            call(|| subject.core.execute(&vote, || ()))?;
-            caught(|| subject.core.read(self.view))
+            call_on_thread(|| subject.core.execute(&vote, || ()))?;
+            catching_panic(|| subject.core.read(self.view))
         };
         // Allow a margin, because the application may round times, or act only after a deadline has passed.
         let margin = (lost.0 - step.time.0 - 1).min(2 * SECOND);
-        let soon_after = (lost.0 + margin).min(restored.map_or(u64::MAX, |restored| restored.0 - 1));
-        if view_at(at + 1, lost.0 - 1)? != step.view || view_at(at + 2, soon_after)? == step.view {
+        let soon_after = (lost.0 + margin).min(restored_alarm.map_or(u64::MAX, |restored| restored.0 - 1));
+        let changes_earlier = view_at(position + 1, lost.0 - 1)? != step.view;
+        if changes_earlier {
+            return Ok(());
+        }
+        let changes_at_alarm = view_at(position + 2, soon_after)? != step.view;
+        if !changes_at_alarm {
             return Ok(());
         }
         let wait = Duration::from_micros(lost.0 - step.time.0);

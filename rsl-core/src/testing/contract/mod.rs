@@ -38,16 +38,20 @@ pub(super) fn check<A: Replicable, V: PartialEq + Debug>(
     view: &dyn Fn(&A) -> V,
 ) -> Result<(), Flaw> {
     let commands = encoded(commands);
-    let recording = Recording::first(origin, &commands, view)?;
+    let recording = Recording::new(origin, &commands, view)?;
     recording.repeat_at_once()?;
-    let before_alarm = recording.just_before_alarm()?;
-    let disturbed = disturb(&recording);
+    let before_alarm = recording.record_just_before_alarm()?;
+    let result = disturb(&recording);
     // An application that reads a clock or makes a rare random choice can fail any of the checks. So test for
     // such nondeterminism before reporting another flaw, and replay more often if a check has failed.
-    let repeats = if disturbed.is_ok() { 1 } else { 4 };
-    (0..repeats).try_for_each(|_| recording.repeat_later())?;
-    before_alarm.iter().try_for_each(Recording::repeat_later)?;
-    disturbed
+    let repeats = if result.is_ok() { 1 } else { 4 };
+    for _ in 0..repeats {
+        recording.repeat_later()?;
+    }
+    if let Some(before_alarm) = &before_alarm {
+        before_alarm.repeat_later()?;
+    }
+    result
 }
 
 fn encoded(commands: &[impl Codec]) -> Vec<Vec<u8>> {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 
-use super::subject::{Origin, Subject, call, caught};
+use super::subject::{Origin, Subject, call_on_thread, catching_panic};
 use crate::node::replicated::{Kind, RequestId, Time};
 use crate::replicated::probe::Answers;
 use crate::replicated::{Codec, Replicable};
@@ -17,16 +17,16 @@ use crate::wire::{Header, Vote, VoteContent};
 /// The number of commands in each batch. Empty batches are skipped if the application has no clock. The first
 /// batch is long, because the test's `view` function, which first runs after that batch, may expect a
 /// non-empty state.
-const BATCHES: [usize; 24] = [8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 3];
+const BATCH_SIZES: [usize; 24] = [8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 0, 8, 1, 4, 0, 3, 2, 5, 3];
 /// The total number of commands in all batches.
 pub(in crate::testing) const COMMANDS: usize = 72;
 /// The number of batches that a check applies between two disturbances, such as restarts or loads.
-pub(super) const STRIDE: usize = 5;
+pub(super) const BATCHES_PER_ROUND: usize = 5;
 /// One second in microseconds, the unit of the log's timestamps.
 pub(super) const SECOND: u64 = 1_000_000;
 /// The farthest that a batch advances the time to reach an alarm. An alarm more than a month ahead may stand
 /// for "never".
-const FARTHEST: u64 = 31 * 86_400 * SECOND;
+const MAX_ALARM_DISTANCE: u64 = 31 * 86_400 * SECOND;
 
 pub(super) const OTHER_DIGEST: &str = "another digest, although the view shows the same";
 
@@ -42,9 +42,9 @@ pub(super) struct Step<V> {
 
 impl<V> Step<V> {
     /// Returns the application's alarm time after this batch, if that time is in the future and at most
-    /// `FARTHEST` ahead.
+    /// `MAX_ALARM_DISTANCE` ahead.
     pub(super) fn pending_alarm(&self) -> Option<Time> {
-        self.alarm.filter(|alarm| *alarm > self.time && alarm.0 - self.time.0 <= FARTHEST)
+        self.alarm.filter(|alarm| *alarm > self.time && alarm.0 - self.time.0 <= MAX_ALARM_DISTANCE)
     }
 }
 
@@ -85,8 +85,8 @@ pub(super) fn vote_of(decree: Decree, requests: Vec<Bytes>) -> Vote {
 
 /// Describes the first answer that differs between `expected` and `found`. Skips answers whose encoding is
 /// not deterministic, such as a `HashSet`.
-pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Option<String> {
-    let varies = |bytes: &Vec<u8>| {
+pub(super) fn first_answer_difference<T: Codec>(expected: &Answers, found: &Answers) -> Option<String> {
+    let has_varying_encoding = |bytes: &Vec<u8>| {
         let recode = || {
             let mut again = Vec::new();
             T::decode(bytes).and_then(|answer| answer.encode(&mut again)).ok().map(|()| again)
@@ -98,7 +98,7 @@ pub(super) fn other_answer<T: Codec>(expected: &Answers, found: &Answers) -> Opt
     (1..).zip(expected.iter().zip(found)).find_map(|(number, (expected, found))| {
         let expected = expected.as_ref()?;
         let found = found.as_ref()?;
-        (expected != found && !varies(expected)).then(|| {
+        (expected != found && !has_varying_encoding(expected)).then(|| {
             format!("command {number} is answered with {} instead of {}", show(found), show(expected))
         })
     })
@@ -108,7 +108,7 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
     /// Applies the commands for the first time and records the results. The timestamps start at the current
     /// system time, and the gaps between them grow from a millisecond to half a minute. An empty batch is
     /// applied at the application's alarm time, so that items expire whatever their lifetime is.
-    pub(super) fn first(
+    pub(super) fn new(
         origin: &'a Origin<A>,
         commands: &'a [Vec<u8>],
         view: &'a dyn Fn(&A) -> V,
@@ -126,7 +126,7 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
     }
 
     /// Records the same batches again, with timestamps shifted so that the first batch has the time `start`.
-    pub(super) fn again(&self, start: Time) -> Result<Self, Flaw> {
+    pub(super) fn record_again(&self, start: Time) -> Result<Self, Flaw> {
         Recording::record(self.origin, self.commands, self.view, &|steps, _| {
             Time(start.0 + (self.steps[steps.len()].time.0 - self.steps[0].time.0))
         })
@@ -143,17 +143,17 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         let begun = Instant::now();
         let subject = origin.start()?;
         let mut steps = Vec::new();
-        let mut rest = commands;
+        let mut unused_commands = commands;
         let keeps_time = subject.core.keeps_time();
-        for count in BATCHES.into_iter().filter(|count| keeps_time || *count > 0) {
+        for count in BATCH_SIZES.into_iter().filter(|count| keeps_time || *count > 0) {
             let batch = steps.len() + 1;
             let time = next_time(&steps, count == 0);
-            let commands = rest.split_off(..count).expect("there are commands for all batches");
+            let commands = unused_commands.split_off(..count).expect("there are commands for all batches");
             let vote = vote(origin.decree(batch), keeps_time.then_some(time), commands);
-            let answers = call(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails);
+            let answers = call_on_thread(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails);
             let answers = answers
                 .and_then(|answers| origin.check_notes(&subject, batch).map(|()| answers))
-                .map_err(|flaw| flaw.at(&format!("in batch {batch}")))?;
+                .map_err(|flaw| flaw.in_context(&format!("in batch {batch}")))?;
             let view = subject.core.read(view);
             let alarm = subject.core.alarm();
             steps.push(Step { vote, time, answers, view, digest: subject.digest(), alarm });
@@ -165,19 +165,19 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
     /// The number of batches that `subject` has applied, according to its decree. `None` if the decree is
     /// outside of this recording.
     pub(super) fn position(&self, subject: &Subject<A>) -> Option<usize> {
-        (0..=self.steps.len()).find(|at| self.origin.decree(*at) == subject.core.decree())
+        (0..=self.steps.len()).find(|position| self.origin.decree(*position) == subject.core.decree())
     }
 
     /// Returns the position in the recording that is reached after `batches` more batches, starting from
-    /// `at`. It is capped at the end of the recording.
-    pub(super) fn after(&self, at: usize, batches: usize) -> usize {
-        self.steps.len().min(at + batches)
+    /// `position`. It is capped at the end of the recording.
+    pub(super) fn advanced(&self, position: usize, batches: usize) -> usize {
+        self.steps.len().min(position + batches)
     }
 
-    /// Compares the state of `subject` with the recorded state at position `at`.
-    pub(super) fn compare(&self, subject: &Subject<A>, at: usize) -> Result<(), String> {
-        let Some(Step { view: expected, digest, .. }) = self.steps[..at].last() else { return Ok(()) };
-        let found = caught(|| subject.core.read(self.view))?;
+    /// Compares the state of `subject` with the recorded state at `position`.
+    pub(super) fn compare(&self, subject: &Subject<A>, position: usize) -> Result<(), String> {
+        let Some(Step { view: expected, digest, .. }) = self.steps[..position].last() else { return Ok(()) };
+        let found = catching_panic(|| subject.core.read(self.view))?;
         if found != *expected {
             return Err(format!("{expected:?} comes back as {found:?}"));
         }
@@ -189,15 +189,15 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
     }
 
     /// Applies the recorded batches `from..to` to `subject`, and compares each result with the recording.
-    pub(super) fn follow(&self, subject: &Subject<A>, from: usize, to: usize) -> Result<(), String> {
+    pub(super) fn replay(&self, subject: &Subject<A>, from: usize, to: usize) -> Result<(), String> {
         for (batch, Step { vote, answers, view, digest, .. }) in (from + 1..).zip(&self.steps[from..to]) {
-            let answered = call(|| subject.core.execute(vote, || ()))
+            let answered = call_on_thread(|| subject.core.execute(vote, || ()))
                 .map_err(|why| format!("batch {batch} fails: {why}"))?;
-            let found = caught(|| subject.core.read(self.view))?;
+            let found = catching_panic(|| subject.core.read(self.view))?;
             if found != *view {
                 return Err(format!("batch {batch} leads to {found:?} instead of {view:?}"));
             }
-            if let Some(other) = other_answer::<A::Answer>(answers, &answered) {
+            if let Some(other) = first_answer_difference::<A::Answer>(answers, &answered) {
                 return Err(format!("in batch {batch} {other}"));
             } else if subject.digest() != *digest {
                 return Err(format!("batch {batch} leads to {OTHER_DIGEST}"));
@@ -206,27 +206,28 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
         Ok(())
     }
 
-    /// A new copy of the application that has applied the first `at` batches.
-    pub(super) fn subject_at(&self, at: usize) -> Result<Subject<A>, Flaw> {
+    /// A new copy of the application that has applied the first `position` batches.
+    pub(super) fn subject_after(&self, position: usize) -> Result<Subject<A>, Flaw> {
         let subject = self.origin.start()?;
-        self.follow(&subject, 0, at).map_err(Flaw::NotDeterministic)?;
+        self.replay(&subject, 0, position).map_err(Flaw::NotDeterministic)?;
         Ok(subject)
     }
 
     /// Applies the recorded batches again. Every few batches, `disturb` gets the application under test and
     /// the number of batches so far, and returns the application to continue with. Any difference from the
     /// recording is reported as `flaw`, with `event` as its cause.
-    pub(super) fn disturbed(
+    pub(super) fn replay_with_disturbance(
         &self,
         flaw: fn(String) -> Flaw,
         event: &str,
         mut disturb: impl FnMut(Subject<A>, usize) -> Result<Subject<A>, Flaw>,
     ) -> Result<(), Flaw> {
         let mut subject = self.origin.start()?;
-        for at in (0..self.steps.len()).step_by(STRIDE) {
-            let when = format!("after {event} at batch {at}");
-            subject = disturb(subject, at).map_err(|flaw| flaw.at(&when))?;
-            self.resume(&subject, at, self.after(at, STRIDE)).map_err(|why| flaw(why).at(&when))?;
+        for position in (0..self.steps.len()).step_by(BATCHES_PER_ROUND) {
+            let when = format!("after {event} at batch {position}");
+            subject = disturb(subject, position).map_err(|flaw| flaw.in_context(&when))?;
+            self.resume(&subject, position, self.advanced(position, BATCHES_PER_ROUND))
+                .map_err(|why| flaw(why).in_context(&when))?;
         }
         Ok(())
     }
@@ -234,12 +235,12 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
     /// Checks that `subject` has applied at least `earliest` batches, and that its state matches the
     /// recording at that point. Then applies the batches up to `to`.
     pub(super) fn resume(&self, subject: &Subject<A>, earliest: usize, to: usize) -> Result<(), String> {
-        let Some(at) = self.position(subject).filter(|at| *at >= earliest) else {
+        let Some(position) = self.position(subject).filter(|position| *position >= earliest) else {
             let found = subject.core.decree();
             let expected = self.origin.decree(earliest);
             return Err(format!("the store is at decree {found}, but it has synced decree {expected}"));
         };
-        self.compare(subject, at)?;
-        self.follow(subject, at, to.max(at))
+        self.compare(subject, position)?;
+        self.replay(subject, position, to.max(position))
     }
 }

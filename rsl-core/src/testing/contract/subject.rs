@@ -16,13 +16,13 @@ use crate::types::Decree;
 
 /// Calls the application on a thread of its own, as a replica does, because the application may block in ways
 /// that an async runtime forbids. A panic becomes an error.
-pub(super) fn call<T: Send>(body: impl FnOnce() -> io::Result<T> + Send) -> Result<T, String> {
-    let joined = thread::scope(|scope| scope.spawn(|| caught(body)).join());
+pub(super) fn call_on_thread<T: Send>(body: impl FnOnce() -> io::Result<T> + Send) -> Result<T, String> {
+    let joined = thread::scope(|scope| scope.spawn(|| catching_panic(body)).join());
     joined.expect("the panic is caught")?.map_err(|error| error.to_string())
 }
 
 /// Runs `body`. If it panics, returns the panic message as an error.
-pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
+pub(super) fn catching_panic<T>(body: impl FnOnce() -> T) -> Result<T, String> {
     let mut result = None;
     catch_panic("of the application", || result = Some(body()))?;
     Ok(result.expect("the body has returned"))
@@ -30,9 +30,9 @@ pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
 
 /// A temporary directory for one store. The store is in a subdirectory, so that files which the application
 /// puts beside the store are also inside the temporary directory.
-pub(super) struct Home(TempDir);
+pub(super) struct StoreDirectory(TempDir);
 
-impl Home {
+impl StoreDirectory {
     pub(super) fn path(&self) -> &Path {
         self.0.path()
     }
@@ -57,27 +57,27 @@ pub(in crate::testing) struct Origin<A> {
 /// One copy of the application under test. `core` drives it as a replica would.
 pub(super) struct Subject<A: Replicable> {
     pub(super) core: Standalone<A>,
-    pub(super) home: Home,
+    pub(super) home: StoreDirectory,
 }
 
 impl<A: Replicable> Subject<A> {
     pub(super) fn sync(&self) -> Result<(), Flaw> {
-        call(|| self.core.sync()).map_err(|why| Flaw::SyncNotDurable(format!("it fails: {why}")))
+        call_on_thread(|| self.core.sync()).map_err(|why| Flaw::SyncNotDurable(format!("it fails: {why}")))
     }
 
     pub(super) fn digest(&self) -> Option<u64> {
-        call(|| Ok(self.core.digest())).ok().flatten()
+        call_on_thread(|| Ok(self.core.digest())).ok().flatten()
     }
 
     pub(super) fn save(&self) -> Result<Vec<u8>, Flaw> {
-        call(|| self.core.save()).map_err(|why| Flaw::LoadDiffers(format!("the save fails: {why}")))
+        call_on_thread(|| self.core.save()).map_err(|why| Flaw::LoadDiffers(format!("the save fails: {why}")))
     }
 
     /// Drops the application, and leaves its files.
-    pub(super) fn close(self) -> Home {
+    pub(super) fn close(self) -> StoreDirectory {
         let Subject { core, home } = self;
         // Ignore a panic in the application's `drop`: it harms the store no more than a crash would.
-        let _ = caught(|| drop(core));
+        let _ = catching_panic(|| drop(core));
         home
     }
 }
@@ -94,26 +94,26 @@ impl<A: Replicable> Origin<A> {
     }
 
     /// Opens the application in `home`, without a `Core` around it.
-    pub(super) fn application(&self, home: &Home) -> A {
+    pub(super) fn application(&self, home: &StoreDirectory) -> A {
         (self.open)(&home.store())
     }
 
     /// Opens the store in `home`, without loading its state.
-    pub(super) fn open(&self, home: Home) -> Result<Subject<A>, String> {
+    pub(super) fn open(&self, home: StoreDirectory) -> Result<Subject<A>, String> {
         let open = Arc::clone(&self.open);
         let store = home.store();
-        Ok(Subject { core: call(|| Ok(Standalone::new(move || open(&store))))?, home })
+        Ok(Subject { core: call_on_thread(|| Ok(Standalone::new(move || open(&store))))?, home })
     }
 
     /// Opens the store in `home` and resumes from the state in it, as a restarting member does.
-    pub(super) fn restart(&self, home: Home) -> Result<Subject<A>, String> {
+    pub(super) fn restart(&self, home: StoreDirectory) -> Result<Subject<A>, String> {
         let subject = self.open(home)?;
-        call(|| subject.core.load(None))?;
+        call_on_thread(|| subject.core.load(None))?;
         Ok(subject)
     }
 
     pub(super) fn empty(&self) -> Result<Subject<A>, Flaw> {
-        let home = Home(tempfile::tempdir_in(&self.parent).expect("a temporary directory"));
+        let home = StoreDirectory(tempfile::tempdir_in(&self.parent).expect("a temporary directory"));
         std::fs::create_dir(home.store()).expect("a directory for the store");
         self.restart(home).map_err(|why| Flaw::ApplyFails(format!("a new application does not start: {why}")))
     }
@@ -121,7 +121,9 @@ impl<A: Replicable> Origin<A> {
     /// A copy of the application that is ready for the first batch.
     pub(super) fn start(&self) -> Result<Subject<A>, Flaw> {
         let subject = self.empty()?;
-        self.saved.iter().try_for_each(|saved| self.load(&subject, &saved.bytes, 0, Flaw::LoadDiffers))?;
+        if let Some(saved) = &self.saved {
+            self.load(&subject, &saved.bytes, 0, Flaw::LoadDiffers)?;
+        }
         Ok(subject)
     }
 
@@ -135,14 +137,14 @@ impl<A: Replicable> Origin<A> {
         flaw: fn(String) -> Flaw,
     ) -> Result<(), Flaw> {
         let decree = self.decree(batches);
-        call(|| subject.core.load(Some((&mut bytes, decree))))
+        call_on_thread(|| subject.core.load(Some((&mut bytes, decree))))
             .map_err(|why| flaw(format!("the load fails: {why}")))?;
-        self.check_notes(subject, batches).map_err(|flaw| flaw.at("after a load and its `sync`"))
+        self.check_notes(subject, batches).map_err(|flaw| flaw.in_context("after a load and its `sync`"))
     }
 
     /// Checks that a store returns the notes that it should have after this number of batches.
     pub(super) fn check_notes(&self, subject: &Subject<A>, batches: usize) -> Result<(), Flaw> {
-        let check = |note| call(|| subject.core.check_notes(note, self.decree(batches)));
-        self.note.map_or(Ok(()), check).map_err(Flaw::NotesNotStored)
+        let Some(note) = self.note else { return Ok(()) };
+        call_on_thread(|| subject.core.check_notes(note, self.decree(batches))).map_err(Flaw::NotesNotStored)
     }
 }

@@ -34,7 +34,11 @@ impl StateMachine for Book {
         node.ip = Ipv4Addr::new(10, 0, 0, 7);
         if node.host_name == "old" {
             node.ip = Ipv4Addr::new(10, 0, 0, 6);
-            self.1.want(Node { ip: Ipv4Addr::UNSPECIFIED, host_name: "known".into(), ..node.clone() });
+            self.1.report_unreachable(Node {
+                ip: Ipv4Addr::UNSPECIFIED,
+                host_name: "known".into(),
+                ..node.clone()
+            });
         }
         node.host_name != "unknown"
     }
@@ -70,9 +74,13 @@ fn the_name_leads() {
         (&[newer], new, None, newer),
         (&[new], new, None, configured),
     ];
-    for (named, used, seen, expected) in cases {
+    for (name_addresses, used, seen, expected) in cases {
         let cause = seen.map_or(Cause::Unreachable, Cause::Seen);
-        assert_eq!(choose(&all_of(configured, named), used, cause), expected, "{named:?} {used} {seen:?}");
+        assert_eq!(
+            choose_address(&candidate_addresses(configured, name_addresses), used, cause),
+            expected,
+            "{name_addresses:?} {used} {seen:?}"
+        );
     }
 }
 
@@ -84,8 +92,11 @@ fn the_addresses_of_a_name_are_tried_in_turn() {
     let mut used = all[0];
     let tried = [(); 4].map(|()| {
         all.rotate_right(1);
-        used = choose(&all, used, Cause::Unreachable);
-        assert_eq!([Cause::Closed, Cause::Configured].map(|cause| choose(&all, used, cause)), [used; 2]);
+        used = choose_address(&all, used, Cause::Unreachable);
+        assert_eq!(
+            [Cause::Closed, Cause::Configured].map(|cause| choose_address(&all, used, cause)),
+            [used; 2]
+        );
         used.octets()[3]
     });
     assert_eq!(tried, [1, 2, 3, 1]);
@@ -98,10 +109,10 @@ fn a_peer_that_is_known_by_name_has_all_its_addresses() {
     let all = [1, 2].map(|last| Ipv4Addr::new(10, 0, 0, last));
     let mut look_ups = LookUps::new(&Arc::default(), all[0].into());
     look_ups.pretend("several", &all);
-    *resolver.turn.lock() = Some(look_ups);
+    *resolver.look_ups.lock() = Some(look_ups);
     let peer = node("1", "several");
     let next = |cause| {
-        resolver.put(peer.clone(), cause);
+        resolver.schedule(peer.clone(), cause);
         resolved(&resolver, &book, &mailbox).unwrap()
     };
     let causes =
@@ -112,14 +123,14 @@ fn a_peer_that_is_known_by_name_has_all_its_addresses() {
 
 /// Runs the resolver until nothing is wanted. Returns the address that it found last.
 fn resolved(resolver: &Resolver, book: &Book, mailbox: &Mailbox) -> Option<Ipv4Addr> {
-    let found = resolver.state.lock().wanted.len();
+    let found = resolver.state.lock().pending.len();
     resolver.state.lock().stopped = false;
     if found == 0 {
         return None;
     }
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| resolver.run(Some(book), mailbox));
-        while !resolver.state.lock().wanted.is_empty() {
+        while !resolver.state.lock().pending.is_empty() {
             std::thread::yield_now();
         }
         resolver.stop();
@@ -142,7 +153,7 @@ fn a_peer_that_moved_is_found_by_its_name() {
     let next = |seen: Option<Ipv4Addr>| {
         match seen {
             Some(seen) => resolver.heard_from(moved.clone(), seen),
-            None => resolver.want(moved.clone()),
+            None => resolver.report_unreachable(moved.clone()),
         }
         resolved(&resolver, &book, &mailbox)
     };
@@ -188,22 +199,22 @@ fn peers_are_resolved_when_wanted() {
         }
     };
     let calls = |count| until(&|| book.0.load(Ordering::SeqCst) >= count);
-    resolver.want(node("1", "known"));
+    resolver.report_unreachable(node("1", "known"));
     calls(1);
-    resolver.want(node("2", "unknown"));
+    resolver.report_unreachable(node("2", "unknown"));
     calls(2);
     // For instance after a broken connection, the peer is resolved again although its address is the same.
-    resolver.want(node("1", "known"));
+    resolver.report_unreachable(node("1", "known"));
     calls(3);
-    until(&|| resolver.state.lock().wanted.len() == 1);
+    until(&|| resolver.state.lock().pending.len() == 1);
     std::thread::sleep(Duration::from_millis(50));
     assert_eq!(book.0.load(Ordering::SeqCst), 3, "nobody is asked for without need");
-    assert_eq!(resolver.state.lock().wanted.keys().copied().collect::<Vec<_>>(), ["2".parse().unwrap()]);
+    assert_eq!(resolver.state.lock().pending.keys().copied().collect::<Vec<_>>(), ["2".parse().unwrap()]);
     resolver.set_peers(&[]);
-    assert!(resolver.state.lock().wanted.is_empty());
-    resolver.want(node("3", "old"));
+    assert!(resolver.state.lock().pending.is_empty());
+    resolver.report_unreachable(node("3", "old"));
     calls(5);
-    until(&|| resolver.state.lock().wanted.is_empty());
+    until(&|| resolver.state.lock().pending.is_empty());
     resolver.stop();
     thread.join().unwrap();
     let found = mailbox.take();

@@ -128,7 +128,7 @@ async fn a_rollback_supersedes_the_checkpoints_of_the_withdrawn_build() {
     let decree = set.at(0).read_with_decree(|_| ()).await.unwrap().0;
     for member in [1, 2] {
         until(|| {
-            set.at(member).0.replica.shared().mailbox.event(Event::SaveCheckpoint(decree));
+            set.at(member).inner.replica.shared().mailbox.event(Event::SaveCheckpoint(decree));
             set.has_newer_form(member) == Some(true)
         })
         .await;

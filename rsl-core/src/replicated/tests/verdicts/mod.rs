@@ -71,13 +71,13 @@ impl StateDigest for Sum {
 }
 
 pub(super) fn findings<A: Replicable>(member: &Replicated<A>) -> Findings {
-    *member.0.replica.ask(LoopMessage::Findings).unwrap_or_default()
+    *member.inner.replica.ask(LoopMessage::Findings).unwrap_or_default()
 }
 
 /// Repeats the order, as the tool does, until all these members have this sum and nothing is left to do.
 async fn choose<A: Replicable>(members: &[&Replicated<A>], sum: fn(&A) -> u64, right: u64) {
     until(|| {
-        members[0].0.replica.ask(|done| LoopMessage::Order(Order::ChooseState, done)).unwrap().unwrap();
+        members[0].inner.replica.ask(|done| LoopMessage::Order(Order::ChooseState, done)).unwrap().unwrap();
         members.iter().all(|member| {
             let found = findings(member);
             let is_confirmed =

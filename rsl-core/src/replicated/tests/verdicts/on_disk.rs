@@ -140,7 +140,7 @@ async fn the_copy_of_a_store_that_was_rolled_back_counts_as_the_work_of_the_newe
     rollout.install(1, OLD).await;
     assert_eq!(build(&rollout), Some(OLD.version));
     let take = |done| LoopMessage::Order(Order::TakeState(crate::types::MemberId::from_number(1)), done);
-    until(|| rollout.set.member(0).0.replica.ask(take).unwrap().is_ok()).await;
+    until(|| rollout.set.member(0).inner.replica.ask(take).unwrap().is_ok()).await;
     until(|| build(&rollout) == Some(NEW.version) && !findings(rollout.set.member(0)).is_under_repair).await;
     rollout.install(0, OLD).await;
     assert_eq!(build(&rollout), Some(NEW.version));

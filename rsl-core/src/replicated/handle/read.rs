@@ -1,0 +1,174 @@
+//! The calls that read the state: consistent reads, and local reads that may be stale.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::{Inner, Replicated};
+use crate::replica::Refused;
+use crate::replicated::calls::with_deadline;
+use crate::replicated::machine::Machine;
+use crate::replicated::state::State;
+use crate::replicated::{ReadError, Replicable};
+
+/// The pause between two reads of `ready`. A read fails without waiting if the member's state contradicts the
+/// log.
+const READY_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+impl<A: Replicable> Replicated<A> {
+    /// Performs a consistent read, and can be called on any member. `read` sees every write that was
+    /// acknowledged before this call. Many reads can share the one round of messages that confirms that the
+    /// state is current, and nothing is written.
+    ///
+    /// # Errors
+    /// When the [read timeout](crate::replicated::Settings::read_timeout) expires first, or the replica has
+    /// ended.
+    pub async fn read<R>(&self, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
+        self.read_state(|state| read(&state.application().0)).await
+    }
+
+    /// Waits until the state is current, and then for its lock, without blocking the thread for long.
+    pub(in crate::replicated) async fn read_state<R>(
+        &self,
+        read: impl FnOnce(&State<A>) -> R,
+    ) -> Result<R, ReadError> {
+        let mut until = None;
+        loop {
+            let run = self.catch_up(&mut until).await?;
+            let Machine { core, turnstile, .. } = &*self.inner.machine;
+            // While a woken read holds its ticket, the execution thread leaves the lock to it.
+            let mut ticket = None;
+            loop {
+                let mut wake_up = None;
+                {
+                    let mut state = core.state_within(Duration::ZERO);
+                    if state.is_none() {
+                        state = core.state_within(turnstile.max_blocking_time());
+                    }
+                    if state.is_none() {
+                        // Try once more after queuing, because the lock may have just been released.
+                        wake_up = Some(turnstile.queue());
+                        state = core.state_within(Duration::ZERO);
+                    }
+                    match state {
+                        // The replica has restarted in place since the read was confirmed, so this state may
+                        // be stale. Start the read again.
+                        Some(state) if state.run() != run => break,
+                        Some(state) if state.is_torn() => return Err(ReadError::Stopped),
+                        Some(state) => return Ok(read(&state)),
+                        None => drop(ticket.take()),
+                    }
+                }
+
+                let until = *until.get_or_insert_with(|| self.inner.reads.deadline());
+                if let Some(wake_up) = wake_up {
+                    ticket = Box::pin(with_deadline(until, wake_up)).await.ok_or(ReadError::TimedOut)?.ok();
+                }
+            }
+        }
+    }
+
+    /// Reads the local state without contacting other members. The state contains every write that was
+    /// acknowledged more than `max_age` ago. The call blocks its thread while a batch is applied.
+    ///
+    /// A member normally confirms once a second that it is up to date. Only while callers pass a small
+    /// `max_age` does it confirm more often, up to a hundred times a second. So the first call with a
+    /// `max_age` below two seconds may fail at a healthy member.
+    ///
+    /// # Errors
+    /// [`ReadError::Stale`] when this member has no state, or has not been current within that age. Also when
+    /// the replica has ended.
+    pub fn read_recent<R>(&self, max_age: Duration, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
+        let Inner { replica, machine, .. } = &*self.inner;
+        if self.has_ended() {
+            return Err(ReadError::Stopped);
+        }
+
+        let current_run = machine.run.load(Ordering::SeqCst);
+        let has_lease = replica.is_current();
+        let confirmed_run = if has_lease {
+            current_run
+        } else {
+            machine.freshness.run_confirmed_within(max_age).ok_or(ReadError::Stale)?
+        };
+
+        // Loading may keep the state locked for a long time, so check before taking the lock.
+        let is_usable = || replica.shared().progress.has_usable_state();
+        if !is_usable() {
+            return Err(ReadError::Stale);
+        }
+        let state = machine.core.state();
+        if state.run() != confirmed_run || !is_usable() {
+            return Err(ReadError::Stale);
+        }
+        if state.is_torn() {
+            return Err(ReadError::Stopped);
+        }
+        Ok(read(&state.application().0))
+    }
+
+    /// Reads whatever state this member has. The state may be arbitrarily stale, and even older than the
+    /// state that an earlier call saw. It may also be **empty**, if the member has a new disk or has failed
+    /// to load a state. To answer a client, use [`read_recent`](Self::read_recent). The call blocks its
+    /// thread while a batch is applied. With `prove_checkpoints` off, it also blocks while a copy of the
+    /// state is loaded.
+    pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
+        read(&self.inner.machine.core.state().application().0)
+    }
+
+    /// Waits until this member has applied every write that was acknowledged before this call. Returns how
+    /// many times the state has been loaded (`Progress::run`), because loading it again voids that
+    /// guarantee. If the call has to wait and `until` is `None`, it stores the read's deadline in `until`.
+    async fn catch_up(&self, until: &mut Option<Instant>) -> Result<u64, ReadError> {
+        let Inner { machine, reads, .. } = &*self.inner;
+        loop {
+            let run = machine.run.load(Ordering::SeqCst);
+            if self.inner.replica.is_current() {
+                // Yield now and then. Otherwise a caller that reads in a loop would starve other tasks.
+                tokio::task::coop::consume_budget().await;
+                return Ok(run);
+            }
+            let until = *until.get_or_insert_with(|| reads.deadline());
+            match reads.until_current(until).await {
+                Ok(()) => return Ok(run),
+                Err(Refused::ShuttingDown) => {}
+                Err(_) => return Err(ReadError::TimedOut),
+            }
+            // Rare waits are boxed, so that they do not enlarge the future of every read.
+            Box::pin(self.await_restart(run, until)).await?;
+        }
+    }
+
+    /// Waits until the replica, which is ending its `run`, has restarted in place. Fails if it has stopped.
+    async fn await_restart(&self, run: u64, until: Instant) -> Result<(), ReadError> {
+        let mut progress = self.progress();
+        let next = progress.wait_for(|progress| progress.has_ended || progress.run != run);
+        match with_deadline(until, next).await.ok_or(ReadError::TimedOut)? {
+            Ok(progress) if !progress.has_ended => Ok(()),
+            _ => Err(ReadError::Stopped),
+        }
+    }
+
+    /// Waits until a consistent read succeeds, which shows that the set is available and this member is up to
+    /// date.
+    ///
+    /// # Errors
+    /// When the replica ends first.
+    pub async fn ready(&self) -> Result<(), ReadError> {
+        loop {
+            match self.confirm_current().await {
+                Err(ReadError::TimedOut) => {}
+                result => return result,
+            }
+            with_deadline(Instant::now() + READY_RETRY_INTERVAL, std::future::pending::<()>()).await;
+        }
+    }
+
+    /// Makes a consistent read. If it succeeds, records that this member is up to date, which local reads and
+    /// streams rely on.
+    pub(in crate::replicated) async fn confirm_current(&self) -> Result<(), ReadError> {
+        let begun = Instant::now();
+        let run = self.read_state(State::run).await?;
+        self.inner.machine.freshness.confirm(run, begun);
+        Ok(())
+    }
+}

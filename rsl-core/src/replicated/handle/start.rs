@@ -1,0 +1,120 @@
+//! The calls that start a member.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+use super::{Inner, Replicated, run_blocking};
+use crate::node::replicated::Objects;
+use crate::replica::{Replica, StopReason};
+use crate::replicated::budget::Budget;
+use crate::replicated::machine::Machine;
+use crate::replicated::reads::Reads;
+use crate::replicated::state::Typed;
+use crate::replicated::{Application, DiskApplication, OnDisk, Replicable, Settings, StartFailure};
+use crate::runtime::service_threads::service_thread;
+
+/// Arranges for the process to exit if the replica stops without being asked to, so that the service manager
+/// restarts the process.
+fn exit_after_failure(replica: Replica) -> std::io::Result<()> {
+    let watch = move || {
+        if let Some(reason) = replica.wait().filter(|reason| !matches!(reason, StopReason::Unloaded)) {
+            tracing::error!(?reason, "the member has ended, and stop_host ends its process");
+            std::process::exit(1);
+        }
+    };
+    service_thread("rsl host").spawn(watch).map(drop)
+}
+
+/// Runs `body` inside `runtime`, if there is a runtime, so that `body` can spawn tasks on it.
+fn in_runtime<T>(runtime: Option<&Handle>, body: impl FnOnce() -> T) -> T {
+    let _entered = runtime.map(Handle::enter);
+    body()
+}
+
+impl<A: Application> Replicated<A> {
+    /// Restores the state from the directory and joins the set. `create` returns an application with an empty
+    /// state. The replica calls `create` again whenever it loads a checkpoint or verifies one that it has
+    /// saved.
+    ///
+    /// # Errors
+    /// When the settings are invalid, the directory cannot be used, or the ports are taken.
+    pub async fn start(
+        settings: Settings,
+        create: impl Fn() -> A + Send + Sync + 'static,
+    ) -> Result<Replicated<A>, StartFailure> {
+        // A closure of size zero captures nothing that its objects could share.
+        let objects = if size_of_val(&create) == 0 { Objects::Separate } else { Objects::MayShare };
+        Replicated::launch(settings, move |stream_memory| {
+            let first = create();
+            if let Some(flaw) = first.flaw_of_type() {
+                tracing::error!(alert = true, flaw, "the state cannot be saved");
+            }
+            Machine::new(first, Some((Box::new(move || Typed(create())), objects)), stream_memory)
+        })
+        .await
+    }
+}
+
+impl<D: DiskApplication> Replicated<OnDisk<D>> {
+    /// Resumes from the application's stored state, and joins the set. If that state is empty or too old, the
+    /// member then copies the state from another member. You may delete the store and keep the member
+    /// directory. Never delete the member directory while keeping the store.
+    ///
+    /// # Errors
+    /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
+    pub async fn start_on_disk(settings: Settings, application: D) -> Result<Self, StartFailure> {
+        Replicated::launch(settings, move |stream_memory| {
+            Machine::new(OnDisk(application), None, stream_memory)
+        })
+        .await
+    }
+}
+
+impl<A: Replicable> Replicated<A> {
+    /// Starts the replica. `machine` creates the `Machine`, and receives the value of the setting
+    /// `stream_memory` as its argument.
+    pub(in crate::replicated) async fn launch(
+        settings: Settings,
+        machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
+    ) -> Result<Replicated<A>, StartFailure> {
+        let runtime = Handle::try_current().ok();
+        // Spawn helper tasks only on a runtime that is always running. A single-threaded runtime runs tasks
+        // only inside `block_on`, so calls from other threads could stall.
+        let is_always_running = |runtime: &Handle| {
+            settings.has_own_runtime || runtime.runtime_flavor() == RuntimeFlavor::MultiThread
+        };
+        let helper_runtime = runtime.clone().filter(is_always_running);
+
+        let setup = settings.into_setup()?;
+        // Create the handle on the thread that starts the replica. If the caller stops waiting, the handle is
+        // then dropped, which stops the replica.
+        let start = move || {
+            let stream_memory = usize::try_from(setup.config.stream_memory.as_bytes()).unwrap_or(usize::MAX);
+            let machine = in_runtime(runtime.as_ref(), || machine(stream_memory));
+            let machine = Arc::new(machine.completing_calls_on(helper_runtime.as_ref()));
+            let replica = Replica::start_host(setup, |replica| machine.attach(replica))?;
+
+            let run = replica.current_run();
+            let reads = Reads::new(replica.clone(), run.config.read_timeout, helper_runtime);
+            let members = Mutex::new(replica.configuration().1);
+            let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request());
+            let inner = Inner { replica, machine, reads, budget, members };
+
+            inner.machine.freshness.start(
+                inner.replica.clone(),
+                inner.machine.progress.clone(),
+                run.config.read_timeout,
+            );
+            if let Some(alarm) = &inner.machine.alarm {
+                alarm.start(inner.replica.clone()).map_err(StartFailure::Thread)?;
+            }
+            if run.config.stop_host {
+                exit_after_failure(inner.replica.clone()).map_err(StartFailure::Thread)?;
+            }
+            Ok(Replicated { inner: Arc::new(inner) })
+        };
+        run_blocking(start).await.map_err(StartFailure::Thread)?
+    }
+}
