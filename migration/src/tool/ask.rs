@@ -14,21 +14,32 @@ use rsl_core::net::admin::{self, Way};
 use rsl_core::net::hosts::HEAD_START;
 use rsl_core::net::learn::{self, LearnCanceller, LearnError, LearnTimeouts, status_announced};
 use rsl_core::replica::Tls;
-use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 use rsl_core::wire::admin::{Description, Request};
 use rsl_core::wire::{Announcement, Header, Message, StatusResponse};
 
 use crate::common::text_input::values::resolve;
 
 /// The maximum number of replicas queried concurrently.
-const AT_A_TIME: usize = 16;
+const MAX_CONCURRENT_QUERIES: usize = 16;
 /// A port that is silent for this long may be a packet port.
-const SILENCE: Duration = Duration::from_millis(500);
+const PACKET_PORT_SILENCE: Duration = Duration::from_millis(500);
 /// The longest checkpoint header that is read for its members.
 const MAX_HEADER: u64 = 256 << 20;
 
 /// A replica's response. A legacy replica sends no announcement.
-pub(crate) type Answer = (StatusResponse, Option<Announcement>);
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Answer {
+    pub(crate) status: StatusResponse,
+    pub(crate) announcement: Option<Announcement>,
+}
+
+impl Answer {
+    /// The identity of the replica's set, if it has announced one that the members have agreed on.
+    pub(crate) fn settled_set(&self) -> Option<SetId> {
+        self.announcement?.claim.settled
+    }
+}
 
 /// Runs `ask` for every item, several at a time, and returns the results in order.
 pub(crate) fn for_all<T: Sync, A: Send>(
@@ -36,14 +47,19 @@ pub(crate) fn for_all<T: Sync, A: Send>(
     ask: impl Fn(&T) -> Result<A, String> + Sync,
 ) -> Vec<Result<A, String>> {
     let mut answers = Vec::with_capacity(items.len());
-    for some in items.chunks(AT_A_TIME) {
+    for chunk in items.chunks(MAX_CONCURRENT_QUERIES) {
         std::thread::scope(|scope| {
             let ask = &ask;
             let start = |item| std::thread::Builder::new().spawn_scoped(scope, move || ask(item));
-            answers.extend(some.iter().map(start).collect::<Vec<_>>().into_iter().map(|thread| {
-                let thread = thread.map_err(|error| format!("no thread to ask it: {error}"))?;
-                thread.join().unwrap_or_else(|_| Err("the query failed unexpectedly".to_owned()))
-            }));
+            let threads: Vec<_> = chunk.iter().map(start).collect();
+            for thread in threads {
+                answers.push(match thread {
+                    Ok(thread) => {
+                        thread.join().unwrap_or_else(|_| Err("the query failed unexpectedly".to_owned()))
+                    }
+                    Err(error) => Err(format!("no thread to ask it: {error}")),
+                });
+            }
         });
     }
     answers
@@ -65,46 +81,54 @@ fn find_among(
 ) -> Option<Result<(SocketAddrV4, Answer), String>> {
     let (sender, results) = mpsc::channel();
     let mut errors = BTreeMap::new();
-    let mut note = |(place, result): (usize, Result<_, String>)| {
-        result.map_err(|error| errors.insert(place, error)).ok()
-    };
-    for (place, address) in addresses.enumerate() {
+
+    for (index, address) in addresses.enumerate() {
         let sender = sender.clone();
-        // Nobody waits for it when another address has answered.
+        // Nobody waits for this thread once another address has answered.
         let asking =
-            std::thread::Builder::new().spawn(move || drop(sender.send((place, find_at(address, timeout)))));
+            std::thread::Builder::new().spawn(move || drop(sender.send((index, find_at(address, timeout)))));
         if let Err(error) = asking {
             return Some(Err(format!("no thread to ask it: {error}")));
         }
-        if let Some(found) = results.recv_timeout(HEAD_START).ok().and_then(&mut note) {
-            return Some(Ok(found));
+        match results.recv_timeout(HEAD_START) {
+            Ok((_, Ok(found))) => return Some(Ok(found)),
+            Ok((index, Err(error))) => {
+                errors.insert(index, error);
+            }
+            Err(_) => {}
         }
     }
+
+    // Every address is asked. Wait for those that have not answered yet.
     drop(sender);
-    let found = results.iter().find_map(note);
-    found.map(Ok).or_else(|| errors.into_values().next().map(Err))
+    for (index, result) in results {
+        match result {
+            Ok(found) => return Some(Ok(found)),
+            Err(error) => errors.insert(index, error),
+        };
+    }
+    errors.into_values().next().map(Err)
 }
 
 /// Queries `given` as a learn port. If it stays silent, it may be a packet port, so the next port is tried
 /// too. An answer from `given` wins.
 fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answer), String> {
-    let query = Message::StatusQuery(header(Decree::ZERO));
     let (sender, receiver) = mpsc::channel();
-    let first = query.clone();
-    // Nobody waits for it when the next port has answered.
-    let asking = std::thread::Builder::new()
-        .spawn(move || drop(sender.send(status_announced(given, &first, timeouts(timeout)))));
+    // Nobody waits for this thread once the next port has answered.
+    let asking = std::thread::Builder::new().spawn(move || drop(sender.send(query_status(given, timeout))));
     asking.map_err(|error| format!("no thread to ask it: {error}"))?;
-    let answer = match receiver.recv_timeout(SILENCE) {
+    let answer = match receiver.recv_timeout(PACKET_PORT_SILENCE) {
         Ok(answer) => answer,
         Err(_) => {
             let next = SocketAddrV4::new(*given.ip(), given.port().wrapping_add(1));
             // A legacy replica does not say which its packet port is.
-            let is_meant = |(_, own): &Answer| own.is_none_or(|own| own.rsl_port == given.port());
-            let other = status_announced(next, &query, timeouts(SILENCE)).ok().filter(is_meant);
-            match (receiver.try_recv(), other) {
-                (Ok(answer @ Ok(_)), _) | (Ok(answer), None) => answer,
-                (_, Some(other)) => return Ok((next, other)),
+            let is_same_replica =
+                |answer: &Answer| answer.announcement.is_none_or(|own| own.rsl_port == given.port());
+            let at_next = query_status(next, PACKET_PORT_SILENCE).ok().filter(is_same_replica);
+            match (receiver.try_recv(), at_next) {
+                (Ok(Ok(at_given)), _) => Ok(at_given),
+                (_, Some(at_next)) => return Ok((next, at_next)),
+                (Ok(Err(error)), None) => Err(error),
                 (Err(_), None) => receiver.recv().unwrap_or(Err(LearnError::NoAnswer(given))),
             }
         }
@@ -117,6 +141,12 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
         LearnError::Io { error, .. } => format!("port {}: {error}", real(given)),
         error => error.to_string(),
     })
+}
+
+fn query_status(port: SocketAddrV4, timeout: Duration) -> Result<Answer, LearnError> {
+    let query = Message::StatusQuery(header(Decree::ZERO));
+    let (status, announcement) = status_announced(port, &query, timeouts(timeout))?;
+    Ok(Answer { status, announcement })
 }
 
 fn header(decree: Decree) -> Header {
@@ -142,7 +172,7 @@ pub(crate) fn host(node: &Node) -> String {
 }
 
 /// Whether a replica describes its set, and takes the other requests of tools.
-pub(crate) fn describes((_, announcement): &Answer) -> bool {
+pub(crate) fn describes(Answer { announcement, .. }: &Answer) -> bool {
     announcement.is_some_and(|announcement| announcement.features & Announcement::OPERATIONS != 0)
 }
 
@@ -157,11 +187,11 @@ pub(crate) fn describe(way: Way<'_>, timeout: Duration) -> Result<Description, S
 
 /// The description of a replica at its learn port, if it gives one.
 pub(crate) fn describe_at(port: SocketAddrV4, answer: &Answer, timeout: Duration) -> Option<Description> {
-    describes(answer).then(|| describe(Way::Port(port, &Tls::process()), timeout).ok()).flatten()
+    if describes(answer) { describe(Way::Port(port, &Tls::process()), timeout).ok() } else { None }
 }
 
 /// The version and commit of a replica. Only the present release tells them.
-pub(crate) fn release(port: SocketAddrV4, (_, announcement): &Answer, timeout: Duration) -> String {
+pub(crate) fn release(port: SocketAddrV4, Answer { announcement, .. }: &Answer, timeout: Duration) -> String {
     match announcement {
         None => "legacy".to_owned(),
         Some(announcement) if announcement.features & Announcement::WISHES == 0 => {
@@ -195,7 +225,7 @@ pub(crate) fn members_in_checkpoint(
 
 /// The protocol version in force. No message header names version 7, so this library signals it with a
 /// non-zero payload in its status.
-pub(crate) fn version((status, announcement): &Answer) -> u16 {
+pub(crate) fn version(Answer { status, announcement }: &Answer) -> u16 {
     if announcement.is_some() && status.header.payload != 0 { 7 } else { status.header.version.number() }
 }
 

@@ -115,10 +115,15 @@ impl Args {
         conversion.truncate = self.truncate;
         conversion.members = self.members.clone().map(|list| list.0);
         conversion.checkpoint_version = self.checkpoint_version.and_then(ProtocolVersion::from_number);
-        conversion.log_members = self.log_members.iter().map(|named| (named.0, named.1.0.clone())).collect();
+        conversion.log_members = self
+            .log_members
+            .iter()
+            .map(|Reconfiguration(decree, List(nodes))| (*decree, nodes.clone()))
+            .collect();
         // Leaving the journal loads no state.
-        let host = !self.leave_journal && is_host_directory(&WorkingDir::open(&self.dir)?)?;
-        let plan = tools::convert(&conversion, self.dry_run, &mut |state| is_usable(state, host))?;
+        let is_reference_host = !self.leave_journal && is_host_directory(&WorkingDir::open(&self.dir)?)?;
+        let plan =
+            tools::convert(&conversion, self.dry_run, &mut |state| is_usable(state, is_reference_host))?;
         let ok = plan.problems.is_empty();
         self.report(&plan, ok && !self.dry_run, &mut output::Lines(output::Stdout))?;
         Ok(ok)

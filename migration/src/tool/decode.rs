@@ -89,25 +89,25 @@ enum LineError {
     BytesAfterPacket(usize),
 }
 
-/// Answers each line of `input`, for as long as `is_read` says that the output has a reader.
+/// Answers each line of `input`, for as long as `has_reader` says that the output has a reader.
 fn answer_lines(
     mut input: impl BufRead,
     mut output: impl Write,
-    is_read: impl Fn() -> bool,
+    has_reader: impl Fn() -> bool,
 ) -> io::Result<()> {
     let mut line = Vec::new();
     let mut number = 0;
-    while let Some(whole) = read_line(&mut input, &mut line, MAX_LINE)? {
+    while let Some(is_whole) = read_line(&mut input, &mut line, MAX_LINE)? {
         number += 1;
-        for answer in
-            if whole { answers(&line, number) } else { vec![refusal(Value::Null, &LineError::TooLong)] }
-        {
+        let answers =
+            if is_whole { answers(&line, number) } else { vec![refusal(Value::Null, &LineError::TooLong)] };
+        for answer in answers {
             serde_json::to_writer(&mut output, &answer)?;
             output.write_all(b"\n")?;
             // Flush each answer, because the caller may wait for it before sending the next line.
             output.flush()?;
         }
-        if !is_read() {
+        if !has_reader() {
             break;
         }
     }
@@ -131,7 +131,7 @@ fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>, limit: u64) -> io::Re
 /// `]` has none, and input with CR line endings can have several.
 fn answers(line: &[u8], number: usize) -> Vec<Value> {
     // Each line is parsed separately, so errors say "line 1". Substitute the real line number.
-    let here = |mut answer: Value| {
+    let with_line_number = |mut answer: Value| {
         if let Some(Value::String(error)) = answer.get_mut("error") {
             *error = error.replacen("line 1 ", &format!("line {number} "), 1);
         }
@@ -140,9 +140,9 @@ fn answers(line: &[u8], number: usize) -> Vec<Value> {
     match text_input::decode_part(line) {
         Ok(text) => {
             let lines = text.lines().map(str::trim).filter(|line| !matches!(*line, "" | "[" | "]"));
-            lines.map(|line| here(answer(line.strip_suffix(',').unwrap_or(line)))).collect()
+            lines.map(|line| with_line_number(answer(line.strip_suffix(',').unwrap_or(line)))).collect()
         }
-        Err(error) => vec![here(refusal(Value::Null, &error))],
+        Err(error) => vec![with_line_number(refusal(Value::Null, &error))],
     }
 }
 
@@ -354,8 +354,8 @@ mod tests {
         let mut input = &b"12345\n123456\n1234567890\n\n12"[..];
         let mut line = Vec::new();
         let mut seen = Vec::new();
-        while let Some(whole) = read_line(&mut input, &mut line, 5).unwrap() {
-            seen.push((whole, line.len()));
+        while let Some(is_whole) = read_line(&mut input, &mut line, 5).unwrap() {
+            seen.push((is_whole, line.len()));
         }
         assert_eq!(seen, [(true, 5), (false, 6), (false, 6), (true, 0), (true, 2)]);
     }

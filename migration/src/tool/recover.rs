@@ -78,7 +78,7 @@ impl Args {
     fn recover(&self) -> io::Result<bool> {
         let mut survivors = Vec::new();
         for path in &self.directories {
-            match look_at(path).map_err(|error| named(path, &error))? {
+            match examine(path).map_err(|error| with_path(path, &error))? {
                 Ok(survivor) => {
                     let start = survivor.start();
                     let accepted = start.accepted.position();
@@ -142,8 +142,10 @@ impl Args {
     fn warn_about_old_addresses(&self, start: &PlannedStart, nodes: &[Node]) {
         let old = &start.voting_configuration.members.nodes;
         for node in nodes {
-            let same_address = |other: &&Node| other.ip == node.ip && other.rsl_port == node.rsl_port;
-            if old.iter().any(|other| other.id == node.id) || old.iter().find(same_address).is_some() {
+            let has_old_id = old.iter().any(|other| other.id == node.id);
+            let has_old_address =
+                old.iter().any(|other| other.ip == node.ip && other.rsl_port == node.rsl_port);
+            if has_old_id || has_old_address {
                 output::print_line(format_args!(
                     "Warning: member {} has the id or the address of an old member. A legacy replica that returns there, or \
                      still has it in its configuration, is not recognised as a member of another set: make sure that none can start.",
@@ -183,25 +185,28 @@ fn warn_about_losses(survivor: &Survivor, last: Decree) {
         relearn.filter(|missing| Promise::lost_in(*missing).is_none()).map(|missing| missing.decree);
     let progress =
         fs::read(survivor.path().join(PROGRESS_FILE)).ok().and_then(|bytes| Progress::decode(&bytes.into()));
-    if let Some(held) = missing.max(progress.map(|progress| progress.chosen)).filter(|held| *held > last) {
+    let once_held = missing.max(progress.map(|progress| progress.chosen));
+    if let Some(held) = once_held
+        && held > last
+    {
         output::print_line(format_args!(
             "Lost: votes up to decree {held}, which are log entries that {path} had accepted and no longer has."
         ));
     }
 }
 
-fn named(path: &Path, error: &io::Error) -> io::Error {
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 /// Examines a directory. Returns the state that a replica would start with, or why it would not
 /// start.
-fn look_at(path: &Path) -> io::Result<Result<Survivor, String>> {
+fn examine(path: &Path) -> io::Result<Result<Survivor, String>> {
     require_directory(path)?;
     let directory = WorkingDir::open(path)?;
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
-    let host = is_host_directory(&directory)?;
-    examine_survivor(&disk, path, &mut |state| is_usable(state, host))
+    let is_reference_host = is_host_directory(&directory)?;
+    examine_survivor(&disk, path, &mut |state| is_usable(state, is_reference_host))
 }
 
 /// Creates the new members' directories.

@@ -100,7 +100,9 @@ fn page() -> String {
         parts.push(format!(
             "## {heading}\n\n{text}\n\n| name | default | limits | meaning |\n|---|---|---|---|{rows}"
         ));
-        parts.extend((group == Group::First).then(|| HOW.to_owned()));
+        if group == Group::First {
+            parts.push(HOW.to_owned());
+        }
     }
     let differs = |setting: &&Setting| setting.for_new_services.is_some() || setting.other_name.is_some();
     parts.push(ALL.iter().filter(differs).fold(NAMES.to_owned(), |table, setting| table + &names(setting)));

@@ -43,100 +43,112 @@ impl Args {
             return ExitCode::from(2);
         }
         let ask = |name: &String| {
-            find(name, self.timeout).map(|(port, answer)| (answer, release(port, &answer, self.timeout)))
+            let (port, answer) = find(name, self.timeout)?;
+            Ok(Reply { answer, release: release(port, &answer, self.timeout) })
         };
-        let found = for_all(&self.replicas, ask);
-        let releases: Vec<_> =
-            found.iter().map(|found| found.as_ref().ok().map(|(_, release)| release)).collect();
-        let answers: Vec<_> = found.iter().cloned().map(|found| found.map(|(answer, _)| answer)).collect();
-        let all_answered = answers.iter().all(Result::is_ok);
-        let named = self.replicas.iter().zip(&answers);
+        let replies = for_all(&self.replicas, ask);
+        let replicas: Vec<Replica<'_>> =
+            self.replicas.iter().zip(replies).map(|(name, reply)| Replica { name, reply }).collect();
+
         if self.json {
-            let replicas: Vec<Value> =
-                named.zip(releases).map(|((name, answer), release)| to_json(name, answer, release)).collect();
-            output::print_line(json!({ "replicas": replicas }));
+            output::print_line(json!({ "replicas": Value::from_iter(replicas.iter().map(to_json)) }));
         } else {
-            let mut table = Table::new();
-            table.load_preset(presets::UTF8_FULL_CONDENSED);
-            table.set_header([
-                "replica",
-                "id",
-                "role",
-                "decree",
-                "ballot",
-                "promised",
-                "config",
-                "version",
-                "log from",
-                "checkpoint",
-            ]);
-            let sets = sets(named.clone());
-            for (name, answer) in named.clone() {
-                let cells = match answer {
-                    Ok(answer) => to_row(name, answer),
-                    Err(_) => vec![name.clone(), String::new(), "no answer".to_owned()],
-                };
-                table.add_row(cells.into_iter().map(Escaped));
-            }
-            output::print(&table);
-            for (name, why) in named.clone().filter_map(|(name, answer)| Some((name, answer.as_ref().err()?)))
-            {
-                output::print_line(Escaped(format!("{name} does not answer: {why}")));
-            }
-            for (set, replicas) in sets {
-                output::print_line(format_args!("set {set}: {}", replicas.join(", ")));
-            }
-            let mut by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-            for (name, release) in self.replicas.iter().zip(releases) {
-                if let Some(release) = release {
-                    by_release.entry(release).or_default().push(name);
-                }
-            }
-            for (release, replicas) in by_release {
-                output::print_line(Escaped(format!("release {release}: {}", replicas.join(", "))));
-            }
-            for line in duplicates(named) {
-                output::print_line(Escaped(line));
-            }
-            // A replica that is neither primary nor secondary may need the operator, so it gets no
-            // reassurance.
-            let serves_without_identity = |(response, announcement): &Answer| {
-                matches!(response.state, 1 | 2)
-                    && announcement.is_some_and(|word| word.claim.settled.is_none())
-            };
-            if answers.iter().flatten().any(serves_without_identity) {
-                for line in NO_IDENTITY {
-                    output::print_line(line);
-                }
-            }
+            output::print(table(&replicas));
+            print_notes(&replicas);
         }
+        let all_answered = replicas.iter().all(|replica| replica.reply.is_ok());
         if all_answered { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }
 
-/// Groups the replicas by the set identity that they report.
-fn sets<'a>(
-    answers: impl Iterator<Item = (&'a String, &'a Result<Answer, String>)>,
-) -> BTreeMap<String, Vec<&'a str>> {
-    let mut sets: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for (name, answer) in answers {
-        if let Ok((_, Some(announcement))) = answer {
-            sets.entry(claim_text(&announcement.claim)).or_default().push(name);
+/// A replica from the command line, and its reply or why there is none.
+struct Replica<'a> {
+    name: &'a str,
+    reply: Result<Reply, String>,
+}
+
+struct Reply {
+    answer: Answer,
+    release: String,
+}
+
+fn table(replicas: &[Replica<'_>]) -> Table {
+    let mut table = Table::new();
+    table.load_preset(presets::UTF8_FULL_CONDENSED);
+    table.set_header([
+        "replica",
+        "id",
+        "role",
+        "decree",
+        "ballot",
+        "promised",
+        "config",
+        "version",
+        "log from",
+        "checkpoint",
+    ]);
+    for Replica { name, reply } in replicas {
+        let cells = match reply {
+            Ok(reply) => to_row(name, &reply.answer),
+            Err(_) => vec![(*name).to_owned(), String::new(), "no answer".to_owned()],
+        };
+        table.add_row(cells.into_iter().map(Escaped));
+    }
+    table
+}
+
+/// Prints the lines below the table.
+fn print_notes(replicas: &[Replica<'_>]) {
+    let mut answers = Vec::new();
+    let mut by_set: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut by_release: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for Replica { name, reply } in replicas {
+        match reply {
+            Ok(Reply { answer, release }) => {
+                answers.push((*name, answer));
+                by_release.entry(release).or_default().push(name);
+                if let Some(announcement) = &answer.announcement {
+                    by_set.entry(claim_text(&announcement.claim)).or_default().push(name);
+                }
+            }
+            Err(why) => output::print_line(Escaped(format!("{name} does not answer: {why}"))),
         }
     }
-    sets
+
+    for (set, names) in by_set {
+        output::print_line(format_args!("set {set}: {}", names.join(", ")));
+    }
+    for (release, names) in by_release {
+        output::print_line(Escaped(format!("release {release}: {}", names.join(", "))));
+    }
+    for line in duplicates(&answers) {
+        output::print_line(Escaped(line));
+    }
+    if answers.iter().any(|(_, answer)| serves_without_identity(answer)) {
+        for line in NO_IDENTITY {
+            output::print_line(line);
+        }
+    }
+}
+
+/// A replica that is neither primary nor secondary may need the operator, so it gets no reassurance.
+fn serves_without_identity(answer: &Answer) -> bool {
+    let is_primary_or_secondary = matches!(answer.status.state, 1 | 2);
+    let is_legacy = answer.announcement.is_none();
+    is_primary_or_secondary && !is_legacy && answer.settled_set().is_none()
 }
 
 /// A line for each two processes that have one member id, unless they belong to different sets.
-fn duplicates<'a>(answers: impl Iterator<Item = (&'a String, &'a Result<Answer, String>)>) -> Vec<String> {
+fn duplicates(answers: &[(&str, &Answer)]) -> Vec<String> {
     let mut first_of_id = BTreeMap::new();
     let mut lines = Vec::new();
-    for (name, answer) in answers {
-        let Ok((response, Some(word))) = answer else { continue };
-        let member = response.header.member;
-        let (first_name, first) = *first_of_id.entry(member).or_insert((name, word));
-        let is_one_set = first.claim.settled.zip(word.claim.settled).is_none_or(|(one, other)| one == other);
-        if first.incarnation != word.incarnation && is_one_set {
+    for &(name, answer) in answers {
+        let Answer { status, announcement: Some(announcement) } = answer else { continue };
+        let member = status.header.member;
+        let (first_name, first) = *first_of_id.entry(member).or_insert((name, announcement));
+        let is_one_set =
+            first.claim.settled.zip(announcement.claim.settled).is_none_or(|(one, other)| one == other);
+        if first.incarnation != announcement.incarnation && is_one_set {
             lines.push(format!(
                 "two processes run as member {member}, at {first_name} and at {name}: stop the one that the list of members \
                  does not name (see docs/RECOVERY.md#a-member-has-moved)"
@@ -146,26 +158,27 @@ fn duplicates<'a>(answers: impl Iterator<Item = (&'a String, &'a Result<Answer, 
     lines
 }
 
-fn to_json(name: &str, answer: &Result<Answer, String>, release: Option<&String>) -> Value {
+fn to_json(Replica { name, reply }: &Replica<'_>) -> Value {
     let ballot = |ballot: &Ballot| json!([ballot.id, ballot.member.to_string()]);
-    let answer @ (response, announcement) = match answer {
+    let Reply { answer, release } = match reply {
         Err(why) => return json!({ "address": name, "error": why }),
-        Ok(answer) => answer,
+        Ok(reply) => reply,
     };
+    let Answer { status, announcement } = answer;
     let mut value = json!({
         "address": name,
-        "id": response.header.member.to_string(),
-        "role": role(response.state),
-        "decree": response.header.decree.0,
-        "ballot": ballot(&response.header.ballot),
-        "maxBallot": ballot(&response.max_ballot),
-        "configuration": response.header.configuration,
+        "id": status.header.member.to_string(),
+        "role": role(status.state),
+        "decree": status.header.decree.0,
+        "ballot": ballot(&status.header.ballot),
+        "maxBallot": ballot(&status.max_ballot),
+        "configuration": status.header.configuration,
         "version": version(answer),
         "release": release,
-        "lastReceivedAgoMs": response.last_received_ago,
-        "minDecreeInLog": response.log.min_decree_in_log.0,
-        "checkpointedDecree": response.log.checkpointed_decree.0,
-        "checkpointSize": response.log.checkpoint_size,
+        "lastReceivedAgoMs": status.last_received_ago,
+        "minDecreeInLog": status.log.min_decree_in_log.0,
+        "checkpointedDecree": status.log.checkpointed_decree.0,
+        "checkpointSize": status.log.checkpoint_size,
     });
     if let Some(announcement) = announcement {
         let mut identity = claim_fields(&announcement.claim);
@@ -175,21 +188,22 @@ fn to_json(name: &str, answer: &Result<Answer, String>, release: Option<&String>
     value
 }
 
-fn to_row(name: &str, answer @ (response, _): &Answer) -> Vec<String> {
-    let header = &response.header;
+fn to_row(name: &str, answer: &Answer) -> Vec<String> {
+    let status = &answer.status;
+    let header = &status.header;
     vec![
         name.to_owned(),
         header.member.to_string(),
-        role(response.state),
+        role(status.state),
         header.decree.0.to_string(),
         ballot_text(&header.ballot),
-        ballot_text(&response.max_ballot),
+        ballot_text(&status.max_ballot),
         header.configuration.to_string(),
         version(answer).to_string(),
-        first_decree(response.log.min_decree_in_log.0),
-        match response.log.checkpointed_decree.0 {
+        first_decree(status.log.min_decree_in_log.0),
+        match status.log.checkpointed_decree.0 {
             0 => "none".to_owned(),
-            decree => format!("{decree} ({} bytes)", response.log.checkpoint_size),
+            decree => format!("{decree} ({} bytes)", status.log.checkpoint_size),
         },
     ]
 }

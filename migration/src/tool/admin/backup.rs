@@ -13,13 +13,13 @@ use rsl_core::replica::{
 use rsl_core::storage::tools::{Exactly, is_unchecked, require_new_file};
 use rsl_core::storage::{CheckpointReader, ToolDisk};
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::{Answer, Findings, Request};
+use rsl_core::wire::admin::{Answer, Request};
 use serde_json::json;
 
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
-use super::savers::{must_not_save, save, save_at_any, saver};
+use super::savers::{ChosenBy, must_not_save, save, save_at_any, saver};
 use super::set::{Primary, Set, Step};
-use super::{Common, Done, earlier, line, member_id};
+use super::{Common, Done, earlier, escaped, member_id};
 
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
@@ -38,21 +38,23 @@ pub(crate) struct CheckpointArgs {
 impl CheckpointArgs {
     pub(crate) fn run(self) -> ExitCode {
         self.common.run("checkpoint", |set| {
-            let saved = self.take(set)?.said;
-            let text =
-                line(format_args!("member {} has a checkpoint of decree {}", saved.member, saved.checkpoint));
-            Ok(Done(text, json!({ "member": saved.member.to_string(), "decree": saved.checkpoint.0 })))
+            let saved = self.take_checkpoint(set)?.description;
+            let text = escaped(format_args!(
+                "member {} has a checkpoint of decree {}",
+                saved.member, saved.checkpoint
+            ));
+            Ok(Done::new(text, json!({ "member": saved.member.to_string(), "decree": saved.checkpoint.0 })))
         })
     }
 
     /// Returns the member that has the checkpoint.
-    fn take(&self, set: &mut Set) -> Result<Contact, String> {
+    fn take_checkpoint(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.any_primary()?;
         // A primary with a ballot is confirmed by a majority, so its last chosen decree covers all that is
         // acknowledged. Earlier releases and legacy cannot confirm that.
         match &primary {
             Primary::Ours(ours) if ours.ballot.is_some() => {
-                self.save_anywhere(set, &primary, ours.said.passed)
+                self.save_anywhere(set, &primary, ours.description.passed)
             }
             _ => earlier::save_acknowledged(set, &primary, |set, decree| {
                 self.save_anywhere(set, &primary, decree)
@@ -63,7 +65,7 @@ impl CheckpointArgs {
     /// Has the named member, or else a suitable one, save the state after `decree` or a later one.
     fn save_anywhere(&self, set: &mut Set, primary: &Primary, decree: Decree) -> Result<Contact, String> {
         if let Some(id) = self.on {
-            return save(set, id, decree, true);
+            return save(set, id, decree, ChosenBy::Operator);
         }
         let saver = match primary {
             Primary::Ours(primary) => saver(set, Some(primary))
@@ -80,16 +82,16 @@ impl CheckpointArgs {
 /// copies a secondary's.
 pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), String> {
     if !must_not_save(primary) {
-        return save(set, primary.id(), primary.said.passed, false).map(drop);
+        return save(set, primary.id(), primary.description.passed, ChosenBy::Tool).map(drop);
     }
-    if set.survey().values().flatten().all(|member| member.said.checkpoint == Decree::ZERO) {
+    if set.survey().values().flatten().all(|member| member.description.checkpoint == Decree::ZERO) {
         let saver = saver(set, Some(primary))?;
-        save_at_any(set, saver, primary.said.passed)?;
+        save_at_any(set, saver, primary.description.passed)?;
     }
     set.progress("the primary copies a checkpoint");
     set.wait(set.timeout, |set| {
         let primary = set.primary()?;
-        if primary.said.checkpoint > Decree::ZERO {
+        if primary.description.checkpoint > Decree::ZERO {
             return Ok(Step::Done(()));
         }
         // The request is repeated, because the primary forgets it when a copy fails.
@@ -132,9 +134,9 @@ impl BackupArgs {
                     .map_err(|error| format!("{file}: {error}"))?;
                 set.contact(self.checkpoint.on.unwrap_or(set.named()))?
             } else if self.existing {
-                self.newest(set)?
+                self.member_with_newest_checkpoint(set)?
             } else {
-                self.checkpoint.take(set)?
+                self.checkpoint.take_checkpoint(set)?
             };
             let (member, decree) = self.copy(set, &source)?;
             let size = std::fs::metadata(&self.file).map_or(0, |file| file.len());
@@ -150,36 +152,41 @@ impl BackupArgs {
             } else {
                 "the state".to_owned()
             };
-            Ok(Done(line(format_args!("{file} has {state} after decree {decree}")), fields))
+            Ok(Done::new(escaped(format_args!("{file} has {state} after decree {decree}")), fields))
         })
     }
 
     /// Copies the state of `first`. If that copy fails or stalls, asks the other members, as a replica
     /// would [XFER-52].
     fn copy(&self, set: &Set, first: &Contact) -> Result<(MemberId, Decree), String> {
-        let others = set.members.nodes.iter().map(|node| node.id);
-        let others = others.filter(|id| *id != first.id() && self.checkpoint.on.is_none() && !self.unchecked);
-        let mut left = Vec::from_iter([first.id()].into_iter().chain(others));
+        let mut candidates = vec![first.id()];
+        let may_ask_others = self.checkpoint.on.is_none() && !self.unchecked;
+        if may_ask_others {
+            candidates.extend(set.members.nodes.iter().map(|node| node.id).filter(|id| *id != first.id()));
+        }
+
         let mut failures = Vec::new();
-        let fetch = |id, watch: &Watch| self.fetch(set, &self.prepare(set, id, first)?, watch);
+        let fetch = |id, watch: &Watch| self.fetch(set, &self.prepare_source(set, id, first)?, watch);
         std::thread::scope(|scope| {
             let mut copying = Copying::new(scope, LearnTimeouts::default().receive, &fetch);
             loop {
-                match copying.poll(|| left.clone()) {
+                match copying.poll(|| candidates.clone()) {
                     Some((id, Ok(Ok(decree)))) => return Ok((id, decree)),
                     Some((_, Ok(Err(error)))) => return Err(format!("{}: {error}", self.file.display())),
                     // The member is not ready yet, or another member was faster.
                     Some((_, Err(error)))
                         if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::ConnectionAborted) => {}
-                    Some((id, Err(error))) if left.contains(&id) => {
-                        left.retain(|other| *other != id);
+                    Some((id, Err(error))) if candidates.contains(&id) => {
+                        candidates.retain(|other| *other != id);
                         failures.push(format!("member {id}: {error}"));
                     }
                     Some(_) | None => {}
                 }
-                if left.is_empty() && (copying.is_idle() || copying.standstill() >= COMMAND_TIMEOUT) {
+
+                if candidates.is_empty() && (copying.is_idle() || copying.standstill() >= COMMAND_TIMEOUT) {
                     return Err(failures.join("; "));
-                } else if copying.standstill() >= set.timeout {
+                }
+                if copying.standstill() >= set.timeout {
                     failures.push(format!(
                         "no member has sent anything of its state for {} s",
                         set.timeout.as_secs_f64()
@@ -192,11 +199,12 @@ impl BackupArgs {
 
     /// Returns the member if it may be the source, and its checkpoint is as new as that of `first`. Otherwise
     /// tells it to save one, if that is allowed, and returns `WouldBlock`.
-    fn prepare(&self, set: &Set, id: MemberId, first: &Contact) -> io::Result<Contact> {
+    fn prepare_source(&self, set: &Set, id: MemberId, first: &Contact) -> io::Result<Contact> {
         let member = set.contact(id).map_err(io::Error::other)?;
-        let decree = first.said.checkpoint;
-        if id == first.id() || member.said.checkpoint >= decree && (self.existing || !must_not_save(&member))
-        {
+        let decree = first.description.checkpoint;
+        let is_new_enough = member.description.checkpoint >= decree;
+        let may_be_source = self.existing || !must_not_save(&member);
+        if id == first.id() || (is_new_enough && may_be_source) {
             Ok(member)
         } else if self.existing {
             Err(io::Error::other("its checkpoint is older"))
@@ -212,8 +220,8 @@ impl BackupArgs {
     /// other member would help.
     fn fetch(&self, set: &Set, member: &Contact, watch: &Watch) -> io::Result<io::Result<Decree>> {
         set.progress(format_args!("copying from member {}", member.id()));
-        let is_seen = !self.checkpoint.common.json && io::stderr().is_terminal();
-        let bar = if is_seen { ProgressBar::no_length() } else { ProgressBar::hidden() };
+        let shows_bar = !self.checkpoint.common.json && io::stderr().is_terminal();
+        let bar = if shows_bar { ProgressBar::no_length() } else { ProgressBar::hidden() };
         if let Ok(style) = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}") {
             bar.set_style(style);
         }
@@ -247,21 +255,28 @@ impl BackupArgs {
 
     /// The member that `--on` names, or else the one with the newest checkpoint among those whose state is
     /// not in doubt. It must take commands from here.
-    fn newest(&self, set: &mut Set) -> Result<Contact, String> {
+    fn member_with_newest_checkpoint(&self, set: &mut Set) -> Result<Contact, String> {
         let is_fit = |contact: &Contact| {
-            let is_wrong = |findings: Findings| {
-                findings.service.and_then(|report| report.state).is_some_and(|state| !state.is_sound)
+            let is_candidate = match self.checkpoint.on {
+                Some(id) => id == contact.id(),
+                None => !reports_unsound_state(contact),
             };
-            let is_named = self
-                .checkpoint
-                .on
-                .map_or_else(|| !contact.findings().is_ok_and(is_wrong), |id| id == contact.id());
-            is_named && contact.said.checkpoint > Decree::ZERO && contact.takes_commands().is_ok()
+            let has_checkpoint = contact.description.checkpoint > Decree::ZERO;
+            is_candidate && has_checkpoint && contact.takes_commands().is_ok()
         };
-        let newest =
-            set.survey().into_values().flatten().filter(is_fit).max_by_key(|contact| contact.said.checkpoint);
+        let newest = set
+            .survey()
+            .into_values()
+            .flatten()
+            .filter(is_fit)
+            .max_by_key(|contact| contact.description.checkpoint);
         newest.ok_or_else(|| {
             "no member that takes commands from here has a checkpoint of a sound state".to_owned()
         })
     }
+}
+
+fn reports_unsound_state(member: &Contact) -> bool {
+    let Ok(findings) = member.findings() else { return false };
+    findings.service.and_then(|report| report.state).is_some_and(|state| !state.is_sound)
 }

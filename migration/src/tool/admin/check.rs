@@ -11,13 +11,13 @@ use rsl_core::wire::{Checked, ServiceReport};
 use serde_json::json;
 
 use super::set::{Set, Step};
-use super::{Common, Done, line};
+use super::{Common, Done, escaped};
 
 /// The members need this long to record a digest, or to find the first position of a difference.
 const NARROWING_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The time that a primary gets to finish a digest that the others already have.
-const DIGEST_PATIENCE: Duration = Duration::from_secs(2);
+const PRIMARY_DIGEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Compare the members of a running set.
 ///
@@ -34,40 +34,42 @@ pub(crate) struct CheckArgs {
 struct Survey {
     found: BTreeMap<MemberId, Findings>,
     /// One line of explanation for each member that cannot be compared.
-    silent: Vec<String>,
+    not_compared: Vec<String>,
 }
 
 impl Survey {
     fn take(set: &mut Set) -> Survey {
         let mut found = BTreeMap::new();
-        let mut silent = Vec::new();
+        let mut not_compared = Vec::new();
         for (id, contact) in set.survey() {
             match contact.and_then(|contact| contact.findings()) {
                 Ok(findings) if findings.is_under_repair => {
-                    silent.push(format!("member {id} is not compared: it is under repair"))
+                    not_compared.push(format!("member {id} is not compared: it is under repair"))
                 }
-                Ok(findings) => drop(found.insert(id, findings)),
-                Err(why) => silent.push(format!("member {id} is not compared: {why}")),
+                Ok(findings) => {
+                    found.insert(id, findings);
+                }
+                Err(why) => not_compared.push(format!("member {id} is not compared: {why}")),
             }
         }
-        Survey { found, silent }
+        Survey { found, not_compared }
     }
 
     /// The reports of the *working* members, which run a `Replicated` service and have a sound state.
-    fn reports(&self) -> impl Iterator<Item = (MemberId, &ServiceReport)> + Clone {
+    fn working_reports(&self) -> impl Iterator<Item = (MemberId, &ServiceReport)> + Clone {
         let working = self.found.iter().filter(|(_, findings)| !findings.has_stopped);
         let reports = working.filter_map(|(id, findings)| Some((*id, findings.service.as_ref()?)));
         // A member in a dispute shows no digests.
         reports.filter(|(_, report)| report.state.as_ref().is_none_or(|state| state.is_sound))
     }
 
-    fn with_digest(&self) -> impl Iterator<Item = (MemberId, &ServiceReport)> {
-        self.reports().filter(|(_, report)| report.failed_digest.is_none())
+    fn reports_with_digest(&self) -> impl Iterator<Item = (MemberId, &ServiceReport)> {
+        self.working_reports().filter(|(_, report)| report.failed_digest.is_none())
     }
 
     /// A line for each working member whose state no digest in the log has confirmed.
     fn unchecked(&self) -> impl Iterator<Item = String> {
-        self.reports().filter_map(|(id, report)| {
+        self.working_reports().filter_map(|(id, report)| {
             let why = match (&report.failed_digest, report.checked?) {
                 (Some(why), _) => String::from_utf8_lossy(why),
                 (None, Checked::NoDigest | Checked::Matched) => return None,
@@ -79,39 +81,52 @@ impl Survey {
     }
 
     fn offers_digests(&self) -> bool {
-        self.found.values().all(|findings| findings.has_digest) && self.reports().count() > 0
+        self.found.values().all(|findings| findings.has_digest) && self.working_reports().count() > 0
     }
 
     /// The newest decree for which all working members have a digest, and their digests.
     fn digests(&self) -> Option<(Decree, BTreeMap<MemberId, u64>)> {
-        let of_all = |decree: Decree| {
-            let of = |(id, report): (MemberId, &ServiceReport)| {
-                Some((id, report.digests.iter().find(|(at, _)| *at == decree)?.1))
-            };
-            Some((decree, self.with_digest().map(of).collect::<Option<_>>()?))
-        };
-        self.with_digest().next()?.1.digests.iter().rev().find_map(|(decree, _)| of_all(*decree))
+        let (_, any_report) = self.reports_with_digest().next()?;
+        for (decree, _) in any_report.digests.iter().rev() {
+            if let Some(digests) = self.digests_after(*decree) {
+                return Some((*decree, digests));
+            }
+        }
+        None
+    }
+
+    /// The digest of each working member after `decree`. `None` if one of them lacks it.
+    fn digests_after(&self, decree: Decree) -> Option<BTreeMap<MemberId, u64>> {
+        let mut digests = BTreeMap::new();
+        for (id, report) in self.reports_with_digest() {
+            let (_, digest) = report.digests.iter().find(|(taken_after, _)| *taken_after == decree)?;
+            digests.insert(id, *digest);
+        }
+        Some(digests)
     }
 
     /// A line for each member that answers, but has stopped or has no sound state. Those that report a
-    /// difference themselves are listed by `findings`.
-    fn left_out(&self) -> impl Iterator<Item = String> {
-        let is_left_out = |(id, findings): &(&MemberId, &Findings)| {
-            let is_compared = findings.service.is_none() || self.reports().any(|(other, _)| other == **id);
-            findings.differences.is_empty() && (findings.has_stopped || !is_compared)
-        };
-        let members = self.found.iter().filter(is_left_out);
-        members.map(|(id, _)| {
-            format!("member {id} is not compared: its state is missing, or differs from that of the set")
-        })
+    /// difference themselves are listed by `reported_differences`.
+    fn left_out(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (id, findings) in &self.found {
+            let is_working = self.working_reports().any(|(other, _)| other == *id);
+            let lacks_sound_state = findings.service.is_some() && !is_working;
+            if findings.differences.is_empty() && (findings.has_stopped || lacks_sound_state) {
+                lines.push(format!(
+                    "member {id} is not compared: its state is missing, or differs from that of the set"
+                ));
+            }
+        }
+        lines
     }
 
     /// Whether each other working member has a newer digest than this one.
     fn has_oldest_digest(&self, member: MemberId) -> bool {
         let newest = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
         let of_others =
-            self.reports().filter(|(id, _)| *id != member).map(|(_, report)| newest(report)).min();
-        let own = self.reports().find(|(id, _)| *id == member).map(|(_, report)| newest(report));
+            self.working_reports().filter(|(id, _)| *id != member).map(|(_, report)| newest(report)).min();
+        let own = self.working_reports().find(|(id, _)| *id == member).map(|(_, report)| newest(report));
         own.zip(of_others).is_some_and(|(own, of_others)| own < of_others)
     }
 
@@ -152,7 +167,7 @@ impl Survey {
     }
 
     /// Whether members have given different answers, and none has found the first different answer yet.
-    fn lacks_position(&self) -> bool {
+    fn has_unlocated_difference(&self) -> bool {
         let reports = || self.found.values().filter_map(|findings| findings.service.as_ref());
         let differs = |one: &ServiceReport| {
             reports()
@@ -162,7 +177,7 @@ impl Survey {
     }
 
     /// What the members have found by themselves.
-    fn findings(&self) -> impl Iterator<Item = String> {
+    fn reported_differences(&self) -> impl Iterator<Item = String> {
         self.found.iter().flat_map(|(id, findings)| {
             findings.differences.lines().map(move |text| format!("member {id} says: {text}"))
         })
@@ -177,72 +192,83 @@ impl CheckArgs {
 
 /// Waits until all working members have a digest of the same decree. The digests are new if the primary
 /// accepts the command.
-fn with_digests(set: &mut Set) -> Result<Survey, String> {
+fn survey_with_new_digests(set: &mut Set) -> Result<Survey, String> {
     let primary = set.primary();
-    let leader = primary.as_ref().ok().map(|primary| primary.said.member);
+    let primary_id = primary.as_ref().ok().map(|primary| primary.description.member);
     // The decree that the new digests must be later than, or why none could be requested.
-    let demanded =
-        primary.and_then(|primary| set.command_primary(&Request::Check).map(|()| primary.said.passed));
-    if let Err(why) = &demanded {
-        set.progress(line(format_args!("no new digests are taken, so the newest ones are compared: {why}")));
+    let requested_after =
+        primary.and_then(|primary| set.command_primary(&Request::Check).map(|()| primary.description.passed));
+    if let Err(why) = &requested_after {
+        set.progress(escaped(format_args!(
+            "no new digests are taken, so the newest ones are compared: {why}"
+        )));
     }
     let begun = Instant::now();
     set.wait(set.timeout, |set| {
         let mut survey = Survey::take(set);
         // A primary leaves slow digests to the others, unless it is told to take one.
-        if let Some(leader) = leader.filter(|leader| demanded.is_err() && survey.has_oldest_digest(*leader)) {
-            if begun.elapsed() < DIGEST_PATIENCE {
+        if let Some(leader) = primary_id
+            && requested_after.is_err()
+            && survey.has_oldest_digest(leader)
+        {
+            if begun.elapsed() < PRIMARY_DIGEST_TIMEOUT {
                 return Ok(Step::Waits("the primary has not taken the newest digest".to_owned()));
             }
             survey.found.remove(&leader);
-            survey.silent.push(format!(
+            survey.not_compared.push(format!(
                 "member {leader} is not compared: as primary it leaves slow digests to the others. Run this command with the right to \
                  administer it"
             ));
         }
-        let has_all = |after: &Decree| survey.digests().is_some_and(|(decree, _)| decree > *after);
-        let expects_none = !survey.offers_digests() || survey.with_digest().next().is_none();
-        Ok(match demanded.as_ref().map_or(true, has_all) || expects_none {
-            true => Step::Done(survey),
-            false => Step::Waits("not every member has taken its digest yet".to_owned()),
-        })
+
+        let Ok(after) = &requested_after else { return Ok(Step::Done(survey)) };
+        let has_new_digests = survey.digests().is_some_and(|(decree, _)| decree > *after);
+        let expects_digests = survey.offers_digests() && survey.reports_with_digest().next().is_some();
+        if expects_digests && !has_new_digests {
+            return Ok(Step::Waits("not every member has taken its digest yet".to_owned()));
+        }
+        Ok(Step::Done(survey))
     })
 }
 
 pub(super) fn check(set: &mut Set) -> Result<Done, String> {
     let mut survey = Survey::take(set);
     if survey.offers_digests() {
-        survey = with_digests(set)?;
+        survey = survey_with_new_digests(set)?;
     }
     let mut differences = survey.differences();
     let begun = Instant::now();
     // Give the members time to locate a difference, or to confirm a state that is still unchecked.
-    while begun.elapsed() < NARROWING_TIMEOUT
-        && (survey.lacks_position() || (differences.is_empty() && survey.unchecked().next().is_some()))
-    {
+    while begun.elapsed() < NARROWING_TIMEOUT {
+        let awaits_confirmation = differences.is_empty() && survey.unchecked().next().is_some();
+        let is_worth_waiting = awaits_confirmation || survey.has_unlocated_difference();
+        if !is_worth_waiting {
+            break;
+        }
         std::thread::sleep(NARROWING_TIMEOUT / 12);
         survey = Survey::take(set);
         if differences.is_empty() {
             differences = survey.differences();
         }
     }
+
     let digests = if survey.offers_digests() { survey.digests() } else { None };
-    let lacks_digests = (survey.offers_digests() && digests.is_none())
-        .then(|| "the members have no digest of the same decree".to_owned());
-    let problems = differences
-        .into_iter()
-        .chain(survey.findings())
-        .chain(survey.left_out())
-        .chain(survey.unchecked())
-        .chain(survey.silent.clone())
-        .chain(lacks_digests);
-    let problems: Vec<String> = problems.map(line).collect();
+    let mut problems = differences;
+    problems.extend(survey.reported_differences());
+    problems.extend(survey.left_out());
+    problems.extend(survey.unchecked());
+    problems.extend(survey.not_compared.clone());
+    if survey.offers_digests() && digests.is_none() {
+        problems.push("the members have no digest of the same decree".to_owned());
+    }
+    let problems: Vec<String> = problems.into_iter().map(escaped).collect();
     if !problems.is_empty() {
         return Err(set.with_findings("the members are not shown to be the same", &problems));
     }
+
     let ids: BTreeSet<String> = survey.found.keys().map(ToString::to_string).collect();
     let decree = digests.map(|(decree, _)| decree.0);
-    let compared = match (decree, survey.reports().count() > 0) {
+    let compared = match (decree, survey.working_reports().count() > 0) {
         (Some(decree), _) => format!(
             "the same requests and answers since their starts, and the same state after decree {decree}"
         ),
@@ -252,7 +278,7 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
         }
         (None, false) => "the same requests since their starts".to_owned(),
     };
-    Ok(Done(
+    Ok(Done::new(
         format!("all {} members have {compared}", ids.len()),
         json!({ "members": ids, "digest_decree": decree }),
     ))

@@ -34,9 +34,9 @@ pub(super) fn with_reasons<'a>(
     what: impl std::fmt::Display,
     members: impl IntoIterator<Item = &'a Contact>,
 ) -> String {
-    let unready = members.into_iter().filter(|member| !member.said.unready.is_empty());
+    let unready = members.into_iter().filter(|member| !member.description.unready.is_empty());
     let reasons =
-        unready.map(|member| format!("member {} is not ready: {}", member.id(), member.said.unready));
+        unready.map(|member| format!("member {} is not ready: {}", member.id(), member.description.unready));
     std::iter::once(what.to_string()).chain(reasons).collect::<Vec<_>>().join("; ")
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Unanswered(pub(super) String);
 /// The status of the replica at `HOST:PORT`, if it answers and takes no commands.
 pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
     let (_, answer) = ask::find(address, QUERY_TIMEOUT).ok()?;
-    (!ask::describes(&answer)).then_some(answer.0)
+    if ask::describes(&answer) { None } else { Some(answer.status) }
 }
 
 /// Whether a path that a replica has named is safe to open. Without TLS anybody may have sent the path, and
@@ -62,7 +62,7 @@ fn is_on_this_machine(path: &Path) -> bool {
 type Answered = (Answer, Box<dyn Read>);
 
 #[derive(Clone, Debug)]
-pub(super) enum Place {
+pub(super) enum Endpoint {
     Port(SocketAddrV4),
     Socket(PathBuf),
 }
@@ -70,27 +70,31 @@ pub(super) enum Place {
 /// A replica that has answered.
 #[derive(Clone, Debug)]
 pub(super) struct Contact {
-    place: Place,
+    endpoint: Endpoint,
     /// Its description of itself, as of that answer.
-    pub(super) said: Description,
+    pub(super) description: Description,
     /// The identity of its set, if it has announced one. Only [`Contact::at`] asks for that.
     pub(super) set: Option<SetId>,
     /// The ballot under which a majority follows it. Only [`Contact::confirmed`] asks for that.
     pub(super) ballot: Option<Ballot>,
 }
 
-impl Place {
+impl Endpoint {
     fn with<T>(&self, call: impl FnOnce(Way<'_>) -> T) -> T {
         match self {
-            Place::Port(port) => call(Way::Port(*port, &Tls::process())),
-            Place::Socket(path) => call(Way::Socket(path)),
+            Endpoint::Port(port) => call(Way::Port(*port, &Tls::process())),
+            Endpoint::Socket(path) => call(Way::Socket(path)),
         }
+    }
+
+    fn ask(&self, request: &Request, limit: Duration) -> io::Result<Answered> {
+        self.with(|way| admin::ask(way, request, limit))
     }
 
     fn contact(self) -> Result<Contact, String> {
         Ok(Contact {
-            said: self.with(|way| ask::describe(way, QUERY_TIMEOUT))?,
-            place: self,
+            description: self.with(|way| ask::describe(way, QUERY_TIMEOUT))?,
+            endpoint: self,
             set: None,
             ballot: None,
         })
@@ -101,12 +105,15 @@ impl Contact {
     /// The replica that an operator has named.
     pub(super) fn open(name: &str) -> Result<Contact, String> {
         let path = Path::new(name);
-        if !path.exists() && (!name.contains(['/', '\\']) || address(name).is_ok()) {
+        let looks_like_address = || !name.contains(['/', '\\']) || address(name).is_ok();
+        if !path.exists() && looks_like_address() {
             return Contact::at(name.trim());
         }
         let socket = if path.is_dir() { path.join("admin.sock") } else { path.to_owned() };
         let hint = "its replica must run with the setting admin, and under this user";
-        Place::Socket(socket.clone()).contact().map_err(|why| format!("{}: {why}; {hint}", socket.display()))
+        Endpoint::Socket(socket.clone())
+            .contact()
+            .map_err(|why| format!("{}: {why}; {hint}", socket.display()))
     }
 
     /// The replica at `HOST:PORT`.
@@ -118,13 +125,13 @@ impl Contact {
         if !ask::describes(&answer) {
             return Err(format!("{address} {RUNS_LEGACY}, which takes no commands"));
         }
-        let set = answer.1.and_then(|announcement| announcement.claim.settled);
-        Ok(Contact { set, ..Place::Port(port).contact()? })
+        let set = answer.settled_set();
+        Ok(Contact { set, ..Endpoint::Port(port).contact()? })
     }
 
     /// Asks the replica to describe itself again.
-    pub(super) fn again(&self) -> Result<Contact, String> {
-        self.place.clone().contact()
+    pub(super) fn refreshed(&self) -> Result<Contact, String> {
+        self.endpoint.clone().contact()
     }
 
     /// Has a replica that claims to lead ask a majority, because a primary that is cut off keeps its role for
@@ -133,66 +140,78 @@ impl Contact {
         let id = self.id();
         let limit = limit.max(MIN_CONFIRMATION_TIMEOUT);
         let request = Request::Leadership(u32::try_from(limit.as_millis()).unwrap_or(u32::MAX));
-        let asked = self.place.with(|way| admin::ask(way, &request, limit + QUERY_TIMEOUT));
-        let answer = asked.map_err(|error| format!("the primary is member {id}: {error}"))?.0;
-        let is_earlier = matches!(answer, Answer::Description(_));
-        let now = match answer {
+        let asked = self.endpoint.ask(&request, limit + QUERY_TIMEOUT);
+        let (answer, _) = asked.map_err(|error| format!("the primary is member {id}: {error}"))?;
+        let is_before_1_3 = matches!(answer, Answer::Description(_));
+        let current = match answer {
             Answer::Leadership(found) => {
-                Contact { said: found.description, ballot: found.ballot, ..self.clone() }
+                Contact { description: found.description, ballot: found.ballot, ..self.clone() }
             }
-            Answer::Description(said) => Contact { said: *said, ballot: None, ..self.clone() },
+            Answer::Description(description) => {
+                Contact { description: *description, ballot: None, ..self.clone() }
+            }
             Answer::Failed(why) => return Err(format!("member {id}: {why}")),
             _ => return Err(format!("member {id} gives an answer of another kind")),
         };
-        if now.id() != id || !now.leads() {
-            Err(with_reasons(format_args!("member {id} no longer leads"), [&now]))
-        } else if now.ballot.is_some() || is_earlier {
-            Ok(now)
+        if current.id() != id || !current.leads() {
+            Err(with_reasons(format_args!("member {id} no longer leads"), [&current]))
+        } else if current.ballot.is_some() || is_before_1_3 {
+            Ok(current)
         } else {
-            Err(with_reasons(format_args!("member {id} {UNCONFIRMED}"), [&now]))
+            Err(with_reasons(format_args!("member {id} {UNCONFIRMED}"), [&current]))
         }
     }
 
     pub(super) const fn id(&self) -> MemberId {
-        self.said.member
+        self.description.member
     }
 
     pub(super) fn leads(&self) -> bool {
-        self.said.primary == self.said.member
+        self.description.primary == self.description.member
     }
 
     /// The port or socket through which the replica takes commands from this machine.
-    fn entrance(&self) -> Result<Place, String> {
+    fn command_endpoint(&self) -> Result<Endpoint, String> {
         let id = self.id();
-        let admin = &self.said.admin;
+        let admin = &self.description.admin;
         // `admin` is empty, "tls", or the path of the replica's local socket.
         if admin.is_empty() {
             return Err(format!("administration is off at member {id}: start it with the setting admin"));
         }
-        if admin == "tls" || matches!(self.place, Place::Socket(_)) {
-            return Ok(self.place.clone());
+        if admin == "tls" || matches!(self.endpoint, Endpoint::Socket(_)) {
+            return Ok(self.endpoint.clone());
         }
         // A replica of another member or set may listen at the same path on this machine.
-        let is_same = |local: &Contact| (local.id(), &local.said.members) == (id, &self.said.members);
-        let socket = is_on_this_machine(Path::new(admin)).then(|| Place::Socket(admin.into()));
-        socket.and_then(|socket| socket.contact().ok()).filter(is_same).map(|local| local.place).ok_or_else(|| {
-            format!("member {id} takes commands only through its socket {admin}: run this on its machine, as its user")
-        })
+        let is_this_replica =
+            |local: &Contact| local.id() == id && local.description.members == self.description.members;
+        if is_on_this_machine(Path::new(admin))
+            && let Ok(local) = Endpoint::Socket(admin.into()).contact()
+            && is_this_replica(&local)
+        {
+            return Ok(local.endpoint);
+        }
+        Err(format!(
+            "member {id} takes commands only through its socket {admin}: run this on its machine, as its user"
+        ))
     }
 
     pub(super) fn takes_commands(&self) -> Result<(), String> {
-        self.entrance().map(drop)
+        self.command_endpoint().map(drop)
     }
 
-    /// Like `entrance`. If the replica takes no commands from here, it still gets the request, so that its
-    /// log shows the attempt.
-    pub(super) fn entrance_for(&self, request: &Request) -> Result<Place, String> {
-        self.entrance().inspect_err(|_| drop(self.place.with(|way| admin::ask(way, request, QUERY_TIMEOUT))))
+    /// Like `command_endpoint`. If the replica takes no commands from here, it still gets the request, so
+    /// that its log shows the attempt.
+    pub(super) fn command_endpoint_for(&self, request: &Request) -> Result<Endpoint, String> {
+        let endpoint = self.command_endpoint();
+        if endpoint.is_err() {
+            let _ = self.endpoint.ask(request, QUERY_TIMEOUT);
+        }
+        endpoint
     }
 
     /// What the replica has executed, and the differences between members that it knows of.
     pub(super) fn findings(&self) -> Result<Findings, String> {
-        match self.place.with(|way| admin::ask(way, &Request::Findings, QUERY_TIMEOUT)) {
+        match self.endpoint.ask(&Request::Findings, QUERY_TIMEOUT) {
             Ok((Answer::Findings(findings), _)) => Ok(*findings),
             Ok((Answer::Failed(why), _)) => Err(why),
             Ok(_) => Err("its answer is of another kind".to_owned()),
@@ -217,12 +236,14 @@ impl Contact {
             Request::Copy { pause_ms, .. } if is_unchecked => Request::UncheckedBackup(pause_ms),
             request => request,
         };
-        self.entrance().map_err(io::Error::other)?.with(|way| admin::open_copy(way, &request, timeouts))
+        self.command_endpoint()
+            .map_err(io::Error::other)?
+            .with(|way| admin::open_copy(way, &request, timeouts))
     }
 
     /// How many bytes of checkpoints the member has written. Releases before 1.3.0 do not answer.
     pub(super) fn written_bytes(&self) -> Option<u64> {
-        match self.place.with(|way| admin::ask(way, &Request::WrittenBytes, QUERY_TIMEOUT)) {
+        match self.endpoint.ask(&Request::WrittenBytes, QUERY_TIMEOUT) {
             Ok((Answer::WrittenBytes(count), _)) => Some(count),
             _ => None,
         }
@@ -230,7 +251,7 @@ impl Contact {
 
     /// The last decree that the member has applied. Releases before 1.3.0 do not tell it.
     pub(super) fn applied(&self) -> Option<Decree> {
-        match self.place.with(|way| admin::ask(way, &Request::Leadership(0), QUERY_TIMEOUT)) {
+        match self.endpoint.ask(&Request::Leadership(0), QUERY_TIMEOUT) {
             Ok((Answer::Leadership(found), _)) => Some(found.applied),
             _ => None,
         }
@@ -239,7 +260,7 @@ impl Contact {
     /// The present and the wanted members of the set. `None` if the replica does not answer, as a release
     /// without wishes does not.
     pub(super) fn wanted(&self) -> Option<Wanted> {
-        match self.place.with(|way| admin::ask(way, &Request::Wanted, QUERY_TIMEOUT)) {
+        match self.endpoint.ask(&Request::Wanted, QUERY_TIMEOUT) {
             Ok((Answer::Wanted(wanted), _)) => Some(*wanted),
             _ => None,
         }
@@ -247,7 +268,7 @@ impl Contact {
 
     pub(super) fn ask(&self, request: &Request, limit: Duration) -> Result<Answered, Unanswered> {
         let limit = limit.clamp(MIN_COMMAND_TIMEOUT, COMMAND_TIMEOUT);
-        let asked = self.entrance().map_err(Unanswered)?.with(|way| admin::ask(way, request, limit));
+        let asked = self.command_endpoint().map_err(Unanswered)?.ask(request, limit);
         asked.map_err(|error| {
             Unanswered(format!("member {} has not answered, so the result is not known: {error}", self.id()))
         })
@@ -263,7 +284,7 @@ impl Contact {
         request: &Request,
         limit: Duration,
     ) -> Result<Option<Answered>, String> {
-        self.entrance_for(request)?;
+        self.command_endpoint_for(request)?;
         match self.ask(request, limit).map_err(|Unanswered(why)| why)? {
             (Answer::Failed(why), _) => Err(why),
             (Answer::NotPrimary, _) => Ok(None),

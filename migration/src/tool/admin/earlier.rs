@@ -22,14 +22,14 @@ use rsl_core::wire::admin::{Description, Edit};
 use super::contact::{Contact, RUNS_LEGACY, UNCONFIRMED, legacy_status};
 use super::savers::READY_TIMEOUT;
 use super::set::{Primary, Set, Step};
-use crate::tool::ask::{find, for_all, learn_address};
+use crate::tool::ask::{Answer, find, for_all, learn_address};
 
 /// The roles in a status response [WIRE-96].
 const PRIMARY: u32 = 1;
 const SECONDARY: u32 = 2;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-const FORCE: &str = "--force makes the change all the same";
+const FORCE_HINT: &str = "--force makes the change all the same";
 
 impl Set {
     /// The status of member `id` if it is a legacy replica. `None` if it is silent, or runs a release that
@@ -59,7 +59,7 @@ impl Set {
         &self,
         members: impl Iterator<Item = &'a Contact>,
     ) -> Option<(MemberId, Decree)> {
-        let followed: BTreeSet<MemberId> = members.map(|member| member.said.primary).collect();
+        let followed: BTreeSet<MemberId> = members.map(|member| member.description.primary).collect();
         let statuses = followed.into_iter().filter_map(|id| self.legacy_status(id));
         let newest =
             statuses.filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
@@ -86,7 +86,7 @@ impl Primary {
     /// A decree up to which the log contains every acknowledged request.
     fn acknowledged(&self) -> Decree {
         match self {
-            Primary::Ours(contact) => contact.said.passed,
+            Primary::Ours(contact) => contact.description.passed,
             // A legacy status gives only the accepted decree, which is at least the committed one. The
             // secondaries learn of its commit with the next heartbeat, so a wait for it ends.
             Primary::Legacy(_, accepted) => *accepted,
@@ -96,11 +96,11 @@ impl Primary {
 
 /// Checks that member `id` is ready by asking that member, because a legacy primary does not report who
 /// follows it.
-pub(super) fn works_by_its_own_word(set: &Set, id: MemberId) -> Step<()> {
+pub(super) fn check_ready_at_member(set: &Set, id: MemberId) -> Step<()> {
     let works = || set.legacy_status(id).is_some_and(|status| matches!(status.state, PRIMARY | SECONDARY));
     match set.contact(id) {
-        Ok(member) if member.said.unready.is_empty() => Step::Done(()),
-        Ok(member) => Step::Waits(format!("member {id} is not ready: {}", member.said.unready)),
+        Ok(member) if member.description.unready.is_empty() => Step::Done(()),
+        Ok(member) => Step::Waits(format!("member {id} is not ready: {}", member.description.unready)),
         Err(_) if works() => Step::Done(()),
         Err(why) => Step::Waits(format!("member {id} catches up or is down: {why}")),
     }
@@ -111,7 +111,7 @@ pub(super) fn check_claim(set: &mut Set, id: MemberId) -> Step<()> {
     let all = set.survey();
     let legacy = set.legacy_statuses(&all);
     let primary_of = |member: MemberId| match all.get(&member)? {
-        Ok(contact) => Some(contact.said.primary),
+        Ok(contact) => Some(contact.description.primary),
         // A legacy member names no primary, but the ballot of its newest log entry does.
         Err(_) => legacy
             .iter()
@@ -147,7 +147,7 @@ pub(super) fn save_acknowledged(
     save: impl FnOnce(&mut Set, Decree) -> Result<Contact, String>,
 ) -> Result<Contact, String> {
     let all = set.survey();
-    let known = last_acknowledged(primary, all.values().flatten().map(|member| &member.said));
+    let known = last_acknowledged(primary, all.values().flatten().map(|member| &member.description));
     // Legacy members may have elected a successor of `primary`. They report only the decree that they have
     // accepted.
     let decree = set
@@ -168,8 +168,8 @@ pub(super) fn save_acknowledged(
 /// nor is ready does not count, because it may have another history.
 fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a Description>) -> Decree {
     members
-        .filter(|said| said.primary == said.member || said.unready.is_empty())
-        .map(|said| said.passed)
+        .filter(|description| description.primary == description.member || description.unready.is_empty())
+        .map(|description| description.passed)
         .fold(primary.acknowledged(), Ord::max)
 }
 
@@ -177,7 +177,7 @@ fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a De
 /// own answer is enough.
 fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: MemberId) -> bool {
     let member = all.get(&id).and_then(|contact| contact.as_ref().ok());
-    match all.get(&member.map_or(id, |member| member.said.primary)) {
+    match all.get(&member.map_or(id, |member| member.description.primary)) {
         Some(Ok(_)) => true,
         Some(Err(why)) => why.contains(RUNS_LEGACY),
         None => false,
@@ -190,7 +190,7 @@ fn await_commit(set: &mut Set, primary: &Contact) -> Result<(), String> {
     let id = primary.id();
     set.wait(READY_TIMEOUT, |set| {
         let now = set.contact(id)?;
-        if now.leads() && now.said.passed > primary.said.passed {
+        if now.leads() && now.description.passed > primary.description.passed {
             return Ok(Step::Done(()));
         }
         Ok(Step::Waits(format!(
@@ -206,30 +206,47 @@ pub(super) fn check_moves(set: &Set, edit: &Edit, asked: MemberId) -> Result<(),
         Edit::Set(nodes) => nodes,
         _ => &[],
     };
-    let mut moved = nodes
-        .iter()
-        .filter_map(|new| Some((set.members.get(new.id).filter(|old| !is_same_place(old, new))?, new)));
-    moved.try_for_each(|(old, new)| check_move(old, new, set.node(asked)?))
+    for new in nodes {
+        if let Some(old) = set.members.get(new.id)
+            && !is_same_place(old, new)
+        {
+            check_move(old, new, set.node(asked)?)?;
+        }
+    }
+    Ok(())
+}
+
+/// One process may answer at two addresses, as when a name replaces an IP address. A legacy replica does not
+/// identify its process.
+fn is_same_process(one: &Answer, other: &Answer) -> bool {
+    match (one.announcement, other.announcement) {
+        (Some(one), Some(other)) => one.incarnation == other.incarnation,
+        _ => false,
+    }
 }
 
 /// Refuses unless the member runs at its new address, and only there.
 fn check_move(old: &Node, new: &Node, asked: &Node) -> Result<(), String> {
     let id = new.id;
-    let (_, (status, announcement)) = find(&learn_address(new), PROBE_TIMEOUT).map_err(|why| {
-        format!("member {id} does not answer at its new address: {why}; start it there first ({FORCE})")
+    let (_, at_new) = find(&learn_address(new), PROBE_TIMEOUT).map_err(|why| {
+        format!("member {id} does not answer at its new address: {why}; start it there first ({FORCE_HINT})")
     })?;
+    let Answer { status, announcement } = &at_new;
     if status.header.member != id {
         return Err(format!("member {} answers at the new address of member {id}", status.header.member));
     }
-    let ours = find(&learn_address(asked), PROBE_TIMEOUT).ok().and_then(|(_, (_, own))| own?.claim.settled);
-    let theirs = announcement.and_then(|own| own.claim.settled);
-    if let Some((theirs, ours)) = theirs.zip(ours).filter(|(theirs, ours)| theirs != ours) {
+
+    let our_set =
+        find(&learn_address(asked), PROBE_TIMEOUT).ok().and_then(|(_, answer)| answer.settled_set());
+    if let (Some(theirs), Some(ours)) = (at_new.settled_set(), our_set)
+        && theirs != ours
+    {
         return Err(format!(
             "the member {id} at the new address belongs to another set: its set is {theirs}, and this one is {ours}"
         ));
     }
     if let Some(port) = announcement.map(|own| own.rsl_port).filter(|port| *port != new.rsl_port) {
-        return Err(format!("member {id} takes packets on port {port}: correct its address ({FORCE})"));
+        return Err(format!("member {id} takes packets on port {port}: correct its address ({FORCE_HINT})"));
     }
     if status.header.configuration == 0 {
         return Err(format!(
@@ -237,16 +254,14 @@ fn check_move(old: &Node, new: &Node, asked: &Node) -> Result<(), String> {
              member with `rsl member remove` and `rsl member add`"
         ));
     }
-    // One process may answer at both addresses, as when a name replaces an IP address. A legacy replica does
-    // not identify its process.
-    let process = announcement.map(|own| own.incarnation);
-    let at_old =
-        find(&learn_address(old), PROBE_TIMEOUT).ok().filter(|(_, (status, _))| status.header.member == id);
-    if at_old.is_some_and(|(_, (_, other))| process.is_none() || other.map(|own| own.incarnation) != process)
+
+    if let Ok((_, at_old)) = find(&learn_address(old), PROBE_TIMEOUT)
+        && at_old.status.header.member == id
+        && !is_same_process(&at_old, &at_new)
     {
         return Err(format!(
             "member {id} still runs at its old address. A copy of its directory lacks what it has acknowledged since: stop both \
-             replicas, move the directory again, and start only the new one ({FORCE})"
+             replicas, move the directory again, and start only the new one ({FORCE_HINT})"
         ));
     }
     Ok(())
@@ -281,14 +296,14 @@ mod tests {
             (secondary, "", 4, 5),
             (secondary, "it differs", 9, 5),
         ] {
-            let said = Description {
+            let description = Description {
                 member,
                 primary: successor,
                 passed: Decree(passed),
                 unready: unready.to_owned(),
                 ..Description::default()
             };
-            assert_eq!(last_acknowledged(&primary, std::iter::once(&said)), Decree(expected));
+            assert_eq!(last_acknowledged(&primary, std::iter::once(&description)), Decree(expected));
         }
     }
 }

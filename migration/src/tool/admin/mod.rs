@@ -9,6 +9,7 @@ mod check;
 mod contact;
 mod earlier;
 mod member;
+mod member_list;
 mod repair;
 mod restore;
 mod savers;
@@ -55,12 +56,25 @@ struct Common {
 }
 
 /// What a command has done, as text and as the fields of a JSON object.
-struct Done(String, Value);
+struct Done {
+    text: String,
+    fields: Value,
+}
+
+impl Done {
+    const fn new(text: String, fields: Value) -> Done {
+        Done { text, fields }
+    }
+}
 
 impl Common {
     fn run(&self, name: &str, command: impl FnOnce(&mut Set) -> Result<Done, String>) -> ExitCode {
-        let open = || Set::open(&self.member, self.timeout, !self.json);
-        finish(name, self.json, self.tls.apply_with_environment().and_then(|()| command(&mut open()?)))
+        let result = self.tls.apply_with_environment().and_then(|()| {
+            let shows_progress = !self.json;
+            let mut set = Set::open(&self.member, self.timeout, shows_progress)?;
+            command(&mut set)
+        });
+        finish(name, self.json, result)
     }
 }
 
@@ -68,17 +82,18 @@ impl Common {
 fn finish(name: &str, as_json: bool, result: Result<Done, String>) -> ExitCode {
     let code = if result.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     match result {
-        Ok(Done(_, mut fields)) if as_json => {
+        Ok(Done { mut fields, .. }) if as_json => {
             fields["ok"] = true.into();
             output::print_line(fields);
         }
-        Ok(Done(text, _)) => output::print(format_args!("{text}\n")),
+        Ok(Done { text, .. }) => output::print(format_args!("{text}\n")),
         Err(why) if as_json => output::print_line(json!({ "ok": false, "error": why })),
         Err(why) => output::print_error(format_args!("rsl {name}: {why}")),
     }
     code
 }
 
-fn line(text: impl std::fmt::Display) -> String {
+/// Escapes control characters, because ids and reasons come from the replicas.
+fn escaped(text: impl std::fmt::Display) -> String {
     Escaped(text).to_string()
 }

@@ -10,7 +10,10 @@ use serde_json::json;
 
 use super::contact::with_reasons;
 use super::set::{Set, Step};
-use super::{Common, Done, line, member_id};
+use super::{Common, Done, escaped, member_id};
+
+/// How long a member may be silent while it restarts for its repair.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Name the member whose state is right, and give that state to all members that have another.
 ///
@@ -29,14 +32,14 @@ pub(crate) struct ChooseStateArgs {
 
 /// The newest decree at which a member has matched a digest in the log, unless its state is wrong or still
 /// under repair.
-fn matched(findings: &Findings) -> Option<Decree> {
+fn last_matched_decree(findings: &Findings) -> Option<Decree> {
     if findings.is_under_repair || findings.has_stopped {
         return None;
     }
     findings.service.as_ref()?.reproduced
 }
 
-fn version(findings: &Findings) -> u32 {
+fn service_version(findings: &Findings) -> u32 {
     findings.service.as_ref().map_or(0, |report| report.version)
 }
 
@@ -46,20 +49,22 @@ impl ChooseStateArgs {
     }
 
     fn choose(&self, set: &mut Set) -> Result<Done, String> {
-        let id = set.meant(self.id);
-        let chosen = set.contact(id).map_err(|why| line(format_args!("member {id}: {why}")))?;
+        let id = set.resolve_id(self.id);
+        let chosen = set.contact(id).map_err(|why| escaped(format_args!("member {id}: {why}")))?;
         if chosen.is_before_1_2() {
-            return Err(line(format_args!(
+            return Err(escaped(format_args!(
                 "member {id} runs release 1.1.0 or an earlier one: use `rsl take-state` with `--from {id}` for each member that differs"
             )));
         }
-        let own = chosen.findings()?;
-        let mut answered = BTreeMap::new();
+        let chosen_findings = chosen.findings()?;
+        let mut last_answered = BTreeMap::new();
         for (other, contact) in set.survey() {
             let Ok(findings) = contact.and_then(|contact| contact.findings()) else { continue };
-            answered.insert(other, Instant::now());
-            if binds(&own, &findings) == Some(false) && version(&findings) >= version(&own) {
-                return Err(line(format_args!(
+            last_answered.insert(other, Instant::now());
+            if has_comparable_digest(&chosen_findings, &findings) == Some(false)
+                && service_version(&findings) >= service_version(&chosen_findings)
+            {
+                return Err(escaped(format_args!(
                     "member {other} computes its digest in another way, so it cannot be compared with member {id}: give both the same build, \
                      or use `rsl take-state` with `--from {id}`"
                 )));
@@ -67,40 +72,41 @@ impl ChooseStateArgs {
         }
         // Only digests of decrees after the order reflect the choice. The decree from before the order is a
         // fallback, in case the member does not answer afterwards.
-        let after = chosen.again()?.said.accepted;
+        let ordered_at = chosen.refreshed()?.description.accepted;
         chosen.command(&Request::ChooseState)?;
-        let after = chosen.again().map_or(after, |chosen| chosen.said.accepted);
-        let mut choice = Choice { id, own, after, answered };
-        let left = set.wait(set.timeout, |set| {
+        let ordered_at = chosen.refreshed().map_or(ordered_at, |chosen| chosen.description.accepted);
+        let mut choice = Choice { id, chosen_findings, ordered_at, last_answered };
+        let left_out = set.wait(set.timeout, |set| {
             // Repeat the order, which expires after a few seconds so that it cannot outlive this command.
             match set.contact(id).and_then(|chosen| chosen.command(&Request::ChooseState)) {
-                Ok(_) => Ok(choice.remaining(set)),
-                Err(why) if choice.may_restart(id) => {
-                    Ok(Step::Waits(line(format_args!("member {id}: {why}"))))
+                Ok(_) => Ok(choice.poll(set)),
+                Err(why) if choice.may_be_restarting(id) => {
+                    Ok(Step::Waits(escaped(format_args!("member {id}: {why}"))))
                 }
-                Err(why) => Err(line(format_args!("member {id}: {why}"))),
+                Err(why) => Err(escaped(format_args!("member {id}: {why}"))),
             }
         })?;
-        for note in &left {
+        for note in &left_out {
             set.progress(note);
         }
-        let which = if left.is_empty() { "all members have" } else { "the set has" };
-        Ok(Done(
-            line(format_args!("{which} the state of member {id}")),
-            json!({ "member": id.to_string(), "left": left }),
+        let which = if left_out.is_empty() { "all members have" } else { "the set has" };
+        Ok(Done::new(
+            escaped(format_args!("{which} the state of member {id}")),
+            json!({ "member": id.to_string(), "left": left_out }),
         ))
     }
 }
 
 /// Whether the other member computes its digest (hash of the state) like the chosen one, and must therefore
 /// match it. `None` if one of them runs a release that does not say so.
-fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
+fn has_comparable_digest(chosen: &Findings, other: &Findings) -> Option<bool> {
     let own = chosen.service.as_ref()?.state.as_ref()?;
     let theirs = other.service.as_ref()?.state.as_ref()?;
     Some(
         // Each build compares the digests of the service versions from `digest_since` to its own.
         own.digest_scheme == theirs.digest_scheme
-            && (theirs.digest_since..=version(other)).contains(&own.digest_since.max(own.set_version)),
+            && (theirs.digest_since..=service_version(other))
+                .contains(&own.digest_since.max(own.set_version)),
     )
 }
 
@@ -108,55 +114,64 @@ fn binds(chosen: &Findings, other: &Findings) -> Option<bool> {
 struct Choice {
     id: MemberId,
     /// The findings of the chosen member before the choice.
-    own: Findings,
+    chosen_findings: Findings,
     /// A digest after this decree is that of the chosen member.
-    after: Decree,
+    ordered_at: Decree,
     /// When each member has last answered.
-    answered: BTreeMap<MemberId, Instant>,
+    last_answered: BTreeMap<MemberId, Instant>,
 }
 
 impl Choice {
     /// Whether a silent member has answered so recently that it may just be restarting for its repair.
-    fn may_restart(&self, id: MemberId) -> bool {
-        self.answered.get(&id).is_some_and(|at| at.elapsed() < Duration::from_secs(15))
+    fn may_be_restarting(&self, id: MemberId) -> bool {
+        self.last_answered.get(&id).is_some_and(|time| time.elapsed() < RESTART_TIMEOUT)
     }
 
-    /// Waits until the members have matched a digest of the chosen state. The result has one line for each
-    /// member that cannot, because it is down or too old.
-    fn remaining(&mut self, set: &mut Set) -> Step<Vec<String>> {
-        let mut left = Vec::new();
-        let mut waits = None;
+    /// Whether a member runs an older build that cannot take the chosen state.
+    fn is_too_old(&self, findings: &Findings) -> bool {
+        let is_older = service_version(findings) < service_version(&self.chosen_findings);
+        is_older
+            && (findings.has_stopped || has_comparable_digest(&self.chosen_findings, findings) == Some(false))
+    }
+
+    /// Checks whether the members have matched a digest of the chosen state. The result has one line for
+    /// each member that cannot, because it is down or too old.
+    fn poll(&mut self, set: &mut Set) -> Step<Vec<String>> {
+        let mut left_out = Vec::new();
+        let mut waits_for = None;
         for (id, contact) in set.survey() {
             let found = contact.and_then(|contact| Ok((contact.findings()?, contact)));
-            self.answered.extend(found.is_ok().then(|| (id, Instant::now())));
-            let is_older = |findings| version(findings) < version(&self.own);
+            if found.is_ok() {
+                self.last_answered.insert(id, Instant::now());
+            }
+
             match &found {
-                Ok((findings, contact)) if contact.is_before_1_2() => left.push(line(format_args!(
+                Ok((findings, contact)) if contact.is_before_1_2() => left_out.push(escaped(format_args!(
                     "member {id} runs an earlier release, and needs `rsl take-state` if it differs{}",
                     if findings.has_stopped { ", as it does" } else { "" }
                 ))),
-                Ok((findings, _))
-                    if is_older(findings)
-                        && (findings.has_stopped || binds(&self.own, findings) == Some(false)) =>
-                {
-                    left.push(line(format_args!(
+                Ok((findings, _)) if self.is_too_old(findings) => {
+                    left_out.push(escaped(format_args!(
                         "member {id} runs an older build, which cannot take that state: upgrade it, and repeat the command if it still differs"
                     )));
                 }
-                Ok((findings, _)) if matched(findings) > Some(self.after) => {}
-                Ok((_, contact)) if contact.said.unready.is_empty() => {
-                    waits = Some(line(format_args!("member {id} has yet to confirm and save the state")));
+                Ok((findings, _)) if last_matched_decree(findings) > Some(self.ordered_at) => {}
+                Ok((_, contact)) if contact.description.unready.is_empty() => {
+                    waits_for =
+                        Some(escaped(format_args!("member {id} has yet to confirm and save the state")));
                 }
-                Ok((_, contact)) => waits = Some(line(format_args!("member {id}: {}", contact.said.unready))),
-                Err(why) if id == self.id || self.may_restart(id) => {
-                    waits = Some(line(format_args!("member {id}: {why}")))
+                Ok((_, contact)) => {
+                    waits_for = Some(escaped(format_args!("member {id}: {}", contact.description.unready)))
                 }
-                Err(why) => left.push(line(format_args!(
+                Err(why) if id == self.id || self.may_be_restarting(id) => {
+                    waits_for = Some(escaped(format_args!("member {id}: {why}")))
+                }
+                Err(why) => left_out.push(escaped(format_args!(
                     "member {id} is not compared, and stops serving if it differs: {why}"
                 ))),
             }
         }
-        waits.map_or(Step::Done(left), Step::Waits)
+        waits_for.map_or(Step::Done(left_out), Step::Waits)
     }
 }
 
@@ -199,18 +214,21 @@ impl TakeStateArgs {
         }
         set.contact(id)?.command(&Request::TakeState(from))?;
         set.wait(set.timeout, |set| {
-            Ok(match set.contact(id).and_then(|member| Ok((member.findings()?, member.said.unready))) {
-                Ok((findings, _)) if !findings.is_under_repair && !findings.has_stopped => Step::Done(()),
-                Ok((_, unready)) if unready.is_empty() => {
-                    Step::Waits(format!("member {id} saves its new state"))
-                }
-                Ok((_, why)) | Err(why) => Step::Waits(line(format_args!("member {id}: {why}"))),
-            })
+            Ok(
+                match set.contact(id).and_then(|member| Ok((member.findings()?, member.description.unready)))
+                {
+                    Ok((findings, _)) if !findings.is_under_repair && !findings.has_stopped => Step::Done(()),
+                    Ok((_, unready)) if unready.is_empty() => {
+                        Step::Waits(format!("member {id} saves its new state"))
+                    }
+                    Ok((_, why)) | Err(why) => Step::Waits(escaped(format_args!("member {id}: {why}"))),
+                },
+            )
         })?;
-        let text = line(format_args!(
+        let text = escaped(format_args!(
             "member {id} has the state of member {from}; `rsl check` compares all members"
         ));
-        Ok(Done(text, json!({ "member": id.to_string(), "from": from.to_string() })))
+        Ok(Done::new(text, json!({ "member": id.to_string(), "from": from.to_string() })))
     }
 }
 
@@ -233,22 +251,24 @@ impl ResetTimeArgs {
             let before = set.primary()?;
             set.command_primary(&Request::ResetTime)?;
             // A primary commits its requests in order, so first wait for all that it has accepted by now.
-            let asked = before.again()?;
-            set.wait(set.timeout, |set| match before.again()? {
-                now if !now.leads() => Err(PRIMARY_CHANGED.to_owned()),
-                // Under load the reset may be in a still later entry, so check the time too.
-                now if now.said.passed >= asked.said.accepted.max(before.said.passed.next())
-                    && !now.findings()?.is_time_ahead =>
-                {
-                    match set.confirm(&now) {
-                        Ok(now) if now.ballot == before.ballot => Ok(Step::Done(())),
-                        Ok(_) => Err(PRIMARY_CHANGED.to_owned()),
-                        Err(why) => Ok(Step::Waits(why)),
-                    }
+            let asked = before.refreshed()?;
+            let awaited_decree = asked.description.accepted.max(before.description.passed.next());
+            set.wait(set.timeout, |set| {
+                let primary = before.refreshed()?;
+                if !primary.leads() {
+                    return Err(PRIMARY_CHANGED.to_owned());
                 }
-                now => Ok(Step::Waits(with_reasons("the new time is not committed yet", [&now]))),
+                // Under load the reset may be in a still later entry, so check the time too.
+                if primary.description.passed < awaited_decree || primary.findings()?.is_time_ahead {
+                    return Ok(Step::Waits(with_reasons("the new time is not committed yet", [&primary])));
+                }
+                match set.confirm(&primary) {
+                    Ok(confirmed) if confirmed.ballot == before.ballot => Ok(Step::Done(())),
+                    Ok(_) => Err(PRIMARY_CHANGED.to_owned()),
+                    Err(why) => Ok(Step::Waits(why)),
+                }
             })?;
-            Ok(Done("the time of the set is that of a majority of its clocks".to_owned(), json!({})))
+            Ok(Done::new("the time of the set is that of a majority of its clocks".to_owned(), json!({})))
         })
     }
 }

@@ -9,7 +9,7 @@ use rsl_core::storage::{CheckpointReader, ToolDisk};
 use rsl_core::types::{MemberId, MemberSet, Node, SetId};
 use serde_json::json;
 
-use super::{Done, finish, line, member_id};
+use super::{Done, escaped, finish, member_id};
 use crate::common::member::{Member, MemberList};
 use crate::common::text_input::Moment;
 use crate::common::text_input::values::warn_about;
@@ -77,7 +77,7 @@ impl RestoreArgs {
             Some(logs) => self.restore_with_logs(logs, nodes),
             None => self.restore(nodes),
         });
-        if let Ok(Done(text, fields)) = &mut done
+        if let Ok(Done { text, fields }) = &mut done
             && let Some(note) = unchecked_note(&self.file)
         {
             *text = format!("{text}\nwarning: {note}");
@@ -91,14 +91,14 @@ impl RestoreArgs {
             .map_err(|error| format!("{}: {error}", self.file.display()))?;
         let decree = backup.header().executed;
         let members = restored_members(backup.header(), nodes);
-        let (made, set) = self.make(&members, |own, _| {
-            restore_with_token(&self.file, own, members.clone(), self.token.trim())
+        let (made, set) = self.make_directories(&members, |directory, _| {
+            restore_with_token(&self.file, directory, members.clone(), self.token.trim())
         })?;
-        let text = line(format_args!(
+        let text = escaped(format_args!(
             "the state after decree {decree} is in {}; the new set is {set}",
             made.join(", ")
         ));
-        Ok(Done(text, json!({ "decree": decree.0, "directories": made, "set": set })))
+        Ok(Done::new(text, json!({ "decree": decree.0, "directories": made, "set": set })))
     }
 
     fn restore_with_logs(&self, logs: &Path, nodes: Vec<Node>) -> Result<Done, String> {
@@ -108,8 +108,8 @@ impl RestoreArgs {
         });
         let point = find_restore_point(&self.file, logs, until).map_err(|error| error.to_string())?;
         let members = point.members(nodes);
-        let (made, set) = self.make(&members, |own, id| {
-            restore_to_point(&point, own, id, members.clone(), self.token.trim())
+        let (made, set) = self.make_directories(&members, |directory, id| {
+            restore_to_point(&point, directory, id, members.clone(), self.token.trim())
         })?;
         let decree = point.backup_decree();
         let cut = point.cut().to_string();
@@ -121,22 +121,22 @@ impl RestoreArgs {
                  committed, but they may have been acknowledged. `rsl recover` keeps them (see docs/RECOVERY.md#a-majority-is-gone)"
             ));
         }
-        let text = line(format_args!(
+        let text = escaped(format_args!(
             "the state after decree {decree} and the requests{} before {cut} are in {}; the new set is {set}",
             source.as_ref().map(|set| format!(" of set {set}")).unwrap_or_default(),
             made.join(", ")
         ));
-        Ok(Done(
+        Ok(Done::new(
             text,
             json!({ "decree": decree.0, "until": cut, "leftOut": left_out, "oldSet": source, "directories": made, "set": set }),
         ))
     }
 
-    /// Has `make` fill each directory that is wanted. Returns their paths, and the identity of the set.
-    fn make(
+    /// Calls `fill` for each directory that is wanted. Returns their paths, and the identity of the set.
+    fn make_directories(
         &self,
         members: &MemberSet,
-        make: impl Fn(&Path, MemberId) -> Result<SetId, BackupError>,
+        fill: impl Fn(&Path, MemberId) -> Result<SetId, BackupError>,
     ) -> Result<(Vec<String>, String), String> {
         if let Some(id) = self.id.filter(|id| !members.contains(*id)) {
             return Err(format!("--id {id} is not among --members"));
@@ -148,27 +148,30 @@ impl RestoreArgs {
             wanted.map(|node| Ok((self.directory(node.id)?, node.id))).collect::<Result<Vec<_>, String>>()?;
         let mut made = Vec::new();
         let mut set = String::new();
-        for (own, id) in directories {
-            set = make(&own, id).map_err(|error| error.to_string())?.to_string();
-            made.push(own.display().to_string());
+        for (directory, id) in directories {
+            set = fill(&directory, id).map_err(|error| error.to_string())?.to_string();
+            made.push(directory.display().to_string());
         }
         Ok((made, set))
     }
 
     /// The directory of a member. Fails if the member's id or a symbolic link would lead out of `--into`.
     fn directory(&self, id: MemberId) -> Result<PathBuf, String> {
-        let own = member_directory(&self.into, id).map_err(|error| format!("{error} below --into"))?;
-        let leaves = |link: &&Path| {
-            let places = link.canonicalize().ok().zip(self.into.canonicalize().ok());
-            link.is_symlink() && places.is_none_or(|(target, into)| !target.starts_with(into))
+        let directory = member_directory(&self.into, id).map_err(|error| format!("{error} below --into"))?;
+        let leads_outside = |path: &&Path| {
+            let is_inside = match (path.canonicalize(), self.into.canonicalize()) {
+                (Ok(target), Ok(into)) => target.starts_with(into),
+                _ => false,
+            };
+            path.is_symlink() && !is_inside
         };
-        let link = own.ancestors().take_while(|above| *above != self.into).find(leaves);
+        let link = directory.ancestors().take_while(|above| *above != self.into).find(leads_outside);
         match link {
             Some(link) => Err(format!(
                 "{} is a symbolic link that leads out of --into: restore beside its target, and move the files",
                 link.display()
             )),
-            None => Ok(own),
+            None => Ok(directory),
         }
     }
 }

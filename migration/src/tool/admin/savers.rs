@@ -17,32 +17,39 @@ use super::set::{Set, Step};
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member may take to write the first bytes of its checkpoint. That includes the wait for its
 /// turn.
-const FIRST_PATIENCE: Duration = Duration::from_secs(15);
+const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Who has chosen the member that saves. Only the operator may have a primary save.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ChosenBy {
+    Operator,
+    Tool,
+}
 
 /// Tells a save that fails or hangs from one that is slow, so that a large state is not saved by all
 /// secondaries at once.
 struct SaveWatch {
-    /// The member's count of written bytes at the start of the current period, which lasts for `patience`.
+    /// The member's count of written bytes at the start of the current period.
     written: Option<u64>,
-    patience: Duration,
-    until: Instant,
+    period: Duration,
+    period_end: Instant,
 }
 
 impl SaveWatch {
-    fn new(written: Option<u64>, patience: Duration, now: Instant) -> SaveWatch {
-        SaveWatch { written, patience, until: now + patience }
+    fn new(written: Option<u64>, period: Duration, now: Instant) -> SaveWatch {
+        SaveWatch { written, period, period_end: now + period }
     }
 
     /// Whether the member has written nothing for a whole period. The period doubles while the checkpoint
     /// grows. The member verifies the finished checkpoint without writing, which takes about as long as the
     /// save did, and must not look like a hang.
     fn stands_still(&mut self, now: Instant, written: impl FnOnce() -> Option<u64>) -> bool {
-        if now < self.until {
+        if now < self.period_end {
             return false;
         }
         let written = written();
         let has_grown = written > self.written;
-        *self = SaveWatch::new(written, self.patience * if has_grown { 2 } else { 1 }, now);
+        *self = SaveWatch::new(written, self.period * if has_grown { 2 } else { 1 }, now);
         !has_grown
     }
 }
@@ -54,36 +61,36 @@ pub(super) fn save_at_any(set: &mut Set, first: MemberId, decree: Decree) -> Res
     let written = |set: &Set, id| set.contact(id).ok()?.written_bytes();
     let begin = |set: &Set, id| {
         announce(set, id, decree);
-        SaveWatch::new(written(set, id), FIRST_PATIENCE.min(set.timeout / 10), Instant::now())
+        SaveWatch::new(written(set, id), FIRST_BYTES_TIMEOUT.min(set.timeout / 10), Instant::now())
     };
-    // `saving` has the asked members that have not failed. `watch` follows only the `last` one asked.
+    // `saving` has the asked members that have not failed. `watch` follows only `last_asked`.
     let mut asked = vec![first];
     let mut saving = vec![first];
-    let mut last = first;
+    let mut last_asked = first;
     let mut watch = begin(set, first);
     let mut failures = Vec::new();
     set.wait(set.timeout, |set| {
         let mut waits = Vec::new();
-        let mut has_lost_one = false;
+        let mut needs_another = false;
         for id in saving.clone() {
-            match order_save(set, id, decree, false) {
+            match order_save(set, id, decree, ChosenBy::Tool) {
                 Ok(Step::Done(member)) => return Ok(Step::Done(member)),
                 Ok(Step::Waits(why) | Step::Advances(why)) => waits.push(why),
                 Err(why) => {
                     saving.retain(|other| *other != id);
                     failures.push(why);
-                    has_lost_one |= id == last || saving.is_empty();
+                    needs_another |= id == last_asked || saving.is_empty();
                 }
             }
         }
-        if has_lost_one || watch.stands_still(Instant::now(), || written(set, last)) {
+        if needs_another || watch.stands_still(Instant::now(), || written(set, last_asked)) {
             // Wait for another member to become ready only if no save is still running.
             let limit = if saving.is_empty() { READY_TIMEOUT } else { Duration::ZERO };
             if let Ok(next) = choose_saver(set, None, &asked, limit) {
-                set.progress(format_args!("member {last} does not get on with its checkpoint"));
+                set.progress(format_args!("member {last_asked} does not get on with its checkpoint"));
                 asked.push(next);
                 saving.push(next);
-                last = next;
+                last_asked = next;
                 watch = begin(set, next);
             }
         }
@@ -93,27 +100,32 @@ pub(super) fn save_at_any(set: &mut Set, first: MemberId, decree: Decree) -> Res
 }
 
 /// Has a member save the state after `decree` or a later one, and waits for that.
-pub(super) fn save(set: &mut Set, id: MemberId, decree: Decree, is_named: bool) -> Result<Contact, String> {
+pub(super) fn save(
+    set: &mut Set,
+    id: MemberId,
+    decree: Decree,
+    chosen_by: ChosenBy,
+) -> Result<Contact, String> {
     let decree = decree.max(Decree(1));
     announce(set, id, decree);
-    set.wait(set.timeout, |set| order_save(set, id, decree, is_named))
+    set.wait(set.timeout, |set| order_save(set, id, decree, chosen_by))
 }
 
 fn announce(set: &Set, id: MemberId, decree: Decree) {
     set.progress(format_args!("member {id} saves a checkpoint of decree {decree} or later"));
 }
 
-fn order_save(set: &Set, id: MemberId, decree: Decree, is_named: bool) -> Result<Step<Contact>, String> {
+fn order_save(set: &Set, id: MemberId, decree: Decree, chosen_by: ChosenBy) -> Result<Step<Contact>, String> {
     let member = set.contact(id)?;
-    if member.said.checkpoint >= decree {
+    if member.description.checkpoint >= decree {
         return Ok(Step::Done(member));
     }
-    if must_not_save(&member) && !is_named {
+    if must_not_save(&member) && chosen_by == ChosenBy::Tool {
         return Err(format!("member {id} has become the primary meanwhile: repeat the command"));
     }
     // The request is repeated, because a save that was due earlier may have replaced it.
     member.command(&Request::Checkpoint(decree))?;
-    Ok(Step::Waits(match member.said.unready.as_str() {
+    Ok(Step::Waits(match member.description.unready.as_str() {
         "" => format!("member {id} has not saved yet; if its application declines or fails, its log says so"),
         why => format!("member {id} has not saved yet, and is not ready: {why}"),
     }))
@@ -123,23 +135,24 @@ fn order_save(set: &Set, id: MemberId, decree: Decree, is_named: bool) -> Result
 /// at the primary before it replicates them, so the primary's state may hold changes that are never
 /// committed.
 pub(super) fn must_not_save(member: &Contact) -> bool {
-    member.leads() && member.said.members.voters().count() > 1
+    member.leads() && member.description.members.voters().count() > 1
 }
 
 /// Chooses the member that saves when the operator has named none. `primary` is `None` if the primary takes
 /// no commands.
 pub(super) fn saver(set: &mut Set, primary: Option<&Contact>) -> Result<MemberId, String> {
     let is_worth_waiting = |member: &Contact| {
-        !member.leads()
-            && member.takes_commands().is_ok()
-            && (member.said.unready.is_empty() || member.findings().is_ok_and(|found| awaits_digest(&found)))
+        if member.leads() || member.takes_commands().is_err() {
+            return false;
+        }
+        member.description.unready.is_empty() || member.findings().is_ok_and(|found| awaits_digest(&found))
     };
     let chosen = choose_saver(set, primary, &[], READY_TIMEOUT);
     // After a start, a slow digest keeps a sound member unready for longer than an election does [V7-58].
-    if chosen.is_err() && set.timeout > READY_TIMEOUT && set.survey().values().flatten().any(is_worth_waiting)
-    {
-        let rest = set.timeout.saturating_sub(READY_TIMEOUT);
-        return choose_saver(set, primary, &[], rest);
+    let can_wait_longer = chosen.is_err() && set.timeout > READY_TIMEOUT;
+    if can_wait_longer && set.survey().values().flatten().any(is_worth_waiting) {
+        let remaining_time = set.timeout.saturating_sub(READY_TIMEOUT);
+        return choose_saver(set, primary, &[], remaining_time);
     }
     chosen
 }
@@ -159,27 +172,33 @@ fn choose_saver(
     asked: &[MemberId],
     limit: Duration,
 ) -> Result<MemberId, String> {
-    let is_other = |other: &Contact| !other.leads() && !asked.contains(&other.id());
+    let is_candidate = |other: &Contact| !other.leads() && !asked.contains(&other.id());
     set.wait(limit, |set| {
-        let others: Vec<Contact> = set.survey().into_values().flatten().filter(is_other).collect();
-        let open: Vec<&Contact> = others.iter().filter(|other| other.takes_commands().is_ok()).collect();
-        let ready = open.iter().filter(|other| other.said.unready.is_empty());
+        let others: Vec<Contact> = set.survey().into_values().flatten().filter(is_candidate).collect();
+        let commandable: Vec<&Contact> =
+            others.iter().filter(|other| other.takes_commands().is_ok()).collect();
+        let ready = commandable.iter().filter(|other| other.description.unready.is_empty());
         let sole_voter = primary.filter(|primary| !must_not_save(primary));
-        match (ready.max_by_key(|other| other.said.checkpoint).copied().or(sole_voter), open.first()) {
-            (Some(member), _) => Ok(Step::Done(member.id())),
-            (None, Some(other)) => Ok(Step::Waits(format!("member {} is not ready: {}", other.id(), other.said.unready))),
-            (None, None) => {
-                // The primary's refusal usually has the same cause, and tells the operator what to do.
-                if asked.is_empty()
-                    && let Some(member) = primary.or(others.first())
-                {
-                    member.entrance_for(&Request::Checkpoint(member.said.passed))?;
-                }
-                Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \
-                     replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary"
-                    .to_owned())
-            }
+        let best = ready.max_by_key(|other| other.description.checkpoint).copied();
+        if let Some(member) = best.or(sole_voter) {
+            return Ok(Step::Done(member.id()));
         }
+        if let Some(other) = commandable.first() {
+            return Ok(Step::Waits(format!(
+                "member {} is not ready: {}",
+                other.id(),
+                other.description.unready
+            )));
+        }
+
+        // The primary's refusal usually has the same cause, and tells the operator what to do.
+        if asked.is_empty()
+            && let Some(member) = primary.or(others.first())
+        {
+            member.command_endpoint_for(&Request::Checkpoint(member.description.passed))?;
+        }
+        Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \
+             replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary".to_owned())
     })
 }
 
@@ -211,7 +230,7 @@ mod tests {
     fn a_save_stands_still_only_after_a_whole_period_without_a_byte() {
         let stands_still_after = |written: fn(u64) -> Option<u64>| {
             let begun = Instant::now();
-            let mut watch = SaveWatch::new(written(0), FIRST_PATIENCE, begun);
+            let mut watch = SaveWatch::new(written(0), FIRST_BYTES_TIMEOUT, begun);
             (0..1000).find(|&at| watch.stands_still(begun + Duration::from_secs(at), || written(at)))
         };
         assert_eq!(stands_still_after(|_| Some(7)), Some(15));

@@ -25,7 +25,7 @@ pub(super) enum Primary {
 }
 
 /// Why a command that needs the primary is refused.
-pub(super) fn under_legacy(primary: MemberId) -> String {
+pub(super) fn legacy_primary_error(primary: MemberId) -> String {
     format!(
         "the primary, member {primary}, {RUNS_LEGACY}, which takes no commands: swap it, or have the service call \
          AttemptPromotion at a member that runs this release"
@@ -41,11 +41,11 @@ pub(super) struct Set {
     pub(super) configuration: u32,
     pub(super) members: MemberSet,
     /// The member that was last known to be primary.
-    led: MemberId,
+    last_primary: MemberId,
     /// How long the next [`confirm`](Self::confirm) lets a primary wait for its majority.
     confirmation_timeout: Duration,
     /// When the latest [`wait`](Self::wait) gives up.
-    gives_up_at: Instant,
+    deadline: Instant,
     pub(super) timeout: Duration,
     pub(super) shows_progress: bool,
 }
@@ -61,18 +61,18 @@ pub(super) enum Step<T> {
 impl Set {
     pub(super) fn open(name: &str, timeout: Duration, shows_progress: bool) -> Result<Set, String> {
         let named = Contact::open(name)?;
-        let said = named.said.clone();
-        if said.members.nodes.is_empty() {
-            return Err(format!("replica {} knows no set yet: name a member", said.member));
+        let description = named.description.clone();
+        if description.members.nodes.is_empty() {
+            return Err(format!("replica {} knows no set yet: name a member", description.member));
         }
         Ok(Set {
             named,
             identity: OnceLock::new(),
-            configuration: said.configuration,
-            members: said.members,
-            led: said.primary,
+            configuration: description.configuration,
+            members: description.members,
+            last_primary: description.primary,
             confirmation_timeout: MIN_CONFIRMATION_TIMEOUT,
-            gives_up_at: Instant::now(),
+            deadline: Instant::now(),
             timeout,
             shows_progress,
         })
@@ -102,7 +102,7 @@ impl Set {
 
     /// The member that a typed id means. Typed ids lose their spaces, but a service may have given a member
     /// an id that has some.
-    pub(super) fn meant(&self, typed: MemberId) -> MemberId {
+    pub(super) fn resolve_id(&self, typed: MemberId) -> MemberId {
         if self.members.contains(typed) {
             return typed;
         }
@@ -113,7 +113,7 @@ impl Set {
     /// Asks a member to describe itself.
     pub(super) fn contact(&self, id: MemberId) -> Result<Contact, String> {
         let contact = if id == self.named.id() {
-            self.named.again()
+            self.named.refreshed()
         } else {
             Contact::at(&learn_address(self.node(id)?))
         }?;
@@ -131,9 +131,13 @@ impl Set {
     fn identity(&self) -> Option<SetId> {
         let Set { named, identity, .. } = self;
         let at_its_address = || {
-            let found = Contact::at(&learn_address(named.said.members.get(named.id())?)).ok()?;
+            let found = Contact::at(&learn_address(named.description.members.get(named.id())?)).ok()?;
             // The replica may have moved, and left its address to another one.
-            if found.id() == named.id() && found.said.admin == named.said.admin { found.set } else { None }
+            if found.id() == named.id() && found.description.admin == named.description.admin {
+                found.set
+            } else {
+                None
+            }
         };
         *identity.get_or_init(|| named.set.or_else(at_its_address))
     }
@@ -150,7 +154,7 @@ impl Set {
     }
 
     fn learn_from(&mut self, contact: &Contact) {
-        self.learn(contact.said.configuration, &contact.said.members);
+        self.learn(contact.description.configuration, &contact.description.members);
     }
 
     /// Asks all members to describe themselves, and repeats that if one reports a newer configuration.
@@ -173,7 +177,7 @@ impl Set {
     pub(super) fn primary(&mut self) -> Result<Contact, String> {
         match self.any_primary()? {
             Primary::Ours(contact) => Ok(*contact),
-            Primary::Legacy(id, _) => Err(under_legacy(id)),
+            Primary::Legacy(id, _) => Err(legacy_primary_error(id)),
         }
     }
 
@@ -181,58 +185,66 @@ impl Set {
     pub(super) fn any_primary(&mut self) -> Result<Primary, String> {
         self.wait(ELECTION_TIMEOUT, |set| {
             // The last known primary is asked first, which avoids waiting for members that are down.
-            let last = set.contact(set.led).ok().filter(Contact::leads);
-            let mut doubt = None;
-            if let Some(primary) = set.first_confirmed(&last, &mut doubt) {
+            let last = set.contact(set.last_primary).ok().filter(Contact::leads);
+            let mut rejection = None;
+            if let Some(primary) = set.first_confirmed(&last, &mut rejection) {
                 return Ok(Step::Done(Primary::Ours(Box::new(primary))));
             }
             let all = set.survey();
             let is_other = |other: &&Contact| last.as_ref().is_none_or(|last| last.id() != other.id());
-            if let Some(primary) = set.first_confirmed(all.values().flatten().filter(is_other), &mut doubt) {
+            if let Some(primary) =
+                set.first_confirmed(all.values().flatten().filter(is_other), &mut rejection)
+            {
                 return Ok(Step::Done(Primary::Ours(Box::new(primary))));
             }
+
             // No member that takes commands is confirmed. Look for a legacy primary.
-            let current =
-                || all.values().flatten().filter(|contact| contact.said.configuration == set.configuration);
-            if let Some((id, accepted)) = set
-                .legacy_primary(current())
-                .or_else(|| all.values().all(Result::is_err).then(|| set.primary_of_legacy_set())?)
-            {
+            let current = || {
+                all.values()
+                    .flatten()
+                    .filter(|contact| contact.description.configuration == set.configuration)
+            };
+            let none_takes_commands = all.values().all(Result::is_err);
+            let legacy =
+                if none_takes_commands { set.primary_of_legacy_set() } else { set.legacy_primary(current()) };
+            if let Some((id, accepted)) = legacy {
                 return Ok(Step::Done(Primary::Legacy(id, accepted)));
             }
+
             // Say why the wait continues. A primary that others follow, but that does not answer, comes
             // first.
-            let is_silent = |contact: &Contact| {
-                Some((contact.said.primary, all.get(&contact.said.primary)?.as_ref().err()?))
-            };
-            Ok(Step::Waits(match current().find_map(is_silent) {
-                Some((id, why)) => format!("the primary is member {id}: {why}"),
-                None if all.values().all(Result::is_err) => {
-                    "no member takes commands, and none says yet that it leads".to_owned()
+            for follower in current() {
+                let id = follower.description.primary;
+                if let Some(Err(why)) = all.get(&id) {
+                    return Ok(Step::Waits(format!("the primary is member {id}: {why}")));
                 }
-                None => doubt.unwrap_or_else(|| with_reasons("the set has no primary", current())),
+            }
+            Ok(Step::Waits(if none_takes_commands {
+                "no member takes commands, and none says yet that it leads".to_owned()
+            } else {
+                rejection.unwrap_or_else(|| with_reasons("the set has no primary", current()))
             }))
         })
     }
 
     /// The first of these members that claims to lead the newest configuration, and is
-    /// [confirmed](Contact::confirmed). `doubt` gets the reason why a claim has failed.
+    /// [confirmed](Contact::confirmed). `rejection` gets the reason why a claim has failed.
     fn first_confirmed<'a>(
         &mut self,
         members: impl IntoIterator<Item = &'a Contact>,
-        doubt: &mut Option<String>,
+        rejection: &mut Option<String>,
     ) -> Option<Contact> {
         let newest = self.configuration;
         for member in
-            members.into_iter().filter(|member| member.leads() && member.said.configuration >= newest)
+            members.into_iter().filter(|member| member.leads() && member.description.configuration >= newest)
         {
             match self.confirm(member) {
                 Ok(primary) => {
-                    self.led = primary.id();
+                    self.last_primary = primary.id();
                     self.learn_from(&primary);
                     return Some(primary);
                 }
-                Err(why) => *doubt = Some(why),
+                Err(why) => *rejection = Some(why),
             }
         }
         None
@@ -244,8 +256,8 @@ impl Set {
     /// successor. An attempt that runs out of time doubles the next one, because the links may just be slow.
     pub(super) fn confirm(&mut self, member: &Contact) -> Result<Contact, String> {
         let begun = Instant::now();
-        let left = self.gives_up_at.saturating_duration_since(begun);
-        let confirmed = member.confirmed(self.confirmation_timeout.min(left));
+        let remaining_time = self.deadline.saturating_duration_since(begun);
+        let confirmed = member.confirmed(self.confirmation_timeout.min(remaining_time));
         if begun.elapsed() >= self.confirmation_timeout {
             self.confirmation_timeout = (2 * self.confirmation_timeout).min(ELECTION_TIMEOUT);
         }
@@ -257,10 +269,12 @@ impl Set {
         self.wait(ELECTION_TIMEOUT, |set| {
             let primary = set.primary()?;
             primary
-                .entrance_for(request)
+                .command_endpoint_for(request)
                 .map_err(|why| format!("{why}; or make a member here the primary with `rsl transfer`"))?;
-            let answer = primary.command_within(request, set.timeout)?;
-            Ok(answer.map_or_else(|| Step::Waits("the primary changes".to_owned()), |_| Step::Done(())))
+            Ok(match primary.command_within(request, set.timeout)? {
+                Some(_) => Step::Done(()),
+                None => Step::Waits("the primary changes".to_owned()),
+            })
         })
     }
 
@@ -273,9 +287,9 @@ impl Set {
     ) -> Result<T, String> {
         let begun = Instant::now();
         let mut allowed = limit.min(self.timeout);
-        let mut shown = begun;
+        let mut last_progress_line = begun;
         loop {
-            self.gives_up_at = begun + allowed;
+            self.deadline = begun + allowed;
             let why = match step(self)? {
                 Step::Done(result) => return Ok(result),
                 Step::Waits(why) => why,
@@ -287,9 +301,9 @@ impl Set {
             if begun.elapsed() >= allowed {
                 return Err(format!("after {} s: {why}", allowed.as_secs_f64()));
             }
-            if shown.elapsed() >= PROGRESS_INTERVAL {
+            if last_progress_line.elapsed() >= PROGRESS_INTERVAL {
                 self.progress(format_args!("waiting: {why}"));
-                shown = Instant::now();
+                last_progress_line = Instant::now();
             }
             std::thread::sleep(POLL_INTERVAL);
         }

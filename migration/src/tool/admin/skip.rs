@@ -13,7 +13,7 @@ use rsl_core::storage::{Disk, ToolDisk, read_execution, read_repairs};
 use rsl_core::types::{CommandPosition, MemberId};
 use serde_json::json;
 
-use super::{Done, finish, line, member_id};
+use super::{Done, escaped, finish, member_id};
 
 /// How long `rsl skip` waits for a restarted member to crash again and unlock its directory, and the pause
 /// between two attempts.
@@ -62,7 +62,7 @@ pub(crate) struct SkipArgs {
 
 impl SkipArgs {
     pub(crate) fn run(self) -> ExitCode {
-        let failed = |error: std::io::Error| line(format_args!("{}: {error}", self.directory.display()));
+        let failed = |error: std::io::Error| escaped(format_args!("{}: {error}", self.directory.display()));
         finish("skip", self.json, self.act().map_err(failed))
     }
 
@@ -84,7 +84,7 @@ impl SkipArgs {
             None if self.cancel => (cancel_skip(&disk, directory)?, "is applied at the next start"),
             None => return self.show(),
         };
-        Ok(Done(
+        Ok(Done::new(
             format!("the command at position {position} {text}"),
             json!({ "position": position.to_string() }),
         ))
@@ -93,14 +93,16 @@ impl SkipArgs {
     /// Writes the order. Retries while the directory is locked: a service manager restarts the member, which
     /// then crashes again.
     fn order(&self, disk: &Arc<dyn Disk>, position: CommandPosition) -> std::io::Result<()> {
-        let until = Instant::now() + LOCK_TIMEOUT;
-        let has_ended = || {
+        let deadline = Instant::now() + LOCK_TIMEOUT;
+        let has_crashed = || {
             read_execution(&ToolDisk::InPlace, &self.directory).is_ok_and(|note| note.unfinished.is_some())
         };
         loop {
             match order_skip(disk, &self.directory, position, &self.without) {
                 Err(error)
-                    if error.kind() == ErrorKind::ResourceBusy && has_ended() && Instant::now() < until =>
+                    if error.kind() == ErrorKind::ResourceBusy
+                        && has_crashed()
+                        && Instant::now() < deadline =>
                 {
                     std::thread::sleep(LOCK_RETRY_INTERVAL)
                 }
@@ -118,25 +120,30 @@ impl SkipArgs {
         let unfinished = note.unfinished.map(|unfinished| (unfinished, note.why));
         let mut lines = vec![match &unfinished {
             Some((unfinished, why)) if why.is_empty() => format!("the last run has ended in {unfinished}"),
-            Some((unfinished, why)) => line(format_args!("the last run has ended in {unfinished}: {why}")),
+            Some((unfinished, why)) => escaped(format_args!("the last run has ended in {unfinished}: {why}")),
             None => "the last run has not ended in a command. One that ends the whole process is named after two more starts".to_owned(),
         }];
         if let Some(cure) = unfinished.as_ref().and_then(|(_, why)| cure_of_unreadable(why)) {
             lines.push(format!("do not skip it: {cure}"));
         }
-        let waits = match repairs.pending {
+        let pending_skip = match repairs.pending {
             Some(Repair::Skip { position, .. }) => Some(position.to_string()),
             _ => None,
         };
         let skipped: Vec<String> = repairs.skips.iter().map(ToString::to_string).collect();
-        lines.extend(
-            waits
-                .iter()
-                .map(|position| format!("the member waits to skip the command at position {position}")),
+        if let Some(position) = &pending_skip {
+            lines.push(format!("the member waits to skip the command at position {position}"));
+        }
+        for position in &skipped {
+            lines.push(format!("the command at position {position} is skipped"));
+        }
+
+        let ended = unfinished.map(
+            |(command, why)| json!({ "decree": command.decree.0, "index": command.index, "reason": why }),
         );
-        lines.extend(skipped.iter().map(|position| format!("the command at position {position} is skipped")));
-        let ended =
-            unfinished.map(|(at, why)| json!({ "decree": at.decree.0, "index": at.index, "reason": why }));
-        Ok(Done(lines.join("\n"), json!({ "unfinished": ended, "waits_to_skip": waits, "skipped": skipped })))
+        Ok(Done::new(
+            lines.join("\n"),
+            json!({ "unfinished": ended, "waits_to_skip": pending_skip, "skipped": skipped }),
+        ))
     }
 }

@@ -8,8 +8,8 @@ use rsl_core::wire::admin::Request;
 use serde_json::json;
 
 use super::contact::{Contact, RUNS_LEGACY, with_reasons};
-use super::set::{Primary, Set, Step, under_legacy};
-use super::{Common, Done, earlier, line, member_id};
+use super::set::{Primary, Set, Step, legacy_primary_error};
+use super::{Common, Done, earlier, escaped, member_id};
 
 /// How long a member may take to become primary once it has applied its [`Backlog`], and the pause before it
 /// is asked again.
@@ -32,75 +32,106 @@ pub(crate) struct TransferArgs {
 impl TransferArgs {
     pub(crate) fn run(self) -> ExitCode {
         let id = self.id;
-        let mut asked = None::<Instant>;
-        let mut backlog = Backlog::Unknown;
+        let mut transfer = Transfer { id, last_ordered: None, backlog: Backlog::Unknown };
         self.common.run("transfer", |set| {
-            set.wait(TRANSFER_TIMEOUT, |set| {
-                // Each poll checks whether the member leads, repeats the order if that is due, and otherwise
-                // says what it waits for.
-                let next = set.contact(id);
-                if let Ok(next) = &next && next.leads() {
-                    return Ok(match set.confirm(next) {
-                        Ok(primary) if primary.ballot.is_some() => Step::Done(()),
-                        Ok(_) => earlier::check_claim(set, id),
-                        Err(why) => Step::Waits(why),
-                    });
-                }
-                let primary = next.as_ref().map(|next| next.said.primary).ok();
-                if asked.is_none_or(|at| at.elapsed() >= TRANSFER_RETRY_INTERVAL) {
-                    if !set.node(id)?.is_voting() {
-                        return Err(format!("member {id} has no vote: promote it first"));
-                    }
-                    if next.is_err() && set.legacy_status(id).is_some() {
-                        return match set.any_primary()? {
-                            Primary::Legacy(primary, _) if primary == id => Ok(Step::Done(())),
-                            Primary::Legacy(..) | Primary::Ours(_) => Err(format!(
-                                "member {id} {RUNS_LEGACY}, which cannot be handed leadership: have its service call AttemptPromotion"
-                            )),
-                        };
-                    }
-                    if let Some((primary, _)) = set.legacy_primary(next.iter()) {
-                        return Err(under_legacy(primary));
-                    }
-                    match &next {
-                        Ok(next) if !may_be_asked(set, next)? => {
-                            return Ok(Step::Waits(format!(
-                                "member {id} is not ready: {}",
-                                next.said.unready
-                            )));
-                        }
-                        Ok(next) if next.takes_commands().is_ok() => {
-                            drop(next.command(&Request::Transfer(id))?)
-                        }
-                        _ => set.command_primary(&Request::Transfer(id))?,
-                    }
-                    asked = Some(Instant::now());
-                    if let Ok(next) = &next
-                        && let Some(applied) = next.applied()
-                        && backlog.advances(applied, next.said.passed)
-                    {
-                        return Ok(Step::Advances(format!("member {id} is applying its backlog")));
-                    }
-                }
-                if let Some(Err(why)) =
-                    primary.filter(|primary| set.node(*primary).is_ok()).map(|primary| set.contact(primary))
-                {
-                    return Ok(Step::Waits(format!("the primary has not handed over: {why}")));
-                }
-                let what = "it is down, is busy, or its application declines to lead";
-                Ok(Step::Waits(with_reasons(format_args!("member {id} has not taken over: {what}"), &next)))
-            })?;
-            Ok(Done(line(format_args!("member {id} is the primary")), json!({ "primary": id.to_string() })))
+            set.wait(TRANSFER_TIMEOUT, |set| transfer.poll(set))?;
+            Ok(Done::new(
+                escaped(format_args!("member {id} is the primary")),
+                json!({ "primary": id.to_string() }),
+            ))
         })
+    }
+}
+
+/// The progress of a handover.
+struct Transfer {
+    /// The *successor*, which is the member that is to lead.
+    id: MemberId,
+    last_ordered: Option<Instant>,
+    backlog: Backlog,
+}
+
+impl Transfer {
+    /// Checks whether the successor leads, and repeats the order from time to time.
+    fn poll(&mut self, set: &mut Set) -> Result<Step<()>, String> {
+        let id = self.id;
+        let successor = set.contact(id).ok();
+        if let Some(successor) = &successor
+            && successor.leads()
+        {
+            return Ok(match set.confirm(successor) {
+                Ok(primary) if primary.ballot.is_some() => Step::Done(()),
+                Ok(_) => earlier::check_claim(set, id),
+                Err(why) => Step::Waits(why),
+            });
+        }
+
+        if self.last_ordered.is_none_or(|ordered| ordered.elapsed() >= TRANSFER_RETRY_INTERVAL) {
+            self.order(set, successor.as_ref())
+        } else {
+            Ok(self.explain_wait(set, successor.as_ref()))
+        }
+    }
+
+    /// Orders the handover, if the successor can take over. `successor` is `None` if it has not answered.
+    fn order(&mut self, set: &mut Set, successor: Option<&Contact>) -> Result<Step<()>, String> {
+        let id = self.id;
+        if !set.node(id)?.is_voting() {
+            return Err(format!("member {id} has no vote: promote it first"));
+        }
+        if successor.is_none() && set.legacy_status(id).is_some() {
+            return match set.any_primary()? {
+                Primary::Legacy(primary, _) if primary == id => Ok(Step::Done(())),
+                Primary::Legacy(..) | Primary::Ours(_) => Err(format!(
+                    "member {id} {RUNS_LEGACY}, which cannot be handed leadership: have its service call AttemptPromotion"
+                )),
+            };
+        }
+        if let Some((primary, _)) = set.legacy_primary(successor.into_iter()) {
+            return Err(legacy_primary_error(primary));
+        }
+        if let Some(successor) = successor
+            && !may_be_asked(set, successor)?
+        {
+            return Ok(Step::Waits(format!("member {id} is not ready: {}", successor.description.unready)));
+        }
+
+        if let Some(successor) = successor
+            && successor.takes_commands().is_ok()
+        {
+            successor.command(&Request::Transfer(id))?;
+        } else {
+            set.command_primary(&Request::Transfer(id))?;
+        }
+        self.last_ordered = Some(Instant::now());
+
+        if let Some(successor) = successor
+            && let Some(applied) = successor.applied()
+            && self.backlog.advances(applied, successor.description.passed)
+        {
+            return Ok(Step::Advances(format!("member {id} is applying its backlog")));
+        }
+        Ok(self.explain_wait(set, successor))
+    }
+
+    fn explain_wait(&self, set: &Set, successor: Option<&Contact>) -> Step<()> {
+        if let Some(successor) = successor
+            && set.members.contains(successor.description.primary)
+            && let Err(why) = set.contact(successor.description.primary)
+        {
+            return Step::Waits(format!("the primary has not handed over: {why}"));
+        }
+        let causes = "it is down, is busy, or its application declines to lead";
+        Step::Waits(with_reasons(format_args!("member {} has not taken over: {causes}", self.id), successor))
     }
 }
 
 /// Whether a member is ready, or only its execution lags and the primary will let it catch up. Primaries do
 /// so from release 1.3.0 on, and only those report a ballot.
-fn may_be_asked(set: &mut Set, next: &Contact) -> Result<bool, String> {
+fn may_be_asked(set: &mut Set, successor: &Contact) -> Result<bool, String> {
     // A description has the reason only as text, and any graver reason comes first.
-    let only_lags = next.said.unready.starts_with("its execution lags");
-    Ok(next.said.unready.is_empty() || (only_lags && set.primary()?.ballot.is_some()))
+    let only_lags = successor.description.unready.starts_with("its execution lags");
+    Ok(successor.description.unready.is_empty() || (only_lags && set.primary()?.ballot.is_some()))
 }
 
 /// The committed decrees that the next primary must apply before it can take over.

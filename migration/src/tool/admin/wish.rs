@@ -12,19 +12,21 @@ use rsl_core::wire::admin::{Answer, Edit, Request, Wanted};
 
 use super::contact::{Contact, Unanswered, with_reasons};
 use super::earlier::check_moves;
-use super::set::{PROGRESS_INTERVAL, Set, Step, under_legacy};
+use super::set::{PROGRESS_INTERVAL, Set, Step, legacy_primary_error};
 use crate::tool::ask::{for_all, learn_address};
 
 /// Submits the edit as a wish, and returns when the members match it.
 pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
-    let is_seen = set.shows_progress && std::io::stderr().is_terminal();
-    let bar = if is_seen { ProgressBar::new(4) } else { ProgressBar::hidden() };
+    let shows_bar = set.shows_progress && std::io::stderr().is_terminal();
+    let bar = if shows_bar { ProgressBar::new(4) } else { ProgressBar::hidden() };
     if let Ok(style) = ProgressStyle::with_template("{bar:20} {elapsed} {wide_msg}") {
         bar.set_style(style);
     }
     // The bar takes the place of the lines of progress.
     let showed_progress = set.shows_progress;
-    set.shows_progress &= !is_seen;
+    if shows_bar {
+        set.shows_progress = false;
+    }
     let fulfilled = submit(set, edit, &bar).and_then(|recorded| watch(set, edit, recorded, &bar));
     bar.finish_and_clear();
     set.shows_progress = showed_progress;
@@ -32,7 +34,7 @@ pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
 }
 
 /// Asks the members that a change waits for to describe themselves. `source` has reported the obstacle.
-fn awaited(set: &Set, obstacle: &Obstacle, source: MemberId) -> Vec<Contact> {
+fn contact_awaited(set: &Set, obstacle: &Obstacle, source: MemberId) -> Vec<Contact> {
     let ids = match obstacle {
         Obstacle::CatchUp(ids) | Obstacle::NoMajority(ids) | Obstacle::NoSuccessor(ids) => &ids[..],
         _ => &[source],
@@ -44,12 +46,12 @@ fn awaited(set: &Set, obstacle: &Obstacle, source: MemberId) -> Vec<Contact> {
 /// list. Waiting would not help then, so this is an error.
 fn check_listed(set: &mut Set, member: &Contact) -> Result<(), String> {
     let id = member.id();
-    if member.said.unready.is_empty() {
+    if member.description.unready.is_empty() {
         return Ok(());
     }
     let Ok(primary) = set.primary() else { return Ok(()) };
-    let Some(listed) = primary.said.members.get(id).map(learn_address) else { return Ok(()) };
-    let follows = primary.said.followers.iter().any(|(follower, _)| *follower == id);
+    let Some(listed) = primary.description.members.get(id).map(learn_address) else { return Ok(()) };
+    let follows = primary.description.followers.iter().any(|(follower, _)| *follower == id);
     if primary.id() == id || follows || Contact::at(&listed).is_ok_and(|found| found.id() == id) {
         return Ok(());
     }
@@ -61,7 +63,7 @@ fn check_listed(set: &mut Set, member: &Contact) -> Result<(), String> {
 }
 
 /// Shows the obstacle in the bar. Its stages are the checkpoint, the catch-up, and the final change.
-fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) -> Step<T> {
+fn show_obstacle<T>(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) -> Step<T> {
     let stage = match obstacle {
         Obstacle::Checkpoint => 1,
         Obstacle::CatchUp(_) => 2,
@@ -70,23 +72,30 @@ fn waits<T>(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) -> Step
     };
     bar.set_position(bar.position().max(stage));
     let why = with_reasons(obstacle, awaited);
-    bar.set_message(super::line(&why));
+    bar.set_message(super::escaped(&why));
     Step::Waits(why)
 }
 
 /// A member that accepts a wish from this machine. The named member comes first, because it may have a local
 /// socket.
-fn entrance(set: &mut Set, edit: &Edit) -> Option<Contact> {
-    let knows_it = |member: &Contact| *edit != Edit::Cancel || !member.is_before_1_2();
-    let takes_it =
-        |member: &Contact| member.takes_commands().is_ok() && member.wanted().is_some() && knows_it(member);
-    let named = set.contact(set.named()).ok().filter(|named| named.said.members.contains(named.id()));
-    let follows = |member: &Contact| !member.said.primary.is_empty() && member.said.unready.is_empty();
-    named.filter(|named| follows(named) && takes_it(named)).or_else(|| {
-        let mut members: Vec<Contact> = set.survey().into_values().flatten().collect();
-        members.sort_by_key(|member| (!member.leads(), !follows(member)));
-        members.into_iter().find(takes_it)
-    })
+fn member_for_wish(set: &mut Set, edit: &Edit) -> Option<Contact> {
+    let knows_edit = |member: &Contact| *edit != Edit::Cancel || !member.is_before_1_2();
+    let accepts_wish =
+        |member: &Contact| member.takes_commands().is_ok() && member.wanted().is_some() && knows_edit(member);
+    let follows_primary =
+        |member: &Contact| !member.description.primary.is_empty() && member.description.unready.is_empty();
+
+    if let Ok(named) = set.contact(set.named()) {
+        let is_working_member = named.description.members.contains(named.id()) && follows_primary(&named);
+        if is_working_member && accepts_wish(&named) {
+            return Some(named);
+        }
+    }
+
+    // Prefer the primary, and then the members that follow it.
+    let mut members: Vec<Contact> = set.survey().into_values().flatten().collect();
+    members.sort_by_key(|member| (!member.leads(), !follows_primary(member)));
+    members.into_iter().find(accepts_wish)
 }
 
 /// Repeats the wish until the set has recorded or refused it.
@@ -97,18 +106,17 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
     let first_configuration = set.configuration;
     let submitted = set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
-        let Some(member) = entrance(set, edit) else {
+        let Some(member) = member_for_wish(set, edit) else {
             // A member that would take any other edit is only too old to know a cancellation.
-            if *edit == Edit::Cancel && entrance(set, &Edit::Set(Vec::new())).is_some() {
+            if *edit == Edit::Cancel && member_for_wish(set, &Edit::Set(Vec::new())).is_some() {
                 return Err("the members that take commands from here run release 1.1.0: state the earlier members with `rsl member set`".to_owned());
             }
-            // No member accepts the wish. The primary's refusal tells the operator what is missing.
-            let refusal = (!is_repeated).then(|| set.primary()?.entrance_for(&request)).transpose()?;
-            return Ok(Step::Waits(
-                refusal
-                    .map_or("no member that takes commands from here answers", |_| "the primary changes")
-                    .to_owned(),
-            ));
+            if is_repeated {
+                return Ok(Step::Waits("no member that takes commands from here answers".to_owned()));
+            }
+            // The primary's refusal tells the operator what is missing.
+            set.primary()?.command_endpoint_for(&request)?;
+            return Ok(Step::Waits("the primary changes".to_owned()));
         };
         if member.is_before_1_2() {
             check_moves(set, edit, member.id())?;
@@ -121,18 +129,18 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
                 if obstacle == Obstacle::NoPrimary {
                     check_listed(set, &member)?;
                 }
-                let members = awaited(set, &obstacle, member.id());
-                Ok(waits(bar, last_obstacle.insert(obstacle), &members))
+                let members = contact_awaited(set, &obstacle, member.id());
+                Ok(show_obstacle(bar, last_obstacle.insert(obstacle), &members))
             }
             Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
             // An earlier request for this edit may have removed the member, which then refuses the repeated
             // one.
-            Ok((Answer::Failed(why), _)) => member
-                .wanted()
-                .filter(|state| state.configuration > first_configuration)
-                .filter(|state| !state.members.contains(member.id()) && is_met(&state.members, edit))
-                .map(Step::Done)
-                .ok_or(why),
+            Ok((Answer::Failed(why), _)) => {
+                let Some(state) = member.wanted() else { return Err(why) };
+                let has_changed = state.configuration > first_configuration;
+                let is_removed = has_changed && !state.members.contains(member.id());
+                if is_removed && is_met(&state.members, edit) { Ok(Step::Done(state)) } else { Err(why) }
+            }
             Ok(_) => Err(format!("member {} gives an answer of another kind", member.id())),
             Err(Unanswered(why)) => Ok(Step::Waits(match &last_obstacle {
                 Some(obstacle) => format!("{why}; the last report was: {obstacle}"),
@@ -159,66 +167,78 @@ pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
         ),
         (Obstacle::EarlierRelease(_), _) => format!("{obstacle}: swap it to this release first"),
         (Obstacle::EarlierPrimary(primary), _) => {
-            format!("{}; then run this command again", under_legacy(*primary))
+            format!("{}; then run this command again", legacy_primary_error(*primary))
         }
         _ => obstacle.to_string(),
     }
 }
 
-/// Polls one member at a time until the recorded wish is met, or replaced by another. `last` is the newest
-/// report.
-fn watch(set: &mut Set, edit: &Edit, mut last: Wanted, bar: &ProgressBar) -> Result<(), String> {
-    if let Some(advice) = keep_running(&last) {
+/// Polls one member at a time until the recorded wish is met, or replaced by another. `last_report` starts as
+/// the answer to the wish.
+fn watch(set: &mut Set, edit: &Edit, mut last_report: Wanted, bar: &ProgressBar) -> Result<(), String> {
+    if let Some(advice) = keep_running_advice(&last_report) {
         // Only one of the two is visible.
-        bar.println(super::line(&advice));
+        bar.println(super::escaped(&advice));
         set.progress(advice);
     }
     let mut source = set.named();
     let mut obstacle = Obstacle::Changing;
     // `rsl member set` with the voters from before the change also cancels it. The non-voting members then
     // stay in the set, so wait for the list that the set has recorded.
-    let target = last.wanted.as_ref().unwrap_or(&last.members);
+    let target = last_report.wanted.as_ref().unwrap_or(&last_report.members);
     let voters = MemberSet { nodes: target.voters().cloned().collect(), ..MemberSet::default() };
     let cancels = *edit == Edit::Cancel || (matches!(edit, Edit::Set(_)) && is_met(&voters, edit));
     let edit = &if cancels { Edit::Set(target.nodes.clone()) } else { edit.clone() };
-    let mut members = Vec::new();
+    let mut awaited_members = Vec::new();
     let mut asked_at = Instant::now();
+
+    // The outer error is a timeout. The inner one says that another wish has replaced this one.
     let watched = set.wait(set.timeout, |set| {
-        set.learn(last.configuration, &last.members);
-        if !is_met(last.wanted.as_ref().unwrap_or(&last.members), edit) {
+        set.learn(last_report.configuration, &last_report.members);
+        if !is_met(last_report.wanted.as_ref().unwrap_or(&last_report.members), edit) {
             return Ok(Step::Done(Err(Obstacle::Replaced.to_string())));
-        } else if is_settled(&last.members, last.early_voter, edit) {
+        } else if is_settled(&last_report.members, last_report.early_voter, edit) {
             return Ok(Step::Done(Ok(())));
         }
-        let news = set.contact(source).ok().and_then(|member| member.wanted());
-        let news = news.filter(|news| news.configuration >= last.configuration);
-        if news.as_ref().is_none_or(|news| news.obstacle == Some(Obstacle::NoPrimary)) {
+
+        let report = set.contact(source).ok().and_then(|member| member.wanted());
+        let report = report.filter(|report| report.configuration >= last_report.configuration);
+        if report.as_ref().is_none_or(|report| report.obstacle == Some(Obstacle::NoPrimary)) {
             // The source may be down or cut off from the others, so the next member is asked.
-            let ids = || set.members.nodes.iter().map(|node| node.id);
-            source = ids().skip_while(|id| *id != source).skip(1).chain(ids()).next().unwrap_or(source);
+            source = next_member(&set.members, source);
         }
-        last = news.unwrap_or_else(|| last.clone());
+        if let Some(report) = report {
+            last_report = report;
+        }
+
         // The steps between two attempts to hand over must not hide why the attempts fail.
-        let newest = last.obstacle.clone().unwrap_or(Obstacle::Changing);
+        let newest = last_report.obstacle.clone().unwrap_or(Obstacle::Changing);
         if !matches!((&obstacle, &newest), (Obstacle::NoSuccessor(_), Obstacle::Changing)) {
             obstacle = newest;
         }
         // Asking a member that is down can take seconds, so the reasons are not refreshed at every poll.
         if asked_at.elapsed() >= PROGRESS_INTERVAL / 2 {
-            members = awaited(set, &obstacle, source);
+            awaited_members = contact_awaited(set, &obstacle, source);
             asked_at = Instant::now();
         }
-        Ok(waits(bar, &obstacle, &members))
+        Ok(show_obstacle(bar, &obstacle, &awaited_members))
     });
     watched.map_err(|why| {
-        let advice = keep_running(&last).map(|advice| format!("; {advice}")).unwrap_or_default();
+        let advice = keep_running_advice(&last_report);
+        let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
         format!("{why}; the set continues by itself: `rsl member list` shows its status, and `rsl member cancel` ends the change{advice}")
     })?
 }
 
+/// The member after `id` in the list. The first one follows the last one, and any id that is not listed.
+fn next_member(members: &MemberSet, id: MemberId) -> MemberId {
+    let following = members.nodes.iter().skip_while(|node| node.id != id).nth(1);
+    following.or(members.nodes.first()).map_or(id, |node| node.id)
+}
+
 /// Names the machines that a change needs if it replaces voters. A new one may get its vote while the old
 /// ones still have theirs, and the majority then counts both.
-fn keep_running(state: &Wanted) -> Option<String> {
+fn keep_running_advice(state: &Wanted) -> Option<String> {
     let wanted = state.wanted.as_ref()?;
     let stays = |node: &Node| wanted.get(node.id).is_some_and(Node::is_voting);
     if state.members.voters().all(stays) {

@@ -65,12 +65,11 @@ impl Others {
             return Missed::unknown(&why);
         }
         let answers = ask::for_all(&asked, |(address, id)| {
-            let (_, (status, announcement)) = ask::find(address, TIMEOUT)?;
-            // Ignore an answer from another member or set than the expected one.
-            let sets = own.claim.settled.zip(announcement.and_then(|announced| announced.claim.settled));
-            let is_other = id.is_some_and(|id| id != status.header.member)
-                || sets.is_some_and(|(own, other)| own != other);
-            Ok((!is_other).then_some(status))
+            let (_, answer) = ask::find(address, TIMEOUT)?;
+            let is_other_member = id.is_some_and(|id| id != answer.status.header.member);
+            let sets = own.claim.settled.zip(answer.settled_set());
+            let is_other_set = sets.is_some_and(|(own, other)| own != other);
+            Ok(if is_other_member || is_other_set { None } else { Some(answer.status) })
         });
         let statuses = || answers.iter().flatten().flatten();
         let number = configuration.number;

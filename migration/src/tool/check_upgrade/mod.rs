@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use rsl_core::format::{
-    DirectoryRecord, FileName, IDENTITY_FILE, LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE,
+    DirectoryRecord, IDENTITY_FILE, LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE,
 };
 use rsl_core::storage::tools::{journal_problem, read_chosen};
 use rsl_core::storage::{
@@ -120,84 +120,39 @@ impl Args {
 
     fn check(&self) -> io::Result<Report> {
         require_directory(&self.dir)?;
-        let mut seen = Seen::default();
-        let (_, damage) = survey(&self.dir, &mut seen)?;
+        let mut maxima = Maxima::default();
+        let (_, damage) = survey(&self.dir, &mut maxima)?;
         let dir = WorkingDir::open(&self.dir)?;
         let members = if self.no_members { Members::NotPassed } else { Members::Assumed };
         let restart = Restart::of(&dir, &members)?;
         let mut report = Report {
             legacy: restart.legacy.outcome.name().to_owned(),
-            version: seen.version,
+            version: maxima.version,
             notes: damage.lines,
             ..Report::default()
         };
-        // If this library would start: what it would change, and what would prevent a rollback.
         if let Ok(start) = restart.start() {
-            report.notes.extend(ends_at_checkpoint(start));
-            report.start = Some(Start::of(start));
-            report.changes = changes(&dir, start);
-            report.no_way_back = way_back(&restart.legacy, start, &dir);
-            report.no_way_back.extend(own_members(&dir, start));
-            report.no_way_back.extend(ipv6_member(&start.voting_configuration.members));
-            report
-                .changes
-                .extend(Takeover::find(&ToolDisk::InPlace, &self.dir)?.iter().map(ToString::to_string));
-            let shortfall = shortfall(&dir)?;
-            // A member that must learn before it votes cannot roll back. That includes an empty directory
-            // with an identity, in which earlier releases left no guard file.
-            let is_empty = start.promised == Ballot::EMPTY && start.checkpoint.is_none();
-            let is_unguarded =
-                is_empty && start.relearn.is_none() && matches!(restart.identity, IdentityAtStart::Kept(_));
-            report
-                .no_way_back
-                .extend((shortfall.is_some() || is_unguarded).then(|| LegacyBarrier::Learning.to_string()));
-            report.dangers.extend(shortfall.map(|note| {
-                format!("this library starts, but does not vote before the other members have made up for this: {note}. {VOUCH}")
-            }));
+            report.add_start(&dir, &restart, start)?;
         }
-        report.no_way_back.splice(0..0, guard(&dir, restart.start().ok()));
-        // The survey has listed this, and the journal problem below, as a note. Both are dangers here.
+        if let Some(why) = explain_guard_file(&dir, restart.start().ok()) {
+            report.no_way_back.insert(0, why);
+        }
         if let Some(why) = difference(&ToolDisk::InPlace, &self.dir) {
-            report.notes.retain(|note| *note != why);
-            report.dangers.push(why);
+            report.raise_to_danger(why);
         }
-        if let IdentityAtStart::Kept(identity) = &restart.identity {
-            report.notes.push(format!(
-                "this library has last run here as member {}: any other member of the set learns before it votes",
-                identity.member
-            ));
-        }
-        report.notes.extend(
-            read_record(&ToolDisk::InPlace, &self.dir).ok().flatten().as_ref().and_then(kept_identity),
-        );
+        report.add_identity_notes(&dir, &restart);
         report.in_use = is_in_use(&dir);
         if let Some(problem) = journal_problem(&ToolDisk::InPlace, &self.dir) {
             // The logs alone do not determine the state after a start.
             report.start = None;
-            report.notes.retain(|note| *note != problem);
-            report.dangers.push(problem);
+            report.raise_to_danger(problem);
         }
         report.dangers.extend(refusal(&dir, &restart.ours));
         for note in &restart.ours.notes {
-            let text = match note.clause() {
-                Some(clause) => format!("{note} [{clause}]"),
-                None => note.to_string(),
-            };
-            // These notes mean that acknowledged data may be lost, or that a legacy replica would
-            // trust a damaged checkpoint header. The other notes mean no loss.
-            if matches!(
-                note,
-                Note::DamagedTail { .. }
-                    | Note::HistoryEnds { .. }
-                    | Note::RecordsBeyondTorn { .. }
-                    | Note::CheckpointSkipped { clause: Some("HARD-68"), .. }
-            ) {
-                report.dangers.push(text);
-            } else {
-                report.notes.push(text);
-            }
+            report.add_recovery_note(note);
         }
-        report.dangers.extend(message_limit(self.max_message_size_mb, seen.largest_vote));
+        report.dangers.extend(message_limit_dangers(self.max_message_size_mb, maxima.largest_vote));
+
         // The files cannot show a missed change of the members, so ask the others last.
         if report.has_way_back()
             && let IdentityAtStart::Kept(identity) = &restart.identity
@@ -254,10 +209,10 @@ fn changes(dir: &WorkingDir, start: &PlannedStart) -> Vec<String> {
 /// Lists the reasons why a legacy replica could not continue from this directory. This library
 /// writes the same formats, so the answer still holds at a later rollback unless the protocol
 /// version changes.
-fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> Vec<String> {
+fn rollback_obstacles(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> Vec<String> {
     let mut reasons = Vec::new();
     if dir.is_guarded() {
-        // A legacy replica stops at the guard file, and `guard` already reports that.
+        // A legacy replica stops at the guard file, and `explain_guard_file` already reports that.
         return reasons;
     }
     if legacy.outcome != Outcome::Started {
@@ -293,27 +248,27 @@ fn way_back(legacy: &LegacyRestart, start: &PlannedStart, dir: &WorkingDir) -> V
 
 /// Whether a legacy replica would load or replay a list of members that only this library understands. Its
 /// service would get the wanted members inside its cookie, and `#non-voting` inside a host name [V7-56].
-fn own_members(dir: &WorkingDir, start: &PlannedStart) -> Option<String> {
+fn members_unknown_to_legacy(dir: &WorkingDir, start: &PlannedStart) -> Option<String> {
     let Configuration { number, members, .. } = &start.voting_configuration;
-    let is_ours = |members: &MemberSet| {
+    let is_unknown_to_legacy = |members: &MemberSet| {
         members.without_wish().is_some() || members.nodes.iter().any(|node| !node.is_voting())
     };
-    let changes_to_ours = |vote: &Vote| vote.reconfiguration().is_some_and(|members| is_ours(members));
+    let proposes_unknown_list =
+        |vote: &Vote| vote.reconfiguration().is_some_and(|members| is_unknown_to_legacy(members));
     let saved = start.checkpoint.map(|checkpoint| checkpoint.decree);
-    let open = |decree| {
-        CheckpointReader::open(&ToolDisk::InPlace, &dir.path.join(FileName::Checkpoint(decree).to_string()))
-            .ok()
-    };
-    let mut is_found = saved
-        .and_then(open)
-        .is_some_and(|reader| reader.header().configuration.iter().any(|own| is_ours(&own.members)));
+    let mut is_found = false;
+    if let Some(decree) = saved
+        && let Ok(reader) = CheckpointReader::open(&ToolDisk::InPlace, &dir.checkpoint(decree.0))
+    {
+        is_found = reader.header().configuration.iter().any(|own| is_unknown_to_legacy(&own.members));
+    }
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
     let end = read_chosen(&disk, &dir.path, saved.unwrap_or_default(), Decree(u64::MAX), &mut |vote| {
-        is_found |= changes_to_ours(vote)
+        is_found |= proposes_unknown_list(vote)
     });
     let why = if members.wish(*number).is_some() {
         "the set has an unfinished change of the members: let it end, or run `rsl member cancel`"
-    } else if is_found || end.unproved.iter().any(changes_to_ours) {
+    } else if is_found || end.unproved.iter().any(proposes_unknown_list) {
         "the log or the checkpoint has a list of members that only this library understands: start this library again, and run \
          `rsl checkpoint MEMBER --on ID` for this member while it is a secondary, or the only voter"
     } else {
@@ -333,9 +288,10 @@ fn ipv6_member(members: &MemberSet) -> Option<String> {
 }
 
 /// Explains why the guard file exists, or why it should.
-fn guard(dir: &WorkingDir, start: Option<&PlannedStart>) -> Option<String> {
-    let found = LegacyBarrier::find(&ToolDisk::InPlace, &dir.path);
-    match (found.map(|found| found.or(start.and_then(LegacyBarrier::in_history))), dir.is_guarded()) {
+fn explain_guard_file(dir: &WorkingDir, start: Option<&PlannedStart>) -> Option<String> {
+    let in_files = LegacyBarrier::find(&ToolDisk::InPlace, &dir.path);
+    let barrier = in_files.map(|found| found.or(start.and_then(LegacyBarrier::in_history)));
+    match (barrier, dir.is_guarded()) {
         (Ok(Some(why)), true) => {
             Some(format!("{LEGACY_GUARD_FILE} keeps a legacy replica from starting: {why}"))
         }
@@ -367,7 +323,7 @@ fn is_in_use(dir: &WorkingDir) -> bool {
 
 /// Says what becomes of the directory if its set has another identity by now. Only the other members can show
 /// that.
-fn kept_identity(record: &DirectoryRecord) -> Option<String> {
+fn identity_note(record: &DirectoryRecord) -> Option<String> {
     let set = record.identity.claim.settled?;
     Some(if record.is_provisional {
         format!(
@@ -394,7 +350,7 @@ fn ends_at_checkpoint(start: &PlannedStart) -> Option<String> {
 }
 
 /// Lists the dangers of a message limit that is too small [HARD-558] [HARD-559].
-fn message_limit(limit_mib: u64, largest_vote: u64) -> Vec<String> {
+fn message_limit_dangers(limit_mib: u64, largest_vote: u64) -> Vec<String> {
     let limit = limit_mib * MIB;
     let mut dangers = Vec::new();
     if largest_vote + ENVELOPE > limit {
@@ -416,6 +372,69 @@ fn message_limit(limit_mib: u64, largest_vote: u64) -> Vec<String> {
 }
 
 impl Report {
+    /// Adds what this library would change at its start, and what would then prevent a rollback.
+    fn add_start(&mut self, dir: &WorkingDir, restart: &Restart, start: &PlannedStart) -> io::Result<()> {
+        self.notes.extend(ends_at_checkpoint(start));
+        self.start = Some(Start::of(start));
+        self.changes = changes(dir, start);
+        self.no_way_back = rollback_obstacles(&restart.legacy, start, dir);
+        self.no_way_back.extend(members_unknown_to_legacy(dir, start));
+        self.no_way_back.extend(ipv6_member(&start.voting_configuration.members));
+        self.changes.extend(Takeover::find(&ToolDisk::InPlace, &dir.path)?.iter().map(ToString::to_string));
+
+        // A member that must learn before it votes cannot roll back. That includes an empty directory with an
+        // identity, in which earlier releases left no guard file.
+        let shortfall = shortfall(dir)?;
+        let is_empty = start.promised == Ballot::EMPTY && start.checkpoint.is_none();
+        let has_identity = matches!(restart.identity, IdentityAtStart::Kept(_));
+        let is_unguarded = is_empty && has_identity && start.relearn.is_none();
+        if shortfall.is_some() || is_unguarded {
+            self.no_way_back.push(LegacyBarrier::Learning.to_string());
+        }
+        if let Some(note) = shortfall {
+            self.dangers.push(format!(
+                "this library starts, but does not vote before the other members have made up for this: {note}. {VOUCH}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Lists a problem as a danger, and removes the note that the survey has made of it.
+    fn raise_to_danger(&mut self, problem: String) {
+        self.notes.retain(|note| *note != problem);
+        self.dangers.push(problem);
+    }
+
+    fn add_identity_notes(&mut self, dir: &WorkingDir, restart: &Restart) {
+        if let IdentityAtStart::Kept(identity) = &restart.identity {
+            self.notes.push(format!(
+                "this library has last run here as member {}: any other member of the set learns before it votes",
+                identity.member
+            ));
+        }
+        if let Ok(Some(record)) = read_record(&ToolDisk::InPlace, &dir.path) {
+            self.notes.extend(identity_note(&record));
+        }
+    }
+
+    fn add_recovery_note(&mut self, note: &Note) {
+        let text = match note.clause() {
+            Some(clause) => format!("{note} [{clause}]"),
+            None => note.to_string(),
+        };
+        let may_lose_data = matches!(
+            note,
+            Note::DamagedTail { .. } | Note::HistoryEnds { .. } | Note::RecordsBeyondTorn { .. }
+        );
+        let legacy_trusts_damaged_header =
+            matches!(note, Note::CheckpointSkipped { clause: Some("HARD-68"), .. });
+        if may_lose_data || legacy_trusts_damaged_header {
+            self.dangers.push(text);
+        } else {
+            self.notes.push(text);
+        }
+    }
+
     fn ok(&self) -> bool {
         self.start.is_some() && self.dangers.is_empty()
     }
@@ -503,12 +522,12 @@ impl Report {
 
 /// The maximum vote size and protocol version found in the files.
 #[derive(Debug, Default)]
-struct Seen {
+struct Maxima {
     largest_vote: u64,
     version: u16,
 }
 
-impl Show for Seen {
+impl Show for Maxima {
     fn log(&mut self, _: &str, _: u64) -> io::Result<()> {
         Ok(())
     }
@@ -555,13 +574,13 @@ mod tests {
     /// A message limit that is too small is reported before the upgrade [HARD-558] [HARD-559].
     #[test]
     fn a_limit_below_a_vote_or_a_legacy_batch_is_dangerous() {
-        assert!(message_limit(100, 5000).is_empty());
-        assert!(message_limit(11, LEGACY_BATCH).is_empty());
-        let small = message_limit(10, 5000);
+        assert!(message_limit_dangers(100, 5000).is_empty());
+        assert!(message_limit_dangers(11, LEGACY_BATCH).is_empty());
+        let small = message_limit_dangers(10, 5000);
         assert!(small.len() == 1 && small[0].contains("at least 11") && small[0].contains("HARD-559"));
-        let vote = message_limit(20, 20 * MIB);
+        let vote = message_limit_dangers(20, 20 * MIB);
         assert!(vote.len() == 1 && vote[0].contains("at least 21") && vote[0].contains("HARD-558"));
-        assert!(message_limit(20, 20 * MIB - ENVELOPE).is_empty(), "it fits exactly");
-        assert_eq!(message_limit(1, 3 * MIB).len(), 2);
+        assert!(message_limit_dangers(20, 20 * MIB - ENVELOPE).is_empty(), "it fits exactly");
+        assert_eq!(message_limit_dangers(1, 3 * MIB).len(), 2);
     }
 }

@@ -12,11 +12,11 @@ use crate::common::host_state::{HostState, check_padding};
 
 const MAGIC: &[u8; 8] = b"RSLORCL1";
 /// The size of the fixed header: the magic, four numbers and a length.
-const FIXED: usize = 44;
+const HEADER_LEN: usize = 44;
 /// Longest `last` that the host keeps, in bytes.
-const LONGEST_LAST: u32 = 4096;
+const MAX_LAST_LEN: u32 = 4096;
 /// Bytes of `last` that are shown.
-const SHOWN: usize = 64;
+const SHOWN_BYTES: usize = 64;
 
 /// The state as JSON, with the field names of the golden manifests.
 #[must_use]
@@ -27,7 +27,7 @@ pub fn state_json(state: &HostState) -> Value {
         "lastSeq": state.last_seq,
         "pad": state.pad,
         "lastLen": state.last.len(),
-        "last": hex::encode(&state.last[..state.last.len().min(SHOWN)]),
+        "last": hex::encode(&state.last[..state.last.len().min(SHOWN_BYTES)]),
     })
 }
 
@@ -57,22 +57,23 @@ impl Payload {
     /// # Errors
     /// When the data cannot be read.
     pub fn read_data(mut body: impl Read, data_len: u64) -> io::Result<Payload> {
-        let mut fixed = [0; FIXED];
-        let there = read_up_to(&mut body, &mut fixed)?;
-        let named = fixed.starts_with(MAGIC);
-        if there < FIXED {
-            return Ok(if named { damaged("it ends within its numbers") } else { Payload::Foreign });
+        let mut header = [0; HEADER_LEN];
+        let filled = read_up_to(&mut body, &mut header)?;
+        let has_magic = header.starts_with(MAGIC);
+        if filled < HEADER_LEN {
+            return Ok(if has_magic { damaged("it ends within its numbers") } else { Payload::Foreign });
         }
-        let number = |at: usize| fixed[at..].first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        let last_len = fixed[40..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
+        let number =
+            |offset: usize| header[offset..].first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+        let last_len = header[40..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
         let pad = number(32);
-        let needed = pad.checked_add(FIXED as u64 + u64::from(last_len));
-        if !named {
+        let needed = pad.checked_add(HEADER_LEN as u64 + u64::from(last_len));
+        if !has_magic {
             // If the lengths match, this is a reference host state with a damaged magic.
-            let fits = last_len <= LONGEST_LAST && needed == Some(data_len);
+            let fits = last_len <= MAX_LAST_LEN && needed == Some(data_len);
             return Ok(if fits { damaged("its magic is wrong") } else { Payload::Foreign });
         }
-        if last_len > LONGEST_LAST || needed.is_none_or(|needed| needed > data_len) {
+        if last_len > MAX_LAST_LEN || needed.is_none_or(|needed| needed > data_len) {
             return Ok(damaged("its lengths go beyond the data"));
         }
         let mut last = vec![0; last_len as usize];
@@ -93,12 +94,12 @@ fn damaged(reason: &str) -> Payload {
 }
 
 fn read_up_to(body: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut there = 0;
-    while there < buffer.len() {
-        match body.read(&mut buffer[there..])? {
+    let mut filled = 0;
+    while filled < buffer.len() {
+        match body.read(&mut buffer[filled..])? {
             0 => break,
-            read => there += read,
+            read => filled += read,
         }
     }
-    Ok(there)
+    Ok(filled)
 }

@@ -24,9 +24,9 @@ use super::store;
 /// Headers above this many bytes are not read.
 const LARGEST_HEADER: u64 = 256 << 20;
 /// The size in bytes of the checksum after each block.
-const SUM: u64 = 8;
+const CHECKSUM_LEN: u64 = 8;
 /// The read size in bytes for checksumming a block.
-const PIECE: u64 = 1 << 20;
+const READ_SIZE: u64 = 1 << 20;
 
 /// A checkpoint file.
 #[derive(Debug)]
@@ -154,17 +154,17 @@ impl Checkpoint {
         let version = prefix.u16("version")?;
         let version = ProtocolVersion::from_number(version).ok_or(HeaderError::UnknownVersion(version))?;
         let said_length = prefix.u32("header length")?;
-        let pages = round_to_page(said_length.into());
-        if said_length == 0 || pages > u64::from(u32::MAX) {
+        let padded_len = round_to_page(said_length.into());
+        if said_length == 0 || padded_len > u64::from(u32::MAX) {
             return Err(HeaderError::BadLength(said_length));
         }
-        if pages > size {
-            return Err(HeaderError::CutOff { said: pages, size });
+        if padded_len > size {
+            return Err(HeaderError::CutOff { said: padded_len, size });
         }
-        if pages > LARGEST_HEADER {
+        if padded_len > LARGEST_HEADER {
             return Err(HeaderError::BadLength(said_length));
         }
-        let bytes = read_range(&mut file, 0..pages)?;
+        let bytes = read_range(&mut file, 0..padded_len)?;
         // Decode only the bytes within the stored header length.
         let header = bytes.slice(..said_length as usize);
         let mut reader = Reader::new(&header);
@@ -245,40 +245,35 @@ impl SavedFields {
 }
 
 impl NextVote {
-    /// Parses the next vote. `rest` is the part of the header after the fields. `bytes` is the
+    /// Parses the next vote. `after_fields` is the header from the vote on. `bytes` is the
     /// whole header, padded to whole pages.
     fn read(
-        rest: &Bytes,
+        after_fields: &Bytes,
         bytes: &Bytes,
         offset: u64,
         version: ProtocolVersion,
         fields: Option<&HeaderFields>,
     ) -> Result<NextVote, VoteError> {
-        let raw = RawHeader::decode(rest)?;
+        let raw = RawHeader::decode(after_fields)?;
         if raw.id != MessageId::Vote as u16 {
             return Err(VoteError::Kind(kind(&raw)));
         }
-        let vote = Vote::decode_own(rest)?;
+        let vote = Vote::decode_own(after_fields)?;
         let length = u64::from(raw.length);
         let header_len =
             round_to_page(round_to_page(length) + fields.map_or(0, |fields| fields.encoded_len(version)));
         let tail_start = offset + round_to_page(length);
         let tail = tail_start..header_len.max(tail_start);
-        // Counts the non-zero bytes in a range of the header.
-        let stand = |range: Range<u64>| {
-            let at = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
-            bytes
-                .get(at(range.start)..at(range.end))
-                .unwrap_or_default()
-                .iter()
-                .filter(|&&byte| byte != 0)
-                .count()
+        let count_nonzero = |range: Range<u64>| {
+            let clamp = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
+            let part = bytes.get(clamp(range.start)..clamp(range.end)).unwrap_or_default();
+            part.iter().filter(|&&byte| byte != 0).count()
         };
         Ok(NextVote {
             checksum: ChecksumState::of(raw.header.checksum, message_checksum(vote.encoded())),
             undefined: undefined_bytes(vote.encoded(), &raw),
-            padding_zero: stand(offset + length..tail_start) == 0,
-            tail_nonzero: stand(tail.clone()) as u64,
+            padding_zero: count_nonzero(offset + length..tail_start) == 0,
+            tail_nonzero: count_nonzero(tail.clone()) as u64,
             raw,
             vote,
             header_len,
@@ -306,22 +301,26 @@ pub struct Block {
 pub fn blocks(path: &Path, start: u64, block_size: u32) -> io::Result<Vec<Block>> {
     let mut file = File::open(path)?;
     let size = file.metadata()?.len();
-    let step = u64::from(block_size);
+    let block_len = u64::from(block_size);
     let mut found = Vec::new();
     let mut offset = start;
     // Each iteration consumes file bytes, so the file size bounds the loop.
-    while step > SUM && offset + SUM < size {
-        let end = (offset + step).min(size);
+    while block_len > CHECKSUM_LEN && offset + CHECKSUM_LEN < size {
+        let end = (offset + block_len).min(size);
         let mut sum = Checksum::new();
-        let mut at = offset;
-        while at < end - SUM {
-            let to = (at + PIECE).min(end - SUM);
-            sum.update(&read_range(&mut file, at..to)?);
-            at = to;
+        let mut position = offset;
+        while position < end - CHECKSUM_LEN {
+            let piece_end = (position + READ_SIZE).min(end - CHECKSUM_LEN);
+            sum.update(&read_range(&mut file, position..piece_end)?);
+            position = piece_end;
         }
-        let stored = read_range(&mut file, end - SUM..end)?;
+        let stored = read_range(&mut file, end - CHECKSUM_LEN..end)?;
         let stored = stored.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        found.push(Block { offset, data_len: end - SUM - offset, checksum_ok: sum.value() == stored });
+        found.push(Block {
+            offset,
+            data_len: end - CHECKSUM_LEN - offset,
+            checksum_ok: sum.value() == stored,
+        });
         offset = end;
     }
     Ok(found)
@@ -331,11 +330,11 @@ pub fn blocks(path: &Path, start: u64, block_size: u32) -> io::Result<Vec<Block>
 #[derive(Debug)]
 pub struct BodyReader {
     file: File,
-    at: u64,
+    position: u64,
     size: u64,
     start: u64,
     /// The block size in bytes, including the checksum, or `None` for a raw body.
-    step: Option<u64>,
+    block_len: Option<u64>,
 }
 
 impl BodyReader {
@@ -346,40 +345,43 @@ impl BodyReader {
     pub fn open(path: &Path, start: u64, block_size: u32) -> io::Result<BodyReader> {
         let file = File::open(path)?;
         let size = file.metadata()?.len();
-        let step = (u64::from(block_size) > SUM).then_some(block_size.into());
-        Ok(BodyReader { file, at: start, size, start, step })
+        let block_len = (u64::from(block_size) > CHECKSUM_LEN).then_some(block_size.into());
+        Ok(BodyReader { file, position: start, size, start, block_len })
     }
 
     /// Bytes of data in the body [STOR-45] [STOR-47].
     #[must_use]
     pub fn data_len(&self) -> u64 {
         let total = self.size.saturating_sub(self.start);
-        match self.step {
+        match self.block_len {
             None => total,
-            Some(step) => total / step * (step - SUM) + (total % step).saturating_sub(SUM),
+            Some(block_len) => {
+                total / block_len * (block_len - CHECKSUM_LEN)
+                    + (total % block_len).saturating_sub(CHECKSUM_LEN)
+            }
         }
     }
 
-    /// The number of data bytes from `at` to the end of its block, or of a raw body.
-    fn run(&self, at: u64) -> u64 {
-        let Some(step) = self.step else { return self.size.saturating_sub(at) };
-        let block_start = self.start + (at - self.start) / step * step;
-        let block_end = (block_start + step).min(self.size);
-        block_end.saturating_sub(SUM).saturating_sub(at)
+    /// The number of data bytes from `position` to the end of its block, or of a raw body.
+    fn data_left_in_block(&self, position: u64) -> u64 {
+        let Some(block_len) = self.block_len else { return self.size.saturating_sub(position) };
+        let block_start = self.start + (position - self.start) / block_len * block_len;
+        let block_end = (block_start + block_len).min(self.size);
+        block_end.saturating_sub(CHECKSUM_LEN).saturating_sub(position)
     }
 }
 
 impl Read for BodyReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.run(self.at) == 0 && self.step.is_some() {
+        if self.data_left_in_block(self.position) == 0 && self.block_len.is_some() {
             // At the end of a block's data, skip the checksum.
-            self.at = self.at.saturating_add(SUM).min(self.size).max(self.start);
+            self.position = self.position.saturating_add(CHECKSUM_LEN).min(self.size).max(self.start);
         }
-        let run = self.run(self.at);
-        let length = buffer.len().min(usize::try_from(run).unwrap_or(usize::MAX));
-        self.file.seek(SeekFrom::Start(self.at))?;
+        let available = self.data_left_in_block(self.position);
+        let length = buffer.len().min(usize::try_from(available).unwrap_or(usize::MAX));
+        self.file.seek(SeekFrom::Start(self.position))?;
         let read = self.file.read(&mut buffer[..length])?;
-        self.at += read as u64;
+        self.position += read as u64;
         Ok(read)
     }
 }
@@ -499,12 +501,14 @@ impl Checkpoint {
                 .push(format!("the file ends at {}, within the header of {}", self.size, next.header_len));
         }
         if let Some(saved) = self.saved() {
-            let step = u64::from(saved.block_size);
+            let block_len = u64::from(saved.block_size);
             if !is_block_size(saved.block_size) {
-                problems.push(format!("blocks of {step} bytes"));
-            } else if step > 0 && saved.size != self.size {
+                problems.push(format!("blocks of {block_len} bytes"));
+            } else if block_len > 0 && saved.size != self.size {
                 problems.push(format!("the file has {} bytes, the header says {}", self.size, saved.size));
-            } else if step > 0 && (1..=SUM).contains(&(self.size.saturating_sub(next.header_len) % step)) {
+            } else if block_len > 0
+                && (1..=CHECKSUM_LEN).contains(&(self.size.saturating_sub(next.header_len) % block_len))
+            {
                 problems.push("the last block is too short for its checksum".into());
             }
         }

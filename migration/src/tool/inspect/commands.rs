@@ -16,7 +16,7 @@ use super::json::add_exact;
 use crate::common::text_input::Moment;
 
 /// A list shows at most this many bytes of each command.
-const SHOWN: usize = 256;
+const SHOWN_BYTES: usize = 256;
 /// The first time that RFC 3339 cannot write.
 const YEAR_10000: Time = Time(253_402_300_800_000_000);
 
@@ -57,15 +57,20 @@ impl Selection {
     /// Writes the selected commands, and then the problems. Returns whether there are none.
     pub(super) fn write(&self, dir: &Path, as_json: bool, mut out: impl Write) -> io::Result<bool> {
         let listing = Listing::read(&ToolDisk::InPlace, dir)?;
-        let shown = if self.at.is_some() { usize::MAX } else { SHOWN };
+        let max_bytes = if self.at.is_some() { usize::MAX } else { SHOWN_BYTES };
         let mut written = write!(out, "{}", if as_json { "{\"commands\":[" } else { "" });
         let mut count = 0;
         let mut problems = self.read(dir, &listing, &mut |entry| {
             if written.is_ok() {
                 written = if as_json {
-                    write!(out, "{}\n{}", if count == 0 { "" } else { "," }, Escaped(entry.to_json(shown)))
+                    write!(
+                        out,
+                        "{}\n{}",
+                        if count == 0 { "" } else { "," },
+                        Escaped(entry.to_json(max_bytes))
+                    )
                 } else {
-                    writeln!(out, "{}", Escaped(entry.to_line(shown)))
+                    writeln!(out, "{}", Escaped(entry.to_line(max_bytes)))
                 };
             }
             count += 1;
@@ -79,14 +84,19 @@ impl Selection {
         if as_json {
             writeln!(out, "\n],\"problems\":{}}}", Escaped(json!(problems)))?;
         } else {
-            problems.iter().try_for_each(|problem| writeln!(out, "! {}", Escaped(problem)))?;
+            for problem in &problems {
+                writeln!(out, "! {}", Escaped(problem))?;
+            }
         }
-        out.flush().map(|()| problems.is_empty())
+        out.flush()?;
+        Ok(problems.is_empty())
     }
 
     fn bounds(&self) -> (Option<Moment>, Option<Moment>) {
-        let single = |at: CommandPosition| (Some(Moment::Position(at)), Some(Moment::Position(at.next())));
-        self.at.map_or((self.from, self.until), single)
+        match self.at {
+            Some(position) => (Some(Moment::Position(position)), Some(Moment::Position(position.next()))),
+            None => (self.from, self.until),
+        }
     }
 
     /// Calls `each` with the selected requests in their order. Returns the problems.
@@ -99,7 +109,7 @@ impl Selection {
         // The time of a batch depends on those before it, so the reading begins with the oldest log.
         let mut time = Time::default();
         let mut has_time = false;
-        let mut take = |vote: &Vote, is_chosen| {
+        let mut visit = |vote: &Vote, is_chosen| {
             let before = vote.decree().previous();
             if listing.checkpoints.contains(&before) {
                 time = saved_time(&dir.join(Listing::checkpoint_name(before))).unwrap_or(time);
@@ -107,36 +117,33 @@ impl Selection {
             time = time.after(vote);
             has_time |= time > Time::default();
             for (index, bytes) in (0..).zip(vote.request_slices()) {
-                let entry = Entry {
-                    position: CommandPosition { decree: vote.decree(), index },
-                    time,
-                    is_chosen,
-                    bytes,
-                };
-                if from.is_none_or(|from| !entry.is_before(from))
-                    && until.is_none_or(|until| entry.is_before(until))
-                {
+                let position = CommandPosition { decree: vote.decree(), index };
+                let entry = Entry { position, time, is_chosen, bytes };
+                let has_begun = from.is_none_or(|from| !entry.is_before(from));
+                let is_before_end = until.is_none_or(|until| entry.is_before(until));
+                if has_begun && is_before_end {
                     each(entry);
                 }
             }
         };
+
         let mut problems = Vec::from_iter(without_history(&ToolDisk::InPlace, dir));
         // After a gap or damage, the logs can be followed again from the next log or checkpoint on.
         let logs = listing.logs.iter().map(|name| Decree(name.0.saturating_sub(1)));
-        let starts = logs.clone().chain(listing.checkpoints.iter().copied());
+        let resume_points = logs.clone().chain(listing.checkpoints.iter().copied());
         let mut start = logs.min();
         while let Some(after) = start {
-            let end = read_chosen(&disk, dir, after, limit, &mut |vote| take(vote, true));
+            let end = read_chosen(&disk, dir, after, limit, &mut |vote| visit(vote, true));
             let Some(problem) = end.problem else {
                 for vote in &end.unproved {
-                    take(vote, false);
+                    visit(vote, false);
                 }
                 if end.last < limit {
                     problems.extend(journal_problem(&ToolDisk::InPlace, dir));
                 }
                 break;
             };
-            start = starts.clone().filter(|start| *start > after && *start >= end.last).min();
+            start = resume_points.clone().filter(|start| *start > after && *start >= end.last).min();
             match start {
                 // Nothing is skipped, or only decrees before the selection.
                 Some(next) if next == end.last || next < first => {}
@@ -146,7 +153,9 @@ impl Selection {
                 None => problems.push(format!("no decree after {} is listed: {problem}", end.last)),
             }
         }
-        if !has_time && [from, until].iter().any(|moment| matches!(moment, Some(Moment::Time(_)))) {
+
+        let selects_by_time = [from, until].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
+        if selects_by_time && !has_time {
             problems.push("the requests in these logs carry no time".to_owned());
         }
         problems
@@ -199,7 +208,7 @@ impl Entry<'_> {
         }
     }
 
-    fn to_line(&self, shown: usize) -> String {
+    fn to_line(&self, max_bytes: usize) -> String {
         let (kind, id, command) = self.parts();
         format!(
             "{:<10} {} {:<8} {kind:<10} {} {}B {}{}",
@@ -208,14 +217,14 @@ impl Entry<'_> {
             if self.is_chosen { "chosen" } else { "unproved" },
             id.map_or_else(|| "-".to_owned(), |id| format!("client={},number={}", id.client, id.number)),
             command.len(),
-            as_text(&command[..command.len().min(shown)]),
-            if command.len() > shown { "..." } else { "" }
+            as_text(&command[..command.len().min(max_bytes)]),
+            if command.len() > max_bytes { "..." } else { "" }
         )
     }
 
-    fn to_json(&self, shown: usize) -> Value {
+    fn to_json(&self, max_bytes: usize) -> Value {
         let (kind, id, command) = self.parts();
-        let head = &command[..command.len().min(shown)];
+        let head = &command[..command.len().min(max_bytes)];
         let mut value = json!({
             "position": self.position.to_string(),
             "time": self.time_text(),

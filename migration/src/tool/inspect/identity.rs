@@ -80,20 +80,19 @@ pub(super) fn write_text(found: &IdentityAtStart, path: &Path, out: &mut impl Wr
         let Identity { directory, member, ip, rsl_port, learn_port, .. } = identity;
         pair("set", claim_text(&identity.claim))?;
         if identity.claim.settled.is_none() {
-            NO_IDENTITY.iter().try_for_each(|line| pair("", (*line).to_owned()))?;
+            for line in NO_IDENTITY {
+                pair("", line.to_owned())?;
+            }
         }
         pair("directory", directory.to_string())?;
         pair("member", format!("{member}, last started at {ip}:{rsl_port}, learn port {learn_port}"))?;
     } else {
         pair("at a start", found.to_string())?;
     }
-    for fork in read_lineage(&ToolDisk::InPlace, path)
-        .ok()
-        .flatten()
-        .iter()
-        .flat_map(|lineage| lineage.forks.iter().rev())
-    {
-        pair("continues", format!("set {} after decree {}", fork.parent, fork.decree))?;
+    if let Ok(Some(lineage)) = read_lineage(&ToolDisk::InPlace, path) {
+        for fork in lineage.forks.iter().rev() {
+            pair("continues", format!("set {} after decree {}", fork.parent, fork.decree))?;
+        }
     }
     writeln!(out)
 }

@@ -14,9 +14,9 @@ use rsl_core::format::{PAGE, round_to_page};
 use rsl_core::wire::{CHECKSUM_FROM, Checksum, DecodeError, Message, MessageId, RawHeader, Vote};
 
 /// Records longer than this many bytes are checksummed but not decoded.
-const LARGEST_LISTED: u64 = 256 << 20;
+const MAX_DECODED_LEN: u64 = 256 << 20;
 /// The read size in bytes for long ranges. A multiple of [`PAGE`].
-const PIECE: u64 = 1 << 20;
+const READ_SIZE: u64 = 1 << 20;
 /// [`PAGE`] as a `usize`.
 const PAGE_LEN: usize = 512;
 const _: () = assert!(PAGE_LEN as u64 == PAGE);
@@ -172,15 +172,15 @@ impl LogWalker {
         if offset == self.size {
             return Ok(None);
         }
-        let (end, found) = self.at(offset)?;
+        let (end, found) = self.parse_entry(offset)?;
         Ok(Some(Entry { offset, len: end - offset, to_end: end == self.size, found }))
     }
 
     /// Parses the entry at `offset`, which must be inside the file. Returns its end offset and
     /// contents.
-    fn at(&mut self, offset: u64) -> io::Result<(u64, Found)> {
-        let left = self.size - offset;
-        if left < PAGE {
+    fn parse_entry(&mut self, offset: u64) -> io::Result<(u64, Found)> {
+        let bytes_to_end = self.size - offset;
+        if bytes_to_end < PAGE {
             let zero = is_zero(&self.read(offset..self.size)?);
             return Ok((self.size, Found::Fragment { zero }));
         }
@@ -194,7 +194,7 @@ impl LogWalker {
             }
         };
         let needed = round_to_page(raw.length.into());
-        if needed > left {
+        if needed > bytes_to_end {
             return Ok((self.next_record(offset + PAGE)?, Found::Torn { raw, needed }));
         }
         let record = self.record(offset, raw)?;
@@ -206,7 +206,7 @@ impl LogWalker {
         let end = offset + u64::from(raw.length);
         let padding_zero = self.range_is_zero(end..offset + round_to_page(raw.length.into()))?;
         let version = Vote::version_number(&self.read(offset..offset + PAGE)?, &raw.header);
-        if u64::from(raw.length) > LARGEST_LISTED {
+        if u64::from(raw.length) > MAX_DECODED_LEN {
             let computed = self.checksum(offset + CHECKSUM_FROM as u64..end)?;
             let checksum = ChecksumState::of(raw.header.checksum, computed);
             return Ok(Record { raw, version, checksum, body: Body::NotListed, padding_zero, undefined: 0 });
@@ -220,7 +220,7 @@ impl LogWalker {
 
     fn checksum(&mut self, range: Range<u64>) -> io::Result<u64> {
         let mut sum = Checksum::new();
-        self.pieces(range, |piece| {
+        self.read_in_pieces(range, |piece| {
             sum.update(piece);
             true
         })?;
@@ -229,7 +229,7 @@ impl LogWalker {
 
     fn range_is_zero(&mut self, range: Range<u64>) -> io::Result<bool> {
         let mut zero = true;
-        self.pieces(range, |piece| {
+        self.read_in_pieces(range, |piece| {
             zero = is_zero(piece);
             zero
         })?;
@@ -237,14 +237,14 @@ impl LogWalker {
     }
 
     /// Passes the bytes of `range` to `each` in chunks, until it returns `false`.
-    fn pieces(&mut self, range: Range<u64>, mut each: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
-        let mut at = range.start;
-        while at < range.end {
-            let end = (at + PIECE).min(range.end);
-            if !each(&self.read(at..end)?) {
+    fn read_in_pieces(&mut self, range: Range<u64>, mut each: impl FnMut(&[u8]) -> bool) -> io::Result<()> {
+        let mut position = range.start;
+        while position < range.end {
+            let end = (position + READ_SIZE).min(range.end);
+            if !each(&self.read(position..end)?) {
                 break;
             }
-            at = end;
+            position = end;
         }
         Ok(())
     }
@@ -252,12 +252,12 @@ impl LogWalker {
     /// The offset of the first complete record with a valid checksum at or after `from`, or the end
     /// of the file.
     fn next_record(&mut self, from: u64) -> io::Result<u64> {
-        let mut at = from;
-        while at + PAGE <= self.size {
-            let piece = self.read(at..(at + PIECE).min(self.size))?;
-            for inside in (0..piece.len() / PAGE_LEN).map(|page| page * PAGE_LEN) {
-                let page = piece.slice(inside..inside + PAGE_LEN);
-                let offset = at + inside as u64;
+        let mut position = from;
+        while position + PAGE <= self.size {
+            let piece = self.read(position..(position + READ_SIZE).min(self.size))?;
+            for page_start in (0..piece.len() / PAGE_LEN).map(|page| page * PAGE_LEN) {
+                let page = piece.slice(page_start..page_start + PAGE_LEN);
+                let offset = position + page_start as u64;
                 if let Ok(raw) = RawHeader::decode(&page)
                     && is_logged(raw.id)
                     && round_to_page(raw.length.into()) <= self.size - offset
@@ -268,7 +268,7 @@ impl LogWalker {
                     }
                 }
             }
-            at += (piece.len() / PAGE_LEN * PAGE_LEN) as u64;
+            position += (piece.len() / PAGE_LEN * PAGE_LEN) as u64;
         }
         Ok(self.size)
     }
@@ -325,7 +325,7 @@ pub fn undefined_bytes(message: &[u8], raw: &RawHeader) -> u64 {
     if raw.id == MessageId::Vote as u16 {
         ids.extend(member_offsets(message, version.base_size()).unwrap_or_default());
     }
-    ids.into_iter().filter_map(|at| message.get(at..at + 64)).map(after_terminator).sum()
+    ids.into_iter().filter_map(|position| message.get(position..position + 64)).map(after_terminator).sum()
 }
 
 fn after_terminator(id: &[u8]) -> u64 {
@@ -334,19 +334,19 @@ fn after_terminator(id: &[u8]) -> u64 {
 
 /// The offsets of the member ids in a reconfiguration vote.
 fn member_offsets(vote: &[u8], base: usize) -> Option<Vec<usize>> {
-    let number = |at: usize| Some(u16::from_le_bytes(*vote.get(at..)?.first_chunk()?));
+    let number = |position: usize| Some(u16::from_le_bytes(*vote.get(position..)?.first_chunk()?));
     let cookie = u32::from_le_bytes(*vote.get(base..)?.first_chunk()?) as usize;
     // After the cookie come the reconfiguration flag, two bytes with the number of members, and the members.
     let flag = base + 4 + cookie;
     if *vote.get(flag)? == 0 {
         return None;
     }
-    let mut at = flag + 3;
+    let mut position = flag + 3;
     let mut ids = Vec::new();
     for _ in 0..number(flag + 1)? {
-        ids.push(at);
+        ids.push(position);
         // Skip the id, the address, two ports, and the host name with its length.
-        at += 64 + 8 + 2 + usize::from(number(at + 72)?);
+        position += 64 + 8 + 2 + usize::from(number(position + 72)?);
     }
     Some(ids)
 }

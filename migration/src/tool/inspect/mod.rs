@@ -123,23 +123,23 @@ pub fn inspect_json<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
     survey::check(path)?;
     let mut show = ShowJson::new(out)?;
     let (surveyed, mut problems) = survey(path, &mut show)?;
-    let mut rest = Fields::new();
+    let mut trailing_fields = Fields::new();
     if let Surveyed::Directory(dir) = &surveyed {
-        rest.insert("otherNames".into(), json!(dir.others));
+        trailing_fields.insert("otherNames".into(), json!(dir.others));
         problems.lines.extend(dir.without_history());
     }
-    rest.insert("problems".into(), json!(problems.lines));
+    trailing_fields.insert("problems".into(), json!(problems.lines));
     if problems.more > 0 {
-        rest.insert("moreProblems".into(), problems.more.into());
+        trailing_fields.insert("moreProblems".into(), problems.more.into());
     }
     let mut sound = problems.is_empty();
     if let Surveyed::Directory(dir) = &surveyed {
         let restart = Restart::of(dir, members)?;
         sound &= restart.succeeds();
-        rest.insert("identity".into(), identity::to_json(&restart.identity));
-        rest.insert("restart".into(), restart.json());
+        trailing_fields.insert("identity".into(), identity::to_json(&restart.identity));
+        trailing_fields.insert("restart".into(), restart.json());
     }
-    Ok((sound, show.finish(&rest)?))
+    Ok((sound, show.finish(&trailing_fields)?))
 }
 
 /// Inspects `path` and writes text to `out`. Returns whether everything is intact.

@@ -123,8 +123,10 @@ pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
         Members::NotPassed => None,
     };
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
-    let host = legacy::is_host_directory(dir)?;
-    Ok(tools::plan_start(&disk, &dir.path, initial_members, 0, &mut |state| is_usable(state, host)))
+    let is_reference_host = legacy::is_host_directory(dir)?;
+    Ok(tools::plan_start(&disk, &dir.path, initial_members, 0, &mut |state| {
+        is_usable(state, is_reference_host)
+    }))
 }
 
 /// The advice for a [`shortfall`] that no other member can make up for.
@@ -137,8 +139,8 @@ pub const VOUCH: &str = "A copy of a running member looks like this, and so does
 /// When a file cannot be read.
 pub fn shortfall(dir: &WorkingDir) -> io::Result<Option<Note>> {
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
-    let host = legacy::is_host_directory(dir)?;
-    tools::shortfall(&disk, &dir.path, &mut |state| is_usable(state, host))
+    let is_reference_host = legacy::is_host_directory(dir)?;
+    tools::shortfall(&disk, &dir.path, &mut |state| is_usable(state, is_reference_host))
 }
 
 /// Returns why a directory cannot restore a replica's history: either the error that a start would
@@ -150,11 +152,11 @@ pub fn refusal(dir: &WorkingDir, plan: &Plan) -> Option<String> {
 
 /// Whether the application would load this state. The reference host's checks are known. Any other
 /// application is assumed to read the state to the end and accept it.
-pub(crate) fn is_usable(state: &mut CheckpointReader, host: bool) -> bool {
+pub(crate) fn is_usable(state: &mut CheckpointReader, is_reference_host: bool) -> bool {
     let length = state.len();
     let accepted = match Payload::read_data(&mut *state, length) {
         Ok(Payload::Host(_)) => true,
-        Ok(Payload::DamagedHost(_) | Payload::Foreign) => !host,
+        Ok(Payload::DamagedHost(_) | Payload::Foreign) => !is_reference_host,
         Err(_) => false,
     };
     accepted && state.verify_rest().is_ok()
@@ -232,7 +234,7 @@ fn legacy_state(restart: &LegacyRestart) -> Value {
 }
 
 /// Formats a ballot for display.
-fn shown(ballot: Ballot) -> String {
+fn ballot_text(ballot: Ballot) -> String {
     if ballot == Ballot::EMPTY { "none".into() } else { ballot.to_string() }
 }
 
@@ -257,9 +259,9 @@ impl fmt::Display for Restart {
                 let accepted = &start.accepted;
                 pair(
                     "  accepted",
-                    format!("decree {}, ballot {}", accepted.decree(), shown(accepted.ballot())),
+                    format!("decree {}, ballot {}", accepted.decree(), ballot_text(accepted.ballot())),
                 )?;
-                pair("  promised", format!("ballot {}", shown(start.promised)))?;
+                pair("  promised", format!("ballot {}", ballot_text(start.promised)))?;
                 let configuration = &start.voting_configuration;
                 let members = configuration.members.nodes.len();
                 pair("  configuration", format!("{}, {members} members known", configuration.number))?;
@@ -291,8 +293,11 @@ impl fmt::Display for Restart {
             pair("  checkpoint", checkpoint.map_or_else(none, |decree| format!("{decree}.codex")))?;
             pair("  executed", format!("through decree {}", state.executed))?;
             let accepted = &state.accepted;
-            pair("  accepted", format!("decree {}, ballot {}", accepted.decree, shown(accepted.ballot)))?;
-            pair("  promised", format!("ballot {}", shown(state.promised)))?;
+            pair(
+                "  accepted",
+                format!("decree {}, ballot {}", accepted.decree, ballot_text(accepted.ballot)),
+            )?;
+            pair("  promised", format!("ballot {}", ballot_text(state.promised)))?;
         }
         for note in &self.legacy.notes {
             pair("  note", note.clone())?;

@@ -29,15 +29,15 @@ impl<W: Write> ShowJson<W> {
         Ok(ShowJson { out, files: 0, entries: 0 })
     }
 
-    /// Closes `files`, appends the fields of `rest` and closes the object. Returns the writer.
+    /// Closes `files`, appends `trailing_fields` and closes the object. Returns the writer.
     ///
     /// # Errors
     /// When the output fails.
-    pub(super) fn finish(mut self, rest: &Fields) -> io::Result<W> {
+    pub(super) fn finish(mut self, trailing_fields: &Fields) -> io::Result<W> {
         self.out.write_all(b"}")?;
-        let mut rest = Value::from(rest.clone());
-        add_exact(&mut rest);
-        for (name, value) in rest.as_object().into_iter().flatten() {
+        let mut trailing_fields = Value::from(trailing_fields.clone());
+        add_exact(&mut trailing_fields);
+        for (name, value) in trailing_fields.as_object().into_iter().flatten() {
             write!(self.out, ",{}:", Value::from(name.as_str()))?;
             serde_json::to_writer(&mut self.out, value)?;
         }

@@ -16,7 +16,7 @@ use super::identity;
 use super::log::{Entry, Found, LogWalker};
 
 /// The maximum number of problems kept. Further ones are only counted.
-const MOST_PROBLEMS: usize = 1000;
+const MAX_PROBLEMS: usize = 1000;
 
 /// Receives what a survey finds, in order.
 pub trait Show {
@@ -88,7 +88,7 @@ pub struct Problems {
 
 impl Problems {
     pub(crate) fn add(&mut self, line: String) {
-        if self.lines.len() < MOST_PROBLEMS {
+        if self.lines.len() < MAX_PROBLEMS {
             self.lines.push(line);
         } else {
             self.more += 1;
@@ -116,7 +116,7 @@ pub enum Surveyed {
 /// # Errors
 /// When `path` does not exist, or is neither a directory nor a replica's file.
 pub fn check(path: &Path) -> io::Result<()> {
-    if look_at(path)?.is_dir() { Ok(()) } else { kind_of(path).map(drop) }
+    if metadata_of(path)?.is_dir() { Ok(()) } else { kind_of(path).map(drop) }
 }
 
 /// Checks that `path` is a directory, for tools that need one.
@@ -124,7 +124,7 @@ pub fn check(path: &Path) -> io::Result<()> {
 /// # Errors
 /// When `path` does not exist or is not a directory.
 pub fn require_directory(path: &Path) -> io::Result<()> {
-    if look_at(path)?.is_dir() {
+    if metadata_of(path)?.is_dir() {
         return Ok(());
     }
     Err(io::Error::new(
@@ -134,7 +134,7 @@ pub fn require_directory(path: &Path) -> io::Result<()> {
 }
 
 /// Returns the metadata of `path`, following links. The error points out a dangling link.
-fn look_at(path: &Path) -> io::Result<fs::Metadata> {
+fn metadata_of(path: &Path) -> io::Result<fs::Metadata> {
     fs::metadata(path).map_err(|error| match fs::read_link(path) {
         _ if error.kind() != io::ErrorKind::NotFound => error,
         Ok(target) => {
@@ -198,7 +198,7 @@ fn is_in_working_directory(path: &Path) -> bool {
 /// When a file cannot be read or is not a replica's file, or writing the output fails.
 pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problems)> {
     let mut problems = Problems::default();
-    if look_at(path)?.is_dir() {
+    if metadata_of(path)?.is_dir() {
         let dir = WorkingDir::open(path)?;
         if let Some(line) = identity::damage(&IdentityAtStart::read(&ToolDisk::InPlace, path)) {
             problems.add(line);

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::advice::{Urgency, advice, makes_progress};
-use super::history::{History, INACTIVE, PRIMARY, SECONDARY, Said};
+use super::history::{History, INACTIVE, PRIMARY, ReplicaStatus, SECONDARY};
 
 /// The health of a set in one word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,39 +37,41 @@ pub(super) fn health(history: &History) -> Health {
     let answered = || history.last().into_iter().flat_map(|now| now.answered());
     let count = history.addresses.len();
     let majority = history.voters().count() / 2 + 1;
-    let voters = || history.voters().filter_map(|place| history.last()?.replicas[place].as_ref().ok());
-    let is_stable = |said: &&Said| matches!(said.role, PRIMARY | SECONDARY) && said.unready.is_none();
-    let up = answered().filter(|said| said.role != INACTIVE).count();
+    let voters = || history.voters().filter_map(|index| history.last()?.replicas[index].as_ref().ok());
+    let is_stable =
+        |status: &&ReplicaStatus| matches!(status.role, PRIMARY | SECONDARY) && status.unready.is_none();
+    let up = answered().filter(|status| status.role != INACTIVE).count();
     let stable = answered().filter(is_stable).count();
     // Of two primaries, the one with the older ballot is about to step down.
-    let primary = answered().filter(|said| said.role == PRIMARY).max_by_key(|said| said.ballot);
-    let leads = primary.map(|said| format!("primary is {}", said.member));
-    let leads = leads.or_else(|| makes_progress(history).then(|| "primary not among them".to_owned()));
-    let is_calm = advice(history).iter().all(|advice| advice.urgency == Urgency::Note);
-    let (state, detail) = match leads {
+    let primary = answered().filter(|status| status.role == PRIMARY).max_by_key(|status| status.ballot);
+    let primary_text = primary.map(|status| format!("primary is {}", status.member));
+    let primary_text =
+        primary_text.or_else(|| makes_progress(history).then(|| "primary not among them".to_owned()));
+    let has_only_notes = advice(history).iter().all(|advice| advice.urgency == Urgency::Note);
+    let (state, detail) = match primary_text {
         _ if voters().count() < majority => (State::Down, "no majority, so no requests are taken".to_owned()),
         None => (State::Down, "no primary, so no requests are taken".to_owned()),
-        Some(leads) if is_calm && stable == up && up == count => (State::Healthy, leads),
-        Some(leads) if up < count && voters().filter(is_stable).count() <= majority => {
-            (State::Degraded, leads + "; one more failure stops the set")
+        Some(primary_text) if has_only_notes && stable == up && up == count => (State::Healthy, primary_text),
+        Some(primary_text) if up < count && voters().filter(is_stable).count() <= majority => {
+            (State::Degraded, primary_text + "; one more failure stops the set")
         }
-        Some(leads) if stable < up => {
-            (State::Degraded, format!("{leads}; {} not yet following", up - stable))
+        Some(primary_text) if stable < up => {
+            (State::Degraded, format!("{primary_text}; {} not yet following", up - stable))
         }
-        Some(leads) => (State::Degraded, leads),
+        Some(primary_text) => (State::Degraded, primary_text),
     };
     Health { state, text: format!("{state}: {up} of {count} members up, {detail}") }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::advice::tests::{history, said};
+    use super::super::advice::tests::{history, status};
     use super::*;
 
     /// The headline for members in these roles. `None` does not answer.
     fn headline(roles: &[Option<u32>]) -> String {
         let replica = |(id, role): (u32, &Option<u32>)| {
-            role.map_or(Err(String::new()), |role| said(&id.to_string(), role, 5))
+            role.map_or(Err(String::new()), |role| status(&id.to_string(), role, 5))
         };
         health(&history(vec![(1..).zip(roles).map(replica).collect()])).text
     }

@@ -10,7 +10,7 @@ use rsl_core::wire::admin::Description;
 use crate::tool::ask::{self, Answer};
 
 /// The number of samples kept: ten minutes at the default interval.
-const MOST_SAMPLES: usize = 300;
+const MAX_SAMPLES: usize = 300;
 
 /// The role numbers of a StatusResponse [WIRE-96].
 pub(super) const INACTIVE: u32 = 0;
@@ -19,7 +19,7 @@ pub(super) const SECONDARY: u32 = 2;
 
 /// The status that one replica reported.
 #[derive(Clone, Debug)]
-pub(super) struct Said {
+pub(super) struct ReplicaStatus {
     pub(super) member: String,
     /// The number of its role.
     pub(super) role: u32,
@@ -41,12 +41,12 @@ pub(super) struct Said {
     pub(super) is_described: bool,
 }
 
-impl Said {
-    pub(super) fn new(answer: &Answer, description: Option<&Description>) -> Said {
-        let (status, announcement) = answer;
+impl ReplicaStatus {
+    pub(super) fn new(answer: &Answer, description: Option<&Description>) -> ReplicaStatus {
+        let Answer { status, announcement } = answer;
         let header = &status.header;
         let log = &status.log;
-        Said {
+        ReplicaStatus {
             member: header.member.to_string(),
             role: status.state,
             decree: header.decree.0,
@@ -57,10 +57,10 @@ impl Said {
             log_from: log.min_decree_in_log.0,
             checkpoint: (log.checkpointed_decree.0 > 0)
                 .then_some((log.checkpointed_decree.0, log.checkpoint_size)),
-            set: announcement.and_then(|announcement| announcement.claim.settled).map(|set| set.to_string()),
+            set: answer.settled_set().map(|set| set.to_string()),
             is_legacy: announcement.is_none(),
             is_described: description.is_some(),
-            unready: description.map(|said| said.unready.clone()).filter(|why| !why.is_empty()),
+            unready: description.map(|description| description.unready.clone()).filter(|why| !why.is_empty()),
         }
     }
 }
@@ -69,18 +69,18 @@ impl Said {
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
     pub(super) at: Instant,
-    pub(super) replicas: Vec<Result<Said, String>>,
+    pub(super) replicas: Vec<Result<ReplicaStatus, String>>,
 }
 
 impl Sample {
     /// The replicas that answered.
-    pub(super) fn answered(&self) -> impl Iterator<Item = &Said> {
+    pub(super) fn answered(&self) -> impl Iterator<Item = &ReplicaStatus> {
         self.replicas.iter().filter_map(|replica| replica.as_ref().ok())
     }
 
     /// The newest decree that any replica knows.
     pub(super) fn newest(&self) -> u64 {
-        self.answered().map(|said| said.decree).max().unwrap_or(0)
+        self.answered().map(|status| status.decree).max().unwrap_or(0)
     }
 }
 
@@ -121,12 +121,12 @@ impl History {
     pub(super) fn follow(&mut self, members: MemberSet) {
         let entry = |node| (ask::learn_address(node), Some(node.id.to_string()));
         let entries: Vec<_> = members.nodes.iter().map(entry).collect();
-        for place in (self.named..self.addresses.len()).rev() {
-            if !entries.contains(&(self.addresses[place].clone(), self.ids[place].clone())) {
-                self.addresses.remove(place);
-                self.ids.remove(place);
+        for index in (self.named..self.addresses.len()).rev() {
+            if !entries.contains(&(self.addresses[index].clone(), self.ids[index].clone())) {
+                self.addresses.remove(index);
+                self.ids.remove(index);
                 for sample in &mut self.samples {
-                    drop(sample.replicas.remove(place));
+                    drop(sample.replicas.remove(index));
                 }
             }
         }
@@ -137,9 +137,9 @@ impl History {
             // The member may be at an address from the command line that has never answered.
             let ports = [address.clone(), format!("{}:{}", ask::host(node), node.rsl_port)];
             let is_named =
-                |place: &usize| self.ids[*place].is_none() && is_among(&self.addresses[*place], &ports);
-            if let Some(place) = (0..self.named).find(is_named) {
-                self.ids[place] = id;
+                |index: &usize| self.ids[*index].is_none() && is_among(&self.addresses[*index], &ports);
+            if let Some(index) = (0..self.named).find(is_named) {
+                self.ids[index] = id;
                 continue;
             }
             self.addresses.push(address);
@@ -153,24 +153,24 @@ impl History {
 
     /// The indexes in `addresses` of all replicas but those known to have no vote.
     pub(super) fn voters(&self) -> impl Iterator<Item = usize> {
-        let without = self.members.iter().flat_map(|set| &set.nodes).filter(|node| !node.is_voting());
-        let without: Vec<_> = without.map(|node| Some(node.id.to_string())).collect();
-        (0..self.ids.len()).filter(move |place| !without.contains(&self.ids[*place]))
+        let non_voters = self.members.iter().flat_map(|set| &set.nodes).filter(|node| !node.is_voting());
+        let non_voters: Vec<_> = non_voters.map(|node| Some(node.id.to_string())).collect();
+        (0..self.ids.len()).filter(move |index| !non_voters.contains(&self.ids[*index]))
     }
 
     /// The id and the address at a place.
-    pub(super) fn name(&self, place: usize) -> String {
-        let address = &self.addresses[place];
-        self.ids[place].as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"))
+    pub(super) fn name(&self, index: usize) -> String {
+        let address = &self.addresses[index];
+        self.ids[index].as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"))
     }
 
     pub(super) fn add(&mut self, sample: Sample) {
-        if self.samples.len() == MOST_SAMPLES {
+        if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
         for (id, replica) in self.ids.iter_mut().zip(&sample.replicas) {
-            if let Ok(said) = replica {
-                *id = Some(said.member.clone());
+            if let Ok(status) = replica {
+                *id = Some(status.member.clone());
             }
         }
         self.samples.push_back(sample);
@@ -181,7 +181,7 @@ impl History {
     }
 
     /// How long `holds` has been true without interruption, up to the latest sample.
-    pub(super) fn since(&self, holds: impl Fn(&Sample) -> bool) -> Duration {
+    pub(super) fn duration_while(&self, holds: impl Fn(&Sample) -> bool) -> Duration {
         let Some(last) = self.last() else { return Duration::ZERO };
         let first = self.samples.iter().rev().take_while(|sample| holds(sample)).last();
         first.map_or(Duration::ZERO, |first| last.at - first.at)

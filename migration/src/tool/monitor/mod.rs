@@ -8,19 +8,20 @@ mod terminal;
 mod web;
 
 use std::io::IsTerminal as _;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, SocketAddrV4};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rsl_core::types::Decree;
+use rsl_core::types::{Decree, MemberSet};
+use rsl_core::wire::admin::Description;
 
 use crate::common::output;
 use crate::common::text_input::values::{duration, listen_address};
 use crate::common::tls::TlsArgs;
 use crate::tool::ask;
-use history::{History, Said, Sample, reason};
+use history::{History, ReplicaStatus, Sample, reason};
 
 /// Watch a set of replicas, old or new: who leads, who lags, and what to do about it.
 ///
@@ -63,25 +64,24 @@ impl Args {
         let history = Arc::new(Mutex::new(History::new(self.replicas.clone())));
         let mut watcher = Watcher { history: Arc::clone(&history), source: None };
         let interval = self.interval;
-        watcher.look();
+        watcher.poll();
         if self.ready_for_swap {
-            return judge(watcher, interval);
+            return report_swap_readiness(watcher, interval);
         }
         if self.listen.is_none() && !std::io::stdout().is_terminal() {
             return report_once(watcher, interval);
         }
-        let looking = std::thread::Builder::new().spawn(move || {
+        let poller = std::thread::Builder::new().spawn(move || {
             // This thread runs until the process exits.
             loop {
                 std::thread::sleep(interval);
-                watcher.look();
+                watcher.poll();
             }
         });
-        let shown = match self.listen {
-            _ if looking.is_err() => looking.map(drop),
+        let shown = poller.and_then(|_| match self.listen {
             Some(address) => web::serve(address, history),
             None => terminal::show(&history),
-        };
+        });
         match shown {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
@@ -98,28 +98,28 @@ fn report_once(mut watcher: Watcher, interval: Duration) -> ExitCode {
     let begun = Instant::now();
     let awaits_progress =
         |history: &History| swap::obstacles(history).is_empty() && !swap::stalls(history).is_empty();
-    while begun.elapsed() < swap::ADVANCE && awaits_progress(&watcher.history.lock()) {
+    while begun.elapsed() < swap::PROGRESS_WINDOW && awaits_progress(&watcher.history.lock()) {
         std::thread::sleep(interval);
-        watcher.look();
+        watcher.poll();
     }
     output::print(terminal::plain(&watcher.history.lock()));
     ExitCode::SUCCESS
 }
 
 /// Decides whether the set is ready for a swap. It looks at least twice, and until every member has advanced.
-fn judge(mut watcher: Watcher, interval: Duration) -> ExitCode {
+fn report_swap_readiness(mut watcher: Watcher, interval: Duration) -> ExitCode {
     let begun = Instant::now();
     let history = Arc::clone(&watcher.history);
     let mut reasons = swap::obstacles(&history.lock());
     let stalls = loop {
         std::thread::sleep(interval);
-        watcher.look();
+        watcher.poll();
         let history = history.lock();
         let found: Vec<String> =
             swap::obstacles(&history).into_iter().filter(|new| !reasons.contains(new)).collect();
         reasons.extend(found);
         let stalls = swap::stalls(&history);
-        if begun.elapsed() >= swap::ADVANCE || (reasons.is_empty() && stalls.is_empty()) {
+        if begun.elapsed() >= swap::PROGRESS_WINDOW || (reasons.is_empty() && stalls.is_empty()) {
             break stalls;
         } else if !reasons.is_empty() {
             break Vec::new();
@@ -147,12 +147,12 @@ fn judge(mut watcher: Watcher, interval: Duration) -> ExitCode {
 struct Watcher {
     history: Arc<Mutex<History>>,
     /// The configuration, and the newest checkpoint, at which the members were last looked for.
-    source: Option<(u32, Decree)>,
+    source: Option<MemberSource>,
 }
 
 impl Watcher {
     /// Asks every replica, and once more if they tell of further members.
-    fn look(&mut self) {
+    fn poll(&mut self) {
         if self.sample() {
             self.sample();
         }
@@ -162,43 +162,76 @@ impl Watcher {
     /// whether the addresses have changed.
     fn sample(&mut self) -> bool {
         let addresses = self.history.lock().addresses.clone();
-        let answers = ask::for_all(&addresses, |name| {
+        let replies = ask::for_all(&addresses, |name| {
             let (port, answer) = ask::find(name, TIMEOUT)?;
-            Ok((ask::describe_at(port, &answer, TIMEOUT), port, answer))
+            Ok(Reply { port, answer, description: ask::describe_at(port, &answer, TIMEOUT) })
         });
-        let said = |(description, _, answer): &(Option<_>, _, _)| Said::new(answer, description.as_ref());
-        let replicas =
-            answers.iter().map(|answer| answer.as_ref().map(said).map_err(|why| reason(why.clone())));
+        let replicas = replies.iter().map(|reply| match reply {
+            Ok(reply) => Ok(ReplicaStatus::new(&reply.answer, reply.description.as_ref())),
+            Err(why) => Err(reason(why.clone())),
+        });
         self.history.lock().add(Sample { at: Instant::now(), replicas: replicas.collect() });
 
-        let answered =
-            || answers.iter().flatten().map(|(description, port, (status, _))| (description, *port, status));
-        let source = answered()
-            .map(|(.., status)| (status.header.configuration, status.log.checkpointed_decree))
-            .max();
-        let Some((configuration, _)) = source else { return false };
-        let earlier = std::mem::replace(&mut self.source, source);
-        if earlier.is_none_or(|(number, _)| number != configuration) {
-            self.history.lock().members = None;
-        } else if self.history.lock().members.is_some() {
+        let replies: Vec<Reply> = replies.into_iter().flatten().collect();
+        let Some(members) = self.discover_members(&replies) else { return false };
+        if members.nodes.is_empty() {
             return false;
         }
-        let described = answered().filter_map(|(description, ..)| description.as_ref());
-        let told = described
-            .filter(|said| said.configuration == configuration)
-            .map(|said| said.members.clone())
-            .next();
-        // Legacy shows its members only in a checkpoint, which is read again only if `source` has changed.
-        let saved = || {
-            let current = answered()
-                .filter(|(.., status)| earlier != source && status.header.configuration == configuration);
-            current.filter_map(|(_, port, status)| ask::members_in_checkpoint(port, status, TIMEOUT)).next()
-        };
-        let Some(members) = told.or_else(saved).filter(|members| !members.nodes.is_empty()) else {
-            return false;
-        };
         let mut history = self.history.lock();
         history.follow(members);
         history.addresses != addresses
     }
+
+    /// The members of the newest configuration. `None` if the history has them already, or no replica tells
+    /// them.
+    fn discover_members(&mut self, replies: &[Reply]) -> Option<MemberSet> {
+        let newest = replies.iter().map(Reply::source).max()?;
+        let previous = self.source.replace(newest);
+        if previous.is_none_or(|previous| previous.configuration != newest.configuration) {
+            self.history.lock().members = None;
+        } else if self.history.lock().members.is_some() {
+            return None;
+        }
+
+        let mut descriptions = replies.iter().filter_map(|reply| reply.description.as_ref());
+        if let Some(current) =
+            descriptions.find(|description| description.configuration == newest.configuration)
+        {
+            return Some(current.members.clone());
+        }
+
+        // A legacy replica shows its members only in a checkpoint, which is not worth reading twice.
+        if previous == Some(newest) {
+            return None;
+        }
+        replies
+            .iter()
+            .filter(|reply| reply.source().configuration == newest.configuration)
+            .find_map(|reply| ask::members_in_checkpoint(reply.port, &reply.answer.status, TIMEOUT))
+    }
+}
+
+/// What one replica has answered to a poll.
+struct Reply {
+    /// Its learn port.
+    port: SocketAddrV4,
+    answer: ask::Answer,
+    description: Option<Description>,
+}
+
+impl Reply {
+    fn source(&self) -> MemberSource {
+        let status = &self.answer.status;
+        MemberSource {
+            configuration: status.header.configuration,
+            checkpoint: status.log.checkpointed_decree,
+        }
+    }
+}
+
+/// The configuration and the newest checkpoint of a replica, from which its members can be learned.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct MemberSource {
+    configuration: u32,
+    checkpoint: Decree,
 }

@@ -8,12 +8,12 @@ use super::advice::{Urgency, advice};
 use super::history::{History, PRIMARY, SECONDARY, Sample};
 
 /// Replicas do not answer at the same moment, so an up-to-date one can seem to lag by this many decrees.
-const NEAR: u64 = 100;
+const LAG_TOLERANCE: u64 = 100;
 /// An idle set chooses two heartbeats in this time.
-pub(super) const ADVANCE: Duration = Duration::from_secs(5);
+pub(super) const PROGRESS_WINDOW: Duration = Duration::from_secs(5);
 
 /// The reasons why stopping a replica for a swap is unsafe now. Empty if it is safe.
-pub(super) fn against_swap(history: &History) -> Vec<String> {
+pub(super) fn reasons_against_swap(history: &History) -> Vec<String> {
     [obstacles(history), stalls(history)].concat()
 }
 
@@ -25,24 +25,24 @@ pub(super) fn obstacles(history: &History) -> Vec<String> {
     if history.voters().count() < 3 {
         reasons.push("with fewer than 3 voting members the set stops while one is swapped".to_owned());
     }
-    for place in history.voters() {
-        reasons.extend(match &now.replicas[place] {
-            Err(why) => Some(format!("{} does not answer: {why}", history.name(place))),
-            Ok(said) if !seen.insert(&said.member) => Some(format!("{} is named twice", said.member)),
-            Ok(said) if said.role != PRIMARY && said.role != SECONDARY => {
-                Some(format!("{} is {}", said.member, crate::tool::ask::role(said.role)))
+    for index in history.voters() {
+        reasons.extend(match &now.replicas[index] {
+            Err(why) => Some(format!("{} does not answer: {why}", history.name(index))),
+            Ok(status) if !seen.insert(&status.member) => Some(format!("{} is named twice", status.member)),
+            Ok(status) if status.role != PRIMARY && status.role != SECONDARY => {
+                Some(format!("{} is {}", status.member, crate::tool::ask::role(status.role)))
             }
-            Ok(said) if now.newest() - said.decree > NEAR => {
-                Some(format!("{} lags by {} decrees", said.member, now.newest() - said.decree))
+            Ok(status) if now.newest() - status.decree > LAG_TOLERANCE => {
+                Some(format!("{} lags by {} decrees", status.member, now.newest() - status.decree))
             }
-            Ok(said) => said.unready.as_ref().map(|why| format!("{} is not ready: {why}", said.member)),
+            Ok(status) => status.unready.as_ref().map(|why| format!("{} is not ready: {why}", status.member)),
         });
     }
-    let primaries = now.answered().filter(|said| said.role == PRIMARY).count();
+    let primaries = now.answered().filter(|status| status.role == PRIMARY).count();
     if primaries != 1 {
         reasons.push(format!("there are {primaries} primaries"));
     }
-    let configurations: BTreeSet<u32> = now.answered().map(|said| said.configuration).collect();
+    let configurations: BTreeSet<u32> = now.answered().map(|status| status.configuration).collect();
     if configurations.len() > 1 {
         reasons.push("the members have different configurations".to_owned());
     }
@@ -56,36 +56,40 @@ pub(super) fn obstacles(history: &History) -> Vec<String> {
 /// an idle set.
 pub(super) fn stalls(history: &History) -> Vec<String> {
     let Some(now) = history.last() else { return Vec::new() };
-    let earlier = history.samples.iter().rev().skip(1).enumerate();
-    let recent: Vec<&Sample> = earlier
-        .take_while(|(age, sample)| *age == 0 || now.at - sample.at <= ADVANCE)
-        .map(|(_, sample)| sample)
-        .collect();
-    let stall = |place: usize| {
-        let said = now.replicas[place].as_ref().ok().filter(|said| !said.is_described)?;
-        let was_lower =
-            |sample: &&Sample| sample.replicas[place].as_ref().is_ok_and(|then| then.decree < said.decree);
-        let text = if recent.is_empty() {
-            "has been asked only once so far"
-        } else {
-            "is not seen to accept log entries: it may be paused, or cut off from the primary"
-        };
-        (!recent.iter().any(was_lower)).then(|| format!("{} {text}", said.member))
+    // The previous sample counts however old it is.
+    let mut earlier = history.samples.iter().rev().skip(1);
+    let mut recent = Vec::from_iter(earlier.next());
+    recent.extend(earlier.take_while(|sample| now.at - sample.at <= PROGRESS_WINDOW));
+    let problem = if recent.is_empty() {
+        "has been asked only once so far"
+    } else {
+        "is not seen to accept log entries: it may be paused, or cut off from the primary"
     };
-    history.voters().filter_map(stall).collect()
+
+    let mut stalls = Vec::new();
+    for index in history.voters() {
+        let Ok(status) = &now.replicas[index] else { continue };
+        let was_lower =
+            |sample: &&Sample| sample.replicas[index].as_ref().is_ok_and(|then| then.decree < status.decree);
+        let is_seen_to_work = status.is_described || recent.iter().any(was_lower);
+        if !is_seen_to_work {
+            stalls.push(format!("{} {problem}", status.member));
+        }
+    }
+    stalls
 }
 
 #[cfg(test)]
 mod tests {
     use rsl_core::types::MemberSet;
 
-    use super::super::advice::tests::{history, said};
+    use super::super::advice::tests::{history, status};
     use super::*;
 
     /// Two samples of members 1, 2 and so on, of which the first leads, with these decrees.
     fn watched(decrees: &[(u64, u64)]) -> History {
         let member =
-            |id: usize, decree| said(&id.to_string(), if id == 1 { PRIMARY } else { SECONDARY }, decree);
+            |id: usize, decree| status(&id.to_string(), if id == 1 { PRIMARY } else { SECONDARY }, decree);
         let (first, second) =
             (1..).zip(decrees).map(|(id, pair)| (member(id, pair.0), member(id, pair.1))).unzip();
         history(vec![first, second])
@@ -98,10 +102,10 @@ mod tests {
 
     #[test]
     fn every_member_has_to_advance_and_be_near() {
-        assert_eq!(against_swap(&watched(&[(49, 50), (48, 49), (49, 50)])), [""; 0]);
-        assert_eq!(against_swap(&watched(&[(4, 5), (4, 5)])).len(), 1);
-        assert_eq!(against_swap(&watched(&[(4, 500), (4, 500), (4, 5)])), ["3 lags by 495 decrees"]);
-        let paused = against_swap(&watched(&[(49, 50), (49, 50), (49, 49)]));
+        assert_eq!(reasons_against_swap(&watched(&[(49, 50), (48, 49), (49, 50)])), [""; 0]);
+        assert_eq!(reasons_against_swap(&watched(&[(4, 5), (4, 5)])).len(), 1);
+        assert_eq!(reasons_against_swap(&watched(&[(4, 500), (4, 500), (4, 5)])), ["3 lags by 495 decrees"]);
+        let paused = reasons_against_swap(&watched(&[(49, 50), (49, 50), (49, 49)]));
         assert!(
             matches!(&paused[..], [only] if only.starts_with("3 is not seen to accept log entries")),
             "{paused:?}"
@@ -113,11 +117,14 @@ mod tests {
         let named = "1@10.0.0.1:10 2@10.0.0.2:10 3@10.0.0.3:10";
         let mut watched = watched(&[(4, 5); 3]);
         watched.follow(members(&format!("{named} 4@10.0.0.4:10")));
-        assert_eq!(against_swap(&watched), ["4 at 10.0.0.4:11 does not answer: it was not asked yet"]);
+        assert_eq!(
+            reasons_against_swap(&watched),
+            ["4 at 10.0.0.4:11 does not answer: it was not asked yet"]
+        );
         let mut without_vote = members(&format!("{named} 4@10.0.0.4:10"));
         without_vote.nodes[3] = without_vote.nodes[3].voting(false);
         watched.follow(without_vote);
-        assert_eq!(against_swap(&watched), [""; 0]);
+        assert_eq!(reasons_against_swap(&watched), [""; 0]);
         watched.follow(members(named));
         assert_eq!(watched.addresses.len(), 3);
     }
@@ -125,8 +132,8 @@ mod tests {
     #[test]
     fn one_member_under_two_names_is_not_two() {
         let sample = |decree| {
-            vec![said("1", PRIMARY, decree), said("2", SECONDARY, decree), said("2", SECONDARY, decree)]
+            vec![status("1", PRIMARY, decree), status("2", SECONDARY, decree), status("2", SECONDARY, decree)]
         };
-        assert_eq!(against_swap(&history(vec![sample(4), sample(5)])), ["2 is named twice"]);
+        assert_eq!(reasons_against_swap(&history(vec![sample(4), sample(5)])), ["2 is named twice"]);
     }
 }

@@ -16,15 +16,15 @@ use rsl_core::types::Escaped;
 use super::advice::{Advice, Urgency, advice};
 use super::health::{State, health};
 use super::history::{History, PRIMARY, SECONDARY};
-use super::swap::against_swap;
+use super::swap::reasons_against_swap;
 use crate::tool::ask::{first_decree, role};
 
 /// The interval between redraws and keyboard polls.
-const FRAME: Duration = Duration::from_millis(250);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 
 const HEADINGS: [&str; 8] = ["replica", "id", "role", "decree", "lag", "version", "log from", "checkpoint"];
 /// The number of columns that even a narrow terminal shows.
-const ESSENTIAL: usize = 3;
+const ESSENTIAL_COLUMNS: usize = 3;
 /// The width that plain text aims at.
 const PLAIN_WIDTH: usize = 80;
 
@@ -35,7 +35,9 @@ pub(super) fn show(history: &Mutex<History>) -> io::Result<()> {
         if let Err(error) = terminal.draw(|frame| draw(frame, &history.lock())) {
             break Err(error);
         }
-        match event::poll(FRAME).and_then(|typed| if typed { event::read().map(Some) } else { Ok(None) }) {
+        match event::poll(REDRAW_INTERVAL)
+            .and_then(|typed| if typed { event::read().map(Some) } else { Ok(None) })
+        {
             Ok(Some(Event::Key(key))) if key.kind == KeyEventKind::Press => {
                 let interrupt =
                     key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
@@ -66,20 +68,20 @@ impl Cells {
             match replica {
                 // The advice says why.
                 Err(_) => cells.push("no answer".to_owned()),
-                Ok(said) => cells.extend([
-                    role(said.role),
-                    said.decree.to_string(),
-                    (now.newest() - said.decree).to_string(),
-                    format!("{}{}", said.version, if said.is_legacy { ", legacy" } else { "" }),
-                    first_decree(said.log_from),
-                    said.checkpoint.map_or_else(
+                Ok(status) => cells.extend([
+                    role(status.role),
+                    status.decree.to_string(),
+                    (now.newest() - status.decree).to_string(),
+                    format!("{}{}", status.version, if status.is_legacy { ", legacy" } else { "" }),
+                    first_decree(status.log_from),
+                    status.checkpoint.map_or_else(
                         || "none".to_owned(),
                         |(decree, size)| format!("{decree} ({})", HumanBytes(size)),
                     ),
                 ]),
             }
             let cells = cells.iter().map(|cell| Escaped(cell).to_string()).collect();
-            rows.push((cells, replica.as_ref().ok().map(|said| said.role)));
+            rows.push((cells, replica.as_ref().ok().map(|status| status.role)));
         }
         Cells { rows }
     }
@@ -108,7 +110,7 @@ impl Cells {
                 cell.truncate(cell.find(" (").unwrap_or(cell.len()));
             }
         }
-        for columns in (ESSENTIAL..HEADINGS.len()).rev() {
+        for columns in (ESSENTIAL_COLUMNS..HEADINGS.len()).rev() {
             if self.width(1) > width {
                 for (cells, _) in &mut self.rows {
                     cells.truncate(columns);
@@ -131,7 +133,7 @@ impl Cells {
 }
 
 fn verdict(history: &History) -> String {
-    match against_swap(history).first() {
+    match reasons_against_swap(history).first() {
         None => "one replica may be stopped and swapped".to_owned(),
         Some(reason) => format!("do not stop a replica now: {}", Escaped(reason)),
     }
@@ -159,9 +161,9 @@ fn draw(frame: &mut Frame<'_>, history: &History) {
     ])
     .areas(frame.area());
     frame.render_widget(headline, top);
-    let row = |(place, (text, role))| {
+    let row = |(index, (text, role))| {
         let style = match role {
-            _ if place == 0 => Style::new().add_modifier(Modifier::BOLD),
+            _ if index == 0 => Style::new().add_modifier(Modifier::BOLD),
             Some(PRIMARY) => Style::new().fg(Color::Green),
             Some(SECONDARY) => Style::new(),
             Some(_) => Style::new().fg(Color::Yellow),
@@ -203,18 +205,18 @@ mod tests {
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
-    use super::super::advice::tests::{history, said};
+    use super::super::advice::tests::{history, status};
     use super::*;
 
     #[test]
     fn five_members_of_which_two_are_down_fit_into_80_by_24() {
         let sample = |down: u32| {
             let replica = |id: u32| {
-                let mut said =
-                    said(&id.to_string(), if id == 101 { PRIMARY } else { SECONDARY }, 9_876_543_210)?;
-                said.log_from = 9_876_000_000;
-                said.checkpoint = Some((9_876_500_000, 5 << 30));
-                if id > 105 - down { Err("Connection refused (os error 111)".to_owned()) } else { Ok(said) }
+                let mut status =
+                    status(&id.to_string(), if id == 101 { PRIMARY } else { SECONDARY }, 9_876_543_210)?;
+                status.log_from = 9_876_000_000;
+                status.checkpoint = Some((9_876_500_000, 5 << 30));
+                if id > 105 - down { Err("Connection refused (os error 111)".to_owned()) } else { Ok(status) }
             };
             (101..=105).map(replica).collect()
         };

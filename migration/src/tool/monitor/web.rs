@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 
 use super::advice::advice;
 use super::health::health;
-use super::history::{History, PRIMARY, Said};
-use super::swap::against_swap;
+use super::history::{History, PRIMARY, ReplicaStatus};
+use super::swap::reasons_against_swap;
 use crate::common::output;
 use crate::tool::ask::role;
 
@@ -70,8 +70,8 @@ fn state(history: &History) -> Value {
         .iter()
         .map(|sample| {
             let newest = sample.newest();
-            let seen = |replica: &Result<Said, String>| match replica {
-                Ok(said) => json!([said.role, newest - said.decree]),
+            let seen = |replica: &Result<ReplicaStatus, String>| match replica {
+                Ok(status) => json!([status.role, newest - status.decree]),
                 Err(_) => Value::Null,
             };
             json!({
@@ -85,7 +85,7 @@ fn state(history: &History) -> Value {
         .into_iter()
         .map(|advice| json!({ "urgency": advice.urgency.to_string(), "text": advice.text }))
         .collect();
-    let against = against_swap(history);
+    let against = reasons_against_swap(history);
     let health = health(history);
     json!({
         "health": { "state": health.state.to_string(), "text": health.text },
@@ -96,21 +96,26 @@ fn state(history: &History) -> Value {
     })
 }
 
-fn replica_state(address: &str, id: Option<&str>, replica: &Result<Said, String>, newest: u64) -> Value {
+fn replica_state(
+    address: &str,
+    id: Option<&str>,
+    replica: &Result<ReplicaStatus, String>,
+    newest: u64,
+) -> Value {
     match replica {
         Err(why) => json!({ "address": address, "member": id, "error": why }),
-        Ok(said) => json!({
+        Ok(status) => json!({
             "address": address,
-            "member": said.member,
-            "role": role(said.role),
-            "decree": said.decree.to_string(),
-            "lag": newest - said.decree,
-            "ballot": format!("{} of {}", said.ballot, said.ballot_of),
-            "configuration": said.configuration,
-            "version": said.version,
-            "legacy": said.is_legacy,
-            "logFrom": said.log_from.to_string(),
-            "checkpoint": said.checkpoint.map(|(decree, size)| json!([decree.to_string(), size])),
+            "member": status.member,
+            "role": role(status.role),
+            "decree": status.decree.to_string(),
+            "lag": newest - status.decree,
+            "ballot": format!("{} of {}", status.ballot, status.ballot_of),
+            "configuration": status.configuration,
+            "version": status.version,
+            "legacy": status.is_legacy,
+            "logFrom": status.log_from.to_string(),
+            "checkpoint": status.checkpoint.map(|(decree, size)| json!([decree.to_string(), size])),
         }),
     }
 }
@@ -137,24 +142,24 @@ fn metrics_text(history: &History) -> String {
     let checkpoint = gauge("checkpoint_decree", "The decree of its newest checkpoint");
     let size = gauge("checkpoint_bytes", "The size of its newest checkpoint");
     let swap = gauge("ready_for_swap", "1 if one replica may be stopped for a swap");
-    swap.get_or_create(&Vec::new()).set(against_swap(history).is_empty().into());
+    swap.get_or_create(&Vec::new()).set(reasons_against_swap(history).is_empty().into());
     let Some(now) = history.last() else { return written(&registry) };
     for (address, replica) in history.addresses.iter().zip(&now.replicas) {
         let labels = vec![("address", address.clone())];
         up.get_or_create(&labels).set(replica.is_ok().into());
-        let Ok(said) = replica else { continue };
+        let Ok(status) = replica else { continue };
         let set = |family: &Family<Labels, Gauge>, value: u64| {
             family.get_or_create(&labels).set(i64::try_from(value).unwrap_or(i64::MAX));
         };
-        set(&primary, (said.role == PRIMARY).into());
-        set(&stable, (said.role == PRIMARY || said.role == super::history::SECONDARY).into());
-        set(&decree, said.decree);
-        set(&lag, now.newest() - said.decree);
-        set(&ballot, said.ballot.into());
-        set(&configuration, said.configuration.into());
-        set(&version, said.version.into());
-        set(&log_from, said.log_from);
-        if let Some((decree, bytes)) = said.checkpoint {
+        set(&primary, (status.role == PRIMARY).into());
+        set(&stable, (status.role == PRIMARY || status.role == super::history::SECONDARY).into());
+        set(&decree, status.decree);
+        set(&lag, now.newest() - status.decree);
+        set(&ballot, status.ballot.into());
+        set(&configuration, status.configuration.into());
+        set(&version, status.version.into());
+        set(&log_from, status.log_from);
+        if let Some((decree, bytes)) = status.checkpoint {
             set(&checkpoint, decree);
             set(&size, bytes);
         }
@@ -187,7 +192,7 @@ mod tests {
     /// An alert or a dashboard that uses a missing metric would fail silently.
     #[test]
     fn alerts_and_dashboard_use_metrics_that_exist() {
-        let said = Said {
+        let status = ReplicaStatus {
             member: "1".to_owned(),
             role: PRIMARY,
             decree: 1,
@@ -203,7 +208,7 @@ mod tests {
             is_described: false,
         };
         let mut history = History::new(vec!["host:1".to_owned()]);
-        history.add(Sample { at: Instant::now(), replicas: vec![Ok(said)] });
+        history.add(Sample { at: Instant::now(), replicas: vec![Ok(status)] });
         let known = rsl_core::metrics::text() + &metrics_text(&history);
         let known: Vec<&str> =
             known.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();

@@ -47,9 +47,9 @@ pub(crate) fn is_host_directory(dir: &WorkingDir) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Opens and loads a checkpoint as a legacy replica would. `host` says that the application is the reference
-/// host.
-pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal> {
+/// Opens and loads a checkpoint as a legacy replica would. Only the reference host is known to refuse some
+/// states.
+pub(super) fn open_checkpoint(path: &Path, is_reference_host: bool) -> Result<Loaded, Refusal> {
     let refused = |why: String| Refusal::Refused(why);
     let checkpoint = match Checkpoint::open(path) {
         Ok(checkpoint) => checkpoint,
@@ -57,10 +57,10 @@ pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal
             return Err(refused("there is no such file".into()));
         }
         Err(HeaderError::Io(error)) => return Err(Refusal::Io(error)),
-        Err(error @ HeaderError::BadLength(_)) if overruns(path)? => {
+        Err(error @ HeaderError::BadLength(_)) if overruns_page_buffer(path)? => {
             return Err(Refusal::Dies(format!("{error}, and legacy reads past its buffer")));
         }
-        Err(HeaderError::Field(error)) if kills(&error) => {
+        Err(HeaderError::Field(error)) if crashes_legacy(&error) => {
             return Err(Refusal::Dies(format!("asserts: {error}")));
         }
         Err(error) => return Err(refused(error.to_string())),
@@ -68,7 +68,7 @@ pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal
     let next = match &checkpoint.next_vote {
         Ok(next) => next,
         // Legacy decodes the vote before it verifies the checksum.
-        Err(VoteError::Malformed(error)) if kills(error) => {
+        Err(VoteError::Malformed(error)) if crashes_legacy(error) => {
             return Err(Refusal::Dies(format!("asserts: next vote: {error}")));
         }
         Err(error) => return Err(refused(error.to_string())),
@@ -113,10 +113,12 @@ pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal
         }
         let payload = Payload::read(BodyReader::open(path, next.header_len, block_size)?)?;
         match payload {
-            Payload::DamagedHost(why) if host => {
+            Payload::DamagedHost(why) if is_reference_host => {
                 return Err(refused(format!("the application refuses it: {why}")));
             }
-            Payload::Foreign if host => return Err(refused("the application refuses it".into())),
+            Payload::Foreign if is_reference_host => {
+                return Err(refused("the application refuses it".into()));
+            }
             Payload::Host(_) | Payload::DamagedHost(_) | Payload::Foreign => {}
         }
     }
@@ -133,12 +135,12 @@ pub(super) fn open_checkpoint(path: &Path, host: bool) -> Result<Loaded, Refusal
 
 /// Whether the file is longer than one page. If the header length rounds to zero, legacy reads the
 /// extra bytes into a one-page buffer.
-fn overruns(path: &Path) -> io::Result<bool> {
+fn overruns_page_buffer(path: &Path) -> io::Result<bool> {
     Ok(path.metadata()?.len() > PAGE)
 }
 
 /// Whether this decoding error is an assertion failure in legacy [HARD-8] [HARD-9] [HARD-10].
-pub(super) fn kills(error: &DecodeError) -> bool {
+pub(super) fn crashes_legacy(error: &DecodeError) -> bool {
     match error {
         DecodeError::TrailingBytes(_) | DecodeError::HostNameTooLong(_) => true,
         DecodeError::BadLength(length) => *length > LARGEST_VOTE,

@@ -17,7 +17,7 @@ use rsl_core::wire::Message;
 use super::dir::WorkingDir;
 use super::log::{Body, ChecksumState, Entry, Found, LogWalker, Record, is_logged};
 pub(crate) use checkpoint::is_host_directory;
-use checkpoint::{Refusal, has_long_cookie, kills, open_checkpoint};
+use checkpoint::{Refusal, crashes_legacy, has_long_cookie, open_checkpoint};
 
 /// The size in bytes of legacy's read buffer, used for every record that fits.
 const READ_BUFFER: u64 = 10 << 20;
@@ -73,7 +73,7 @@ impl From<io::Error> for BadFile {
 /// # Errors
 /// When a file cannot be read.
 pub fn restart(dir: &WorkingDir, members_passed: bool) -> io::Result<LegacyRestart> {
-    let mut reader = Reader { dir, host: is_host_directory(dir)?, notes: Vec::new() };
+    let mut reader = Reader { dir, is_reference_host: is_host_directory(dir)?, notes: Vec::new() };
     let mut restart = Restart::new(members_passed);
     let result = match dir.legacy_numbers() {
         Ok((checkpoints, logs)) => restart.run(&checkpoints, &logs, &mut reader),
@@ -106,7 +106,7 @@ fn explain(stop: Stop<BadFile>) -> (Outcome, String) {
 struct Reader<'a> {
     dir: &'a WorkingDir,
     /// The application is the reference host, so it is known which states it accepts.
-    host: bool,
+    is_reference_host: bool,
     notes: Vec<String>,
 }
 
@@ -114,7 +114,7 @@ impl Files for Reader<'_> {
     type Error = BadFile;
 
     fn load(&mut self, number: u64) -> Result<Option<Loaded>, BadFile> {
-        match open_checkpoint(&self.dir.checkpoint(number), self.host) {
+        match open_checkpoint(&self.dir.checkpoint(number), self.is_reference_host) {
             Ok(loaded) => Ok(Some(loaded)),
             Err(Refusal::Refused(why)) => {
                 self.notes.push(format!("{number}.codex skipped: {why}"));
@@ -146,19 +146,18 @@ impl Files for Reader<'_> {
         let mut walker = walker.peekable();
         while let Some(entry) = walker.next() {
             let entry = entry?;
-            let at = format!("{log}.log at {}", entry.offset);
-            let record = match end_of_log(&entry, walker.peek(), size - entry.offset) {
+            let location = format!("{log}.log at {}", entry.offset);
+            let record = match read_as_legacy(&entry, walker.peek(), size - entry.offset) {
                 Reading::Record(record) => record,
                 Reading::End(why) => {
-                    self.notes.push(format!("{at}: {why}"));
+                    self.notes.push(format!("{location}: {why}"));
                     return Ok(());
                 }
-                Reading::Fails(why) => return Err(BadFile::Fails(format!("{at}: {why}"))),
-                Reading::Dies(why) => return Err(BadFile::Dies(format!("{at}: {why}"))),
+                Reading::Fails(why) => return Err(BadFile::Fails(format!("{location}: {why}"))),
+                Reading::Dies(why) => return Err(BadFile::Dies(format!("{location}: {why}"))),
             };
-            // `said` is the size that the decoded message implies. Legacy asserts that the record has that
-            // size.
-            let (kind, said) = match &record.body {
+            // Legacy asserts that the record has the size that its decoded message implies.
+            let (kind, implied_len) = match &record.body {
                 Body::Message(Message::Vote(vote)) => (Kind::of_vote(vote), entry.len),
                 Body::Message(message @ Message::Prepare(_)) => {
                     (Kind::Prepare, round_to_page(message.encoded_len()))
@@ -169,8 +168,8 @@ impl Files for Reader<'_> {
                 Body::NotListed | Body::WrongKind | Body::Malformed(_) => (Kind::Vote(None), entry.len),
             };
             restart
-                .record(kind, record.raw.header.position(), entry.len, said)
-                .map_err(|crash| BadFile::Dies(format!("{at}: {}", crash.why)))?;
+                .record(kind, record.raw.header.position(), entry.len, implied_len)
+                .map_err(|crash| BadFile::Dies(format!("{location}: {}", crash.why)))?;
         }
         Ok(())
     }
@@ -184,9 +183,9 @@ enum Reading<'a> {
     Dies(String),
 }
 
-/// Applies the log reader of STOR-29 to one entry. `next` is the following entry, and `left` is the
+/// Applies the log reader of STOR-29 to one entry. `next` is the following entry, and `bytes_to_end` is the
 /// number of bytes from this entry to the end of the file.
-fn end_of_log<'a>(entry: &'a Entry, next: Option<&io::Result<Entry>>, left: u64) -> Reading<'a> {
+fn read_as_legacy<'a>(entry: &'a Entry, next: Option<&io::Result<Entry>>, bytes_to_end: u64) -> Reading<'a> {
     let rest_is_zero = match next {
         None => true,
         Some(Ok(next)) => next.to_end && matches!(next.found, Found::Zeros | Found::Fragment { zero: true }),
@@ -201,7 +200,7 @@ fn end_of_log<'a>(entry: &'a Entry, next: Option<&io::Result<Entry>>, left: u64)
             (Body::WrongKind, _) => Reading::Fails(why),
             (_, ChecksumState::Bad | ChecksumState::Zero) if rest_is_zero => Reading::End(why),
             (_, ChecksumState::Bad | ChecksumState::Zero) => Reading::Fails(why),
-            (Body::Malformed(error), ChecksumState::Ok) if kills(error) => Reading::Dies(why),
+            (Body::Malformed(error), ChecksumState::Ok) if crashes_legacy(error) => Reading::Dies(why),
             (Body::Malformed(_), ChecksumState::Ok) => Reading::Fails(why),
             (Body::Message(Message::Vote(vote)), ChecksumState::Ok) if has_long_cookie(vote) => {
                 Reading::Fails("a member set with a cookie that legacy does not read".into())
@@ -212,7 +211,7 @@ fn end_of_log<'a>(entry: &'a Entry, next: Option<&io::Result<Entry>>, left: u64)
         // The length rounds up to zero in 32 bits, so legacy reads the rest of the file into its
         // default buffer.
         Found::Torn { raw, .. }
-            if round_to_page(raw.length.into()) > u64::from(u32::MAX) && left > READ_BUFFER =>
+            if round_to_page(raw.length.into()) > u64::from(u32::MAX) && bytes_to_end > READ_BUFFER =>
         {
             Reading::Dies(format!("{why}; legacy reads past its buffer"))
         }
