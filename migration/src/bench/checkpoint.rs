@@ -11,13 +11,13 @@ use crate::hosts::host::{Cluster, Control, HostError};
 
 /// How long the checkpoint may take.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(600);
-const ANSWER: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between status polls.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Throughput and latency during one measurement interval.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Piece {
+pub(crate) struct Interval {
     pub(crate) ops_per_s: f64,
     pub(crate) p50_us: u64,
     pub(crate) p99_us: u64,
@@ -30,24 +30,30 @@ pub(crate) struct Checkpoint {
     /// Its size in MiB.
     pub(crate) mib: u64,
     /// The last interval before any replica started saving.
-    pub(crate) before: Piece,
+    pub(crate) before: Interval,
     /// The intervals during the checkpoint, sorted by 99th percentile. Never empty.
-    pub(crate) during: Vec<Piece>,
+    pub(crate) during: Vec<Interval>,
     /// The time from the first replica starting to save until the last one has the checkpoint.
     pub(crate) took: Duration,
-    /// Initial and peak resident memory of the process that grew most, in KiB. `None` if the OS
-    /// does not report it.
-    pub(crate) memory: Option<(u64, u64)>,
+    /// The memory of the process that grew most. `None` if the OS does not report it.
+    pub(crate) memory: Option<Memory>,
+}
+
+/// The resident memory of a process.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Memory {
+    pub(crate) initial_kib: u64,
+    pub(crate) peak_kib: u64,
 }
 
 impl Checkpoint {
     /// The interval with the median 99th percentile.
-    pub(crate) fn median(&self) -> Piece {
+    pub(crate) fn median(&self) -> Interval {
         self.during[self.during.len() / 2]
     }
 
     /// The interval with the highest 99th percentile.
-    pub(crate) fn worst(&self) -> Piece {
+    pub(crate) fn worst(&self) -> Interval {
         self.during[self.during.len() - 1]
     }
 }
@@ -57,29 +63,30 @@ pub(crate) fn measure(
     cluster: &mut Cluster,
     primary: usize,
     mib: u64,
-    mut load: impl FnMut(&mut Cluster) -> Result<Piece, String>,
+    mut load: impl FnMut(&mut Cluster) -> Result<Interval, String>,
 ) -> Result<Checkpoint, String> {
     let text = |error: HostError| error.to_string();
     let mut before = load(cluster)?;
     let watch = Watch::new(cluster).map_err(text)?;
     // Grow the state to the size of the checkpoint.
     let pad = format!("pad {}", mib << 20);
-    let padded = cluster.control(primary).and_then(|control| control.ask(&pad, ANSWER)).map_err(text)?;
-    let at = padded["seq"].as_u64().ok_or("the host's answer to `pad` has no decree")?;
-    let begun = AtomicBool::new(false);
+    let padded =
+        cluster.control(primary).and_then(|control| control.ask(&pad, ANSWER_TIMEOUT)).map_err(text)?;
+    let decree = padded["seq"].as_u64().ok_or("the host's answer to `pad` has no decree")?;
+    let is_saving = AtomicBool::new(false);
     let done = AtomicBool::new(false);
     let mut during = Vec::new();
     let watched = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
-            let watched = watch.run(at, &begun);
+            let watched = watch.run(decree, &is_saving);
             done.store(true, Ordering::Release);
             watched
         });
         let mut failed = None;
         while failed.is_none() && !done.load(Ordering::Acquire) {
             match load(cluster) {
-                Ok(piece) if begun.load(Ordering::Acquire) => during.push(piece),
-                Ok(piece) => before = piece,
+                Ok(interval) if is_saving.load(Ordering::Acquire) => during.push(interval),
+                Ok(interval) => before = interval,
                 Err(error) => {
                     failed = Some(error);
                     done.store(true, Ordering::Release);
@@ -93,9 +100,9 @@ pub(crate) fn measure(
     if during.is_empty() {
         return Err("no request ran while the checkpoint was saved: it is too small to measure".into());
     }
-    during.sort_by_key(|piece| piece.p99_us);
+    during.sort_by_key(|interval| interval.p99_us);
     // Shrink the state again, so that the next measurement starts from the same conditions.
-    cluster.control(primary).and_then(|control| control.ask("pad 0", ANSWER)).map_err(text)?;
+    cluster.control(primary).and_then(|control| control.ask("pad 0", ANSWER_TIMEOUT)).map_err(text)?;
     Ok(Checkpoint { mib, before, during, took, memory })
 }
 
@@ -107,51 +114,56 @@ struct Watch {
 
 impl Watch {
     fn new(cluster: &Cluster) -> Result<Watch, HostError> {
-        let controls = cluster.hosts().iter().map(|host| host.control(ANSWER)).collect::<Result<_, _>>()?;
+        let controls =
+            cluster.hosts().iter().map(|host| host.control(ANSWER_TIMEOUT)).collect::<Result<_, _>>()?;
         let pids = cluster.hosts().iter().map(crate::hosts::host::Host::pid).collect();
         Ok(Watch { controls, pids })
     }
 
-    /// Waits for a checkpoint of decree `at` or later, and sets `begun` when the first replica
+    /// Waits for a checkpoint of `decree` or later, and sets `is_saving` when the first replica
     /// starts saving. Returns the duration, and the memory of the process that grew most.
-    fn run(mut self, at: u64, begun: &AtomicBool) -> Result<(Duration, Option<(u64, u64)>), String> {
+    fn run(mut self, decree: u64, is_saving: &AtomicBool) -> Result<(Duration, Option<Memory>), String> {
         let text = |error: HostError| error.to_string();
         let before: Vec<Option<u64>> = self.pids.iter().map(|pid| resident(*pid)).collect();
-        let mut most = before.clone();
-        let end = Instant::now() + CHECKPOINT_TIMEOUT;
+        let mut peak = before.clone();
+        let deadline = Instant::now() + CHECKPOINT_TIMEOUT;
         let mut started = None;
         let mut missing: Vec<usize> = (0..self.controls.len()).collect();
         while !missing.is_empty() {
-            if Instant::now() > end {
-                return Err(format!("{} replicas have no checkpoint of decree {at} yet", missing.len()));
+            if Instant::now() > deadline {
+                return Err(format!("{} replicas have no checkpoint of decree {decree} yet", missing.len()));
             }
-            let mut left = Vec::new();
-            for place in missing {
-                let status = self.controls[place].ask("status", ANSWER).map_err(text)?;
+            let mut still_missing = Vec::new();
+            for index in missing {
+                let status = self.controls[index].ask("status", ANSWER_TIMEOUT).map_err(text)?;
                 if status["isSaving"] == 1 && started.is_none() {
                     started = Some(Instant::now());
-                    begun.store(true, Ordering::Release);
+                    is_saving.store(true, Ordering::Release);
                 }
-                if !has_checkpoint(&status, at) {
-                    left.push(place);
+                if !has_checkpoint(&status, decree) {
+                    still_missing.push(index);
                 }
             }
-            missing = left;
-            for (most, pid) in most.iter_mut().zip(&self.pids) {
-                *most = (*most).max(resident(*pid));
+            missing = still_missing;
+            for (peak, pid) in peak.iter_mut().zip(&self.pids) {
+                *peak = (*peak).max(resident(*pid));
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
+
         let took =
             started.ok_or("no replica was seen saving a checkpoint: it is too small to measure")?.elapsed();
-        let both = before.iter().zip(&most).filter_map(|(before, most)| Some(((*before)?, (*most)?)));
-        Ok((took, both.max_by_key(|(before, most)| most - before)))
+        let memories = before
+            .into_iter()
+            .zip(peak)
+            .filter_map(|(initial, peak)| Some(Memory { initial_kib: initial?, peak_kib: peak? }));
+        Ok((took, memories.max_by_key(|memory| memory.peak_kib - memory.initial_kib)))
     }
 }
 
 /// Whether a replica has the checkpoint of this decree or a later one.
-fn has_checkpoint(status: &Value, at: u64) -> bool {
-    status["checkpointedDecree"].as_u64().is_some_and(|decree| decree >= at)
+fn has_checkpoint(status: &Value, decree: u64) -> bool {
+    status["checkpointedDecree"].as_u64().is_some_and(|newest| newest >= decree)
 }
 
 /// Resident memory of a process in KiB.
@@ -186,9 +198,10 @@ mod tests {
 
     #[test]
     fn the_stretches_are_compared_by_their_tail() {
-        let piece = |p99_us| Piece { ops_per_s: 1.0, p50_us: 1, p99_us, max_us: p99_us };
-        let during = vec![piece(1), piece(2), piece(9)];
-        let checkpoint = Checkpoint { mib: 1, before: piece(1), during, took: Duration::ZERO, memory: None };
+        let interval = |p99_us| Interval { ops_per_s: 1.0, p50_us: 1, p99_us, max_us: p99_us };
+        let during = vec![interval(1), interval(2), interval(9)];
+        let checkpoint =
+            Checkpoint { mib: 1, before: interval(1), during, took: Duration::ZERO, memory: None };
         assert_eq!((checkpoint.median().p99_us, checkpoint.worst().p99_us), (2, 9));
     }
 }

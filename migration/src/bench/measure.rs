@@ -106,7 +106,9 @@ impl Sample {
     /// unless every request was executed.
     pub(crate) fn read(answer: &Value, primary: &Value, others: &[Value]) -> Option<Sample> {
         let executed = answer["executed"].as_u64()?;
-        (executed > 0 && answer["executed"] == answer["issued"]).then_some(())?;
+        if executed == 0 || answer["executed"] != answer["issued"] {
+            return None;
+        }
         Some(Sample {
             executed,
             seconds: answer["secs"].as_f64()?,

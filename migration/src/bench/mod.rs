@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use checkpoint::{Checkpoint, Piece};
+use checkpoint::{Checkpoint, Interval};
 use measure::{Measured, Sample, Setting};
 
 use crate::common::output;
@@ -121,8 +121,8 @@ pub(crate) struct Args {
     json: bool,
 }
 
-const READY: Duration = Duration::from_secs(30);
-const ELECTION: Duration = Duration::from_secs(90);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The warm-up that estimates the speed sends this many requests per request in flight.
 const WARM_UP: u64 = 4;
 
@@ -141,12 +141,12 @@ impl Args {
         // By default Linux extends each sleep by 50 us, which the open loop and the delaying proxy
         // would count as latency. The hosts inherit this setting. Other systems have no such file.
         let _ = std::fs::write("/proc/self/timerslack_ns", "1");
-        let drawn = self.measure().and_then(|results| {
+        let result = self.measure().and_then(|results| {
             report::print(&results, self.json);
             let first: Vec<Measured> = results.iter().filter(|one| one.setting.host == 0).cloned().collect();
             self.svg.as_ref().map_or(Ok(()), |file| plot::draw(file, &first))
         });
-        match drawn {
+        match result {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 output::print_error(format_args!("rsl bench: {error}"));
@@ -156,15 +156,15 @@ impl Args {
     }
 
     fn measure(&self) -> Result<Vec<Measured>, String> {
-        let own = std::env::current_exe().map_err(|error| error.to_string())?;
+        let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let mut templates = self.templates()?;
         let parent = self.dir.clone().unwrap_or_else(std::env::temp_dir);
-        let place = tempfile::Builder::new()
+        let work_dir = tempfile::Builder::new()
             .prefix("rsl-bench-")
             .tempdir_in(&parent)
             .map_err(|error| format!("{}: {error}", parent.display()))?;
         if self.tls {
-            let certificates = place.path().join("certificates");
+            let certificates = work_dir.path().join("certificates");
             let thumbprint = make_certificate(&certificates)?;
             let protected =
                 templates.clone().into_iter().map(|host| host.with_tls(&thumbprint, &certificates));
@@ -174,7 +174,7 @@ impl Args {
         for &size in &self.size {
             // Each size gets a new replica set, so that the logs of one run do not slow down the
             // next.
-            let dir = place.path().join(format!("size-{size}"));
+            let dir = work_dir.path().join(format!("size-{size}"));
             let mut sets = Vec::new();
             let mut measured: Vec<Measured> = Vec::new();
             for (host, template) in templates.iter().enumerate() {
@@ -197,7 +197,8 @@ impl Args {
                     result.checkpoint = Some(set.checkpoint(result.setting, mib, self.seconds)?);
                 }
                 let bytes = result.median().record_bytes(size);
-                result.raw = raw::measure(&own, &dir, self.replicas, bytes, self.seconds, self.zeroed_log)?;
+                result.raw =
+                    raw::measure(&program, &dir, self.replicas, bytes, self.seconds, self.zeroed_log)?;
                 results.push(result);
             }
         }
@@ -251,7 +252,7 @@ impl Bench {
         let members: Vec<Member> = leases[..count]
             .iter()
             .enumerate()
-            .map(|(place, lease)| Member::on_loopback((101 + place).to_string(), lease.first()))
+            .map(|(index, lease)| Member::on_loopback((101 + index).to_string(), lease.first()))
             .collect();
         // Use the production log length of 100 MB, not the tests' 1 MB. A full log triggers a
         // checkpoint, so use a shorter log when measuring checkpoints.
@@ -260,42 +261,51 @@ impl Bench {
         let mut extra = ["--maxLogLenMB", log_mb, "--useGlobalAcceptMessagesFlag", global_accept]
             .map(str::to_owned)
             .to_vec();
-        extra.extend(args.zeroed_log.then(|| "--zeroed-log".to_owned()));
-        extra.extend(args.pipelining.then(|| "--pipelining".to_owned()));
-        extra.extend(args.short_hash.then(|| "--short-hash".to_owned()));
+        if args.zeroed_log {
+            extra.push("--zeroed-log".to_owned());
+        }
+        if args.pipelining {
+            extra.push("--pipelining".to_owned());
+        }
+        if args.short_hash {
+            extra.push("--short-hash".to_owned());
+        }
+
         let delay = args.delay_ms;
         let mut network = (!delay.is_zero()).then(Network::default);
-        let mut settings = |(place, member): (usize, &Member)| {
-            let lease = &leases[count + place];
-            let own = dir.join(format!("r{}", member.id));
-            std::fs::create_dir_all(&own).map_err(|error| format!("{}: {error}", own.display()))?;
+        let mut all = Vec::with_capacity(count);
+        for (index, member) in members.iter().enumerate() {
+            let lease = &leases[count + index];
+            let directory = dir.join(format!("r{}", member.id));
+            std::fs::create_dir_all(&directory)
+                .map_err(|error| format!("{}: {error}", directory.display()))?;
             let mut real = member.clone();
             if let Some(network) = &mut network {
-                real = Member::on_loopback(member.id.clone(), leases[2 * count + place].first());
+                real = Member::on_loopback(member.id.clone(), leases[2 * count + index].first());
                 network.add(member, &real).map_err(text)?;
                 for other in &members {
                     network.set(&member.id, &other.id, |link| link.delay = delay);
                 }
             }
-            Ok(HostSettings {
+            all.push(HostSettings {
                 member: real,
-                dir: own,
+                dir: directory,
                 version: args.protocol,
                 members: members.clone(),
                 control_port: lease.first(),
                 log_dir: dir.to_owned(),
                 extra: extra.clone(),
-            })
-        };
-        let all = members.iter().enumerate().map(&mut settings).collect::<Result<Vec<_>, String>>()?;
-        let mut cluster = Cluster::start(template, all, READY).map_err(text)?;
-        let deadline = Instant::now() + ELECTION;
+            });
+        }
+
+        let mut cluster = Cluster::start(template, all, READY_TIMEOUT).map_err(text)?;
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
         let primary = loop {
-            let primary = cluster.wait_primary(ELECTION, || false).map_err(text)?;
+            let primary = cluster.wait_primary(ELECTION_TIMEOUT, || false).map_err(text)?;
             let primary = primary.ok_or("no replica became primary")?;
             // Other candidates from the first election may still be running and depose this
             // primary.
-            let answer = ask(&mut cluster, primary, "replicate-random 1 16 1 10000", READY)?;
+            let answer = ask(&mut cluster, primary, "replicate-random 1 16 1 10000", READY_TIMEOUT)?;
             if answer["executed"] == 1 {
                 break primary;
             }
@@ -327,7 +337,7 @@ impl Bench {
                 count = next.max(u64::from(setting.inflight));
             }
             let latency = |name: &str| answer[name].as_u64().ok_or_else(|| format!("no latencies: {answer}"));
-            Ok(Piece {
+            Ok(Interval {
                 ops_per_s,
                 p50_us: latency("p50us")?,
                 p99_us: latency("p99us")?,
@@ -366,7 +376,7 @@ impl Bench {
 
     /// The counters of all replicas.
     fn stats(&mut self) -> Result<Vec<serde_json::Value>, String> {
-        (0..self.cluster.len()).map(|place| ask(&mut self.cluster, place, "stats", READY)).collect()
+        (0..self.cluster.len()).map(|index| ask(&mut self.cluster, index, "stats", READY_TIMEOUT)).collect()
     }
 }
 
@@ -388,10 +398,10 @@ fn replicate(
 
 fn ask(
     cluster: &mut Cluster,
-    place: usize,
+    index: usize,
     command: &str,
     limit: Duration,
 ) -> Result<serde_json::Value, String> {
-    let control = cluster.control(place);
+    let control = cluster.control(index);
     control.and_then(|control| control.ask(command, limit)).map_err(|error| error.to_string())
 }

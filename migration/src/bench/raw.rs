@@ -50,23 +50,24 @@ impl RawArgs {
         let mut times = Vec::new();
         let begin = Instant::now();
         let end = begin + Duration::from_secs(self.seconds);
-        let mut at = 0;
+        let mut offset = 0;
         while Instant::now() < end {
             let start = Instant::now();
-            preallocation.reserve(&*file, at, at + self.bytes)?;
-            file.write_at(at, &record)?;
+            preallocation.reserve(&*file, offset, offset + self.bytes)?;
+            file.write_at(offset, &record)?;
             file.sync()?;
             times.push(start.elapsed());
-            at += self.bytes;
+            offset += self.bytes;
         }
         let secs = begin.elapsed().as_secs_f64();
         let bytes_per_s = (times.len() as u64 * self.bytes) as f64 / secs;
         times.sort_unstable();
-        let at = |part: usize| times.get(times.len() * part / 100).map_or(0, |time| micros(*time));
+        let percentile =
+            |percent: usize| times.get(times.len() * percent / 100).map_or(0, |time| micros(*time));
         Ok(json!({
             "count": times.len(),
-            "p50_us": at(50),
-            "p99_us": at(99),
+            "p50_us": percentile(50),
+            "p99_us": percentile(99),
             "bytes_per_s": bytes_per_s.round(),
         }))
     }
@@ -91,7 +92,7 @@ pub(crate) struct Raw {
 
 /// Measures the baseline by running `count` processes of this binary concurrently.
 pub(crate) fn measure(
-    own: &Path,
+    program: &Path,
     dir: &Path,
     count: u16,
     bytes: u64,
@@ -99,9 +100,9 @@ pub(crate) fn measure(
     zeroed_log: bool,
 ) -> Result<Raw, String> {
     let text = |error: std::io::Error| error.to_string();
-    let files: Vec<PathBuf> = (0..count).map(|place| dir.join(format!("raw-{place}"))).collect();
+    let files: Vec<PathBuf> = (0..count).map(|index| dir.join(format!("raw-{index}"))).collect();
     let start = |file: &PathBuf| {
-        let mut command = Command::new(own);
+        let mut command = Command::new(program);
         command.arg("raw-append").arg("--file").arg(file);
         command.args(["--bytes", &bytes.to_string(), "--seconds", &seconds.to_string()]);
         if zeroed_log {
@@ -110,22 +111,22 @@ pub(crate) fn measure(
         command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().map_err(text)
     };
     let children = files.iter().map(start).collect::<Result<Vec<_>, String>>()?;
-    let mut halves = Vec::new();
-    let mut tails = Vec::new();
+    let mut p50s = Vec::new();
+    let mut p99s = Vec::new();
     let mut rates = Vec::new();
     for child in children {
         let output = child.wait_with_output().map_err(text)?;
         let value: Value = serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())?;
-        halves.push(value["p50_us"].as_u64().unwrap_or(0));
-        tails.push(value["p99_us"].as_u64().unwrap_or(0));
+        p50s.push(value["p50_us"].as_u64().unwrap_or(0));
+        p99s.push(value["p99_us"].as_u64().unwrap_or(0));
         rates.push(value["bytes_per_s"].as_f64().unwrap_or(0.0));
     }
     for file in files {
         std::fs::remove_file(&file).map_err(text)?;
     }
-    halves.sort_unstable();
-    tails.sort_unstable();
+    p50s.sort_unstable();
+    p99s.sort_unstable();
     rates.sort_unstable_by(f64::total_cmp);
     let middle = usize::from(count) / 2;
-    Ok(Raw { bytes, p50_us: halves[middle], p99_us: tails[middle], bytes_per_s: rates[middle] })
+    Ok(Raw { bytes, p50_us: p50s[middle], p99_us: p99s[middle], bytes_per_s: rates[middle] })
 }

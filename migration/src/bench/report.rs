@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::checkpoint::{Checkpoint, Piece};
+use super::checkpoint::{Checkpoint, Interval};
 use super::measure::{Measured, Sample};
 use crate::common::output;
 
@@ -80,23 +80,23 @@ fn json(result: &Measured) -> Value {
 }
 
 fn checkpoint_json(checkpoint: &Checkpoint) -> Value {
-    let piece = |piece: Piece| {
+    let interval = |interval: Interval| {
         json!({
-            "ops_per_s": piece.ops_per_s,
-            "p50_us": piece.p50_us,
-            "p99_us": piece.p99_us,
-            "max_us": piece.max_us,
+            "ops_per_s": interval.ops_per_s,
+            "p50_us": interval.p50_us,
+            "p99_us": interval.p99_us,
+            "max_us": interval.max_us,
         })
     };
     json!({
         "mib": checkpoint.mib,
         "secs": checkpoint.took.as_secs_f64(),
         "stretches": checkpoint.during.len(),
-        "before": piece(checkpoint.before),
-        "median": piece(checkpoint.median()),
-        "worst": piece(checkpoint.worst()),
-        "rss_before_kib": checkpoint.memory.map(|(before, _)| before),
-        "rss_most_kib": checkpoint.memory.map(|(_, most)| most),
+        "before": interval(checkpoint.before),
+        "median": interval(checkpoint.median()),
+        "worst": interval(checkpoint.worst()),
+        "rss_before_kib": checkpoint.memory.map(|memory| memory.initial_kib),
+        "rss_most_kib": checkpoint.memory.map(|memory| memory.peak_kib),
     })
 }
 
@@ -190,9 +190,9 @@ fn checkpoints(results: &[Measured]) -> comfy_table::Table {
             before.p99_us.to_string(),
             median.p99_us.to_string(),
             checkpoint.worst().p99_us.to_string(),
-            checkpoint.during.iter().map(|piece| piece.max_us).max().unwrap_or(0).to_string(),
-            memory(checkpoint.memory.map(|(before, _)| before)),
-            memory(checkpoint.memory.map(|(_, most)| most)),
+            checkpoint.during.iter().map(|interval| interval.max_us).max().unwrap_or(0).to_string(),
+            memory(checkpoint.memory.map(|memory| memory.initial_kib)),
+            memory(checkpoint.memory.map(|memory| memory.peak_kib)),
         ]);
     }
     table

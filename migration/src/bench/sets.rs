@@ -24,7 +24,7 @@ type Failure = Box<dyn std::error::Error>;
 /// How long to wait for every set to elect a primary after the kill.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Delays the idle measurement, because new sets store their identities after the first election.
-const SETTLING: Duration = Duration::from_secs(3);
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// The number of processes, and of members of each set.
 const MEMBERS: u8 = 3;
 
@@ -68,7 +68,7 @@ impl Member {
 }
 
 /// Adds up the numbers that the processes report, then tells them to continue.
-fn gather(members: &mut [Member]) -> Result<Vec<f64>, Failure> {
+fn sum_reports(members: &mut [Member]) -> Result<Vec<f64>, Failure> {
     let mut totals = Vec::new();
     for member in members.iter_mut() {
         let numbers = member.numbers()?;
@@ -77,7 +77,9 @@ fn gather(members: &mut [Member]) -> Result<Vec<f64>, Failure> {
             *total += number;
         }
     }
-    members.iter_mut().try_for_each(Member::proceed)?;
+    for member in members {
+        member.proceed()?;
+    }
     Ok(totals)
 }
 
@@ -90,27 +92,29 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
         return Err("--sets works on Linux only: it needs an address for each replica".into());
     }
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
-    let place = tempfile::Builder::new().prefix("rsl-bench-").tempdir_in(parent)?;
+    let work_dir = tempfile::Builder::new().prefix("rsl-bench-").tempdir_in(parent)?;
     let begun = Instant::now();
-    let start = |number| Member::start(args, sets, number, place.path());
+    let start = |number| Member::start(args, sets, number, work_dir.path());
     let mut members = (1..=MEMBERS).map(start).collect::<Result<Vec<Member>, Failure>>()?;
-    gather(&mut members)?;
+    sum_reports(&mut members)?;
     // The first report means that all sets are stable. The second has the measurements.
-    let ready = begun.elapsed().as_secs_f64();
-    let totals = gather(&mut members)?;
+    let startup_s = begun.elapsed().as_secs_f64();
+    let totals = sum_reports(&mut members)?;
     let [idle, requests, busy, memory, threads] = totals[..] else {
         return Err("a process said too little".into());
     };
+
     // Kill one process. From now on, the others report how many sets they lead.
     drop(members.remove(0));
     let killed = Instant::now();
-    while gather(&mut members)? < vec![f64::from(sets)] {
+    while sum_reports(&mut members)? < vec![f64::from(sets)] {
         if killed.elapsed() > FAILOVER_TIMEOUT {
             return Err("not all sets have a primary again".into());
         }
         std::thread::sleep(Duration::from_millis(100));
     }
-    let again = killed.elapsed().as_secs_f64();
+    let failover_s = killed.elapsed().as_secs_f64();
+
     let count = f64::from(sets);
     let processes = f64::from(MEMBERS);
     let processor_us = 1e6 * busy / requests.max(1.0);
@@ -118,7 +122,7 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
         output::print_line(json!({
             "sets": sets, "journal": args.journal, "ops": requests, "processorUsPerRequest": processor_us,
             "idleProcessor": idle / processes, "memoryMiB": memory / processes, "threads": threads / processes,
-            "primariesAfterS": ready, "primariesAfterKillS": again,
+            "primariesAfterS": startup_s, "primariesAfterKillS": failover_s,
         }));
         return Ok(());
     }
@@ -130,7 +134,7 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
          idle, per process             {:.1} % of a processor\n\
          memory, per process           {:.0} MiB\n\
          threads, per process          {:.0}\n\
-         all sets have a primary       {ready:.1} s after the start, {again:.1} s after the kill of a process",
+         all sets have a primary       {startup_s:.1} s after the start, {failover_s:.1} s after the kill of a process",
         1e6 * count / requests.max(1.0),
         100.0 * idle / processes,
         memory / processes,
@@ -145,7 +149,7 @@ pub(super) fn run(args: &Args, sets: u16) -> Result<(), Failure> {
 struct Machine {
     replica: OnceLock<Replica>,
     acknowledged: AtomicU64,
-    clients: Arc<AtomicBool>,
+    clients_are_on: Arc<AtomicBool>,
 }
 
 impl Machine {
@@ -169,7 +173,7 @@ impl StateMachine for Machine {
     fn execute(&self, _request: &[u8], execution: &mut Execution) {
         if !execution.cookie().is_none() {
             self.acknowledged.fetch_add(1, Ordering::Relaxed);
-            if self.clients.load(Ordering::Relaxed) {
+            if self.clients_are_on.load(Ordering::Relaxed) {
                 self.submit();
             }
         }
@@ -196,14 +200,15 @@ fn node(set: u16, member: u8) -> Result<Node, Failure> {
 /// line on stdin.
 fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
     let dir = args.dir.as_deref().ok_or("--member needs --dir")?;
-    let clients = Arc::new(AtomicBool::new(false));
+    let clients_are_on = Arc::new(AtomicBool::new(false));
     let mut machines = Vec::new();
     for set in 0..sets {
-        let own = dir.join(format!("{set}-{number}"));
-        std::fs::create_dir_all(&own)?;
+        let directory = dir.join(format!("{set}-{number}"));
+        std::fs::create_dir_all(&directory)?;
         let nodes = (1..=MEMBERS).map(|member| node(set, member)).collect::<Result<Vec<Node>, Failure>>()?;
-        let machine = Arc::new(Machine { clients: Arc::clone(&clients), ..Machine::default() });
-        let mut setup = Setup::new(Config::builder(own).build()?, ProtocolVersion::V6, node(set, number)?);
+        let machine = Arc::new(Machine { clients_are_on: Arc::clone(&clients_are_on), ..Machine::default() });
+        let mut setup =
+            Setup::new(Config::builder(directory).build()?, ProtocolVersion::V6, node(set, number)?);
         if args.journal {
             setup = setup.journal(dir.join(format!("journal-{number}")));
         }
@@ -211,48 +216,52 @@ fn run_member(args: &Args, sets: u16, number: u8) -> Result<(), Failure> {
         Replica::start(setup.trunks(!args.no_trunks), Arc::clone(&machine) as _)?;
         machines.push(machine);
     }
-    let has = |machine: &Arc<Machine>, is: fn(&Replica) -> bool| machine.replica.get().is_some_and(is);
-    while !machines.iter().all(|machine| has(machine, Replica::is_in_stable_state)) {
+
+    let satisfies = |machine: &Arc<Machine>, condition: fn(&Replica) -> bool| {
+        machine.replica.get().is_some_and(condition)
+    };
+    while !machines.iter().all(|machine| satisfies(machine, Replica::is_in_stable_state)) {
         std::thread::sleep(Duration::from_millis(100));
     }
     let mut input = std::io::stdin().lines();
-    let mut next = |said: String| {
-        output::announce(said);
+    let mut report_and_wait = |report: String| {
+        output::announce(report);
         input.next().is_some()
     };
     // Report that the sets are stable, then measure them idle and under load.
-    next(String::new());
-    std::thread::sleep(SETTLING);
+    report_and_wait(String::new());
+    std::thread::sleep(SETTLE_TIME);
     let period = Duration::from_secs(args.seconds);
     let before = processor_time()?;
     std::thread::sleep(period);
     let idle = processor_time()? - before;
-    clients.store(true, Ordering::Relaxed);
+
+    clients_are_on.store(true, Ordering::Relaxed);
     for machine in &machines {
         machine.submit();
     }
     let acknowledged =
         || machines.iter().map(|machine| machine.acknowledged.load(Ordering::Relaxed)).sum::<u64>();
-    let from = acknowledged();
+    let acknowledged_before = acknowledged();
     let begun = Instant::now();
     let before = processor_time()?;
     std::thread::sleep(period);
-    let requests = acknowledged() - from;
+    let requests = acknowledged() - acknowledged_before;
     let busy = processor_time()? - before;
     let took = begun.elapsed().as_secs_f64();
     let memory = status("VmRSS:")? / 1024.0;
     let threads = status("Threads:")?;
     // The processors in use when idle, the requests per second, the processors in use under load, MiB,
     // threads.
-    let mut continues = next(format!(
+    let mut continues = report_and_wait(format!(
         "{} {} {} {memory} {threads}",
         idle / period.as_secs_f64(),
         requests as f64 / took,
         busy / took
     ));
     while continues {
-        let leads = machines.iter().filter(|machine| has(machine, Replica::is_primary)).count();
-        continues = next(leads.to_string());
+        let leads = machines.iter().filter(|machine| satisfies(machine, Replica::is_primary)).count();
+        continues = report_and_wait(leads.to_string());
     }
     Ok(())
 }

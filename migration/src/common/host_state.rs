@@ -11,13 +11,13 @@ use rsl_core::types::Configuration;
 use rsl_core::wire::Vote;
 
 /// FNV-1a, 64 bits.
-const OFFSET: u64 = 14_695_981_039_346_656_037;
-const PRIME: u64 = 1_099_511_628_211;
+const FNV_OFFSET: u64 = 14_695_981_039_346_656_037;
+const FNV_PRIME: u64 = 1_099_511_628_211;
 const MAGIC: &[u8; 8] = b"RSLORCL1";
 /// The size of the fixed header: the magic, four numbers and a length.
-const FIXED: usize = 44;
+const HEADER_LEN: usize = 44;
 /// The maximum length of `last`, in bytes.
-const LONGEST_LAST: usize = 4096;
+const MAX_LAST_LEN: usize = 4096;
 /// The prefix of a request that sets the padding.
 pub const PAD: &[u8; 4] = b"\0PAD";
 /// The request that asks for a checkpoint.
@@ -46,16 +46,16 @@ pub struct HostState {
 
 impl Default for HostState {
     fn default() -> HostState {
-        HostState { count: 0, hash: OFFSET, last_seq: 0, pad: 0, last: Vec::new() }
+        HostState { count: 0, hash: FNV_OFFSET, last_seq: 0, pad: 0, last: Vec::new() }
     }
 }
 
 fn hash_bytes(hash: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
+    bytes.iter().fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME))
 }
 
-const fn pad_byte(at: u64) -> u8 {
-    at.wrapping_mul(131).wrapping_add(7).to_le_bytes()[0]
+const fn pad_byte(offset: u64) -> u8 {
+    offset.wrapping_mul(131).wrapping_add(7).to_le_bytes()[0]
 }
 
 impl HostState {
@@ -65,7 +65,7 @@ impl HostState {
         self.hash = hash_bytes(hash_bytes(self.hash, &length.to_le_bytes()), request);
         self.count += 1;
         self.last_seq = seq;
-        request[..request.len().min(LONGEST_LAST)].clone_into(&mut self.last);
+        request[..request.len().min(MAX_LAST_LEN)].clone_into(&mut self.last);
         if let Some(pad) = request.strip_prefix(PAD).and_then(|rest| rest.first_chunk()) {
             self.pad = u64::from_le_bytes(*pad);
         }
@@ -77,20 +77,20 @@ impl HostState {
     /// # Errors
     /// If writing to `out` fails.
     pub fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut fixed = MAGIC.to_vec();
+        let mut header = MAGIC.to_vec();
         for number in [self.count, self.hash, self.last_seq, self.pad] {
-            fixed.extend_from_slice(&number.to_le_bytes());
+            header.extend_from_slice(&number.to_le_bytes());
         }
         let length = u32::try_from(self.last.len()).unwrap_or(u32::MAX);
-        fixed.extend_from_slice(&length.to_le_bytes());
-        fixed.extend_from_slice(&self.last);
-        out.write_all(&fixed)?;
-        let mut at = 0;
-        while at < self.pad {
-            let end = self.pad.min(at + 64 * 1024);
-            let chunk: Vec<u8> = (at..end).map(pad_byte).collect();
+        header.extend_from_slice(&length.to_le_bytes());
+        header.extend_from_slice(&self.last);
+        out.write_all(&header)?;
+        let mut offset = 0;
+        while offset < self.pad {
+            let end = self.pad.min(offset + 64 * 1024);
+            let chunk: Vec<u8> = (offset..end).map(pad_byte).collect();
             out.write_all(&chunk)?;
-            at = end;
+            offset = end;
         }
         Ok(())
     }
@@ -110,20 +110,21 @@ impl HostState {
     /// # Errors
     /// A short description of what is wrong with the payload.
     pub fn read_from(input: &mut dyn Read, size: Option<u64>) -> Result<HostState, &'static str> {
-        let mut fixed = [0; FIXED];
-        input.read_exact(&mut fixed).map_err(|_| "short header")?;
-        if !fixed.starts_with(MAGIC) {
+        let mut header = [0; HEADER_LEN];
+        input.read_exact(&mut header).map_err(|_| "short header")?;
+        if !header.starts_with(MAGIC) {
             return Err("bad magic");
         }
-        let number = |at: usize| fixed[at..].first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-        let length = fixed[40..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes)) as usize;
-        if length > LONGEST_LAST {
+        let number =
+            |offset: usize| header[offset..].first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
+        let length = header[40..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes)) as usize;
+        if length > MAX_LAST_LEN {
             return Err("bad last length");
         }
         let mut last = vec![0; length];
         input.read_exact(&mut last).map_err(|_| "short last")?;
         let pad = number(32);
-        if size.is_some() && size != pad.checked_add((FIXED + length) as u64) {
+        if size.is_some() && size != pad.checked_add((HEADER_LEN + length) as u64) {
             return Err("bad size");
         }
         check_padding(input, pad).map_err(|error| match error.kind() {
@@ -150,7 +151,11 @@ impl RestoreTarget for HostState {
 
     fn execute(&mut self, vote: &Vote) -> bool {
         let decree = vote.decree().0;
-        vote.requests().fold(false, |saves, request| self.apply(decree, &request) | saves)
+        let mut asks_to_save = false;
+        for request in vote.requests() {
+            asks_to_save |= self.apply(decree, &request);
+        }
+        asks_to_save
     }
 
     fn reconfigured(&mut self, _: &Configuration) {}
@@ -169,15 +174,15 @@ impl RestoreTarget for HostState {
 /// `InvalidData` for a wrong byte, `UnexpectedEof` for missing bytes, and any error from `input`.
 pub(crate) fn check_padding(input: &mut dyn Read, pad: u64) -> io::Result<()> {
     let mut buffer = vec![0; 64 * 1024];
-    let mut at = 0;
-    while at < pad {
-        let wanted = usize::try_from(pad - at).unwrap_or(usize::MAX).min(buffer.len());
+    let mut offset = 0;
+    while offset < pad {
+        let wanted = usize::try_from(pad - offset).unwrap_or(usize::MAX).min(buffer.len());
         input.read_exact(&mut buffer[..wanted])?;
         for byte in &buffer[..wanted] {
-            if *byte != pad_byte(at) {
+            if *byte != pad_byte(offset) {
                 return Err(io::ErrorKind::InvalidData.into());
             }
-            at += 1;
+            offset += 1;
         }
     }
     Ok(())
@@ -214,10 +219,10 @@ mod tests {
         assert_eq!(load(&payload), Ok(state));
         assert_eq!(load(&payload[..20]), Err("short header"));
         assert_eq!(load(&payload[..payload.len() - 1]), Err("bad size"));
-        for (at, error) in [(0, "bad magic"), (43, "bad last length"), (payload.len() - 1, "bad pad")] {
+        for (offset, error) in [(0, "bad magic"), (43, "bad last length"), (payload.len() - 1, "bad pad")] {
             let mut wrong = payload.clone();
-            wrong[at] ^= 0x40;
-            assert_eq!(load(&wrong), Err(error), "byte {at}");
+            wrong[offset] ^= 0x40;
+            assert_eq!(load(&wrong), Err(error), "byte {offset}");
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::common::text_input;
 /// The exit code of a command that succeeded but could not write its output.
 const NOT_WRITTEN: u8 = 2;
 /// The delay between attempts to write to a full non-blocking pipe.
-const PAUSE: Duration = Duration::from_millis(5);
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Whether standard output is still writable.
 enum State {
@@ -79,7 +79,7 @@ impl Write for Stdout {
     fn flush(&mut self) -> io::Result<()> {
         let mut state = STATE.lock();
         if matches!(*state, State::Open)
-            && let Err(error) = patiently(|| io::stdout().flush())
+            && let Err(error) = retry_while_blocked(|| io::stdout().flush())
         {
             *state = State::of(error);
         }
@@ -96,7 +96,7 @@ impl State {
 /// Like `Write::write_all`, but also works if another program has made the pipe non-blocking.
 fn write_all(out: &mut impl Write, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
-        match patiently(|| out.write(bytes))? {
+        match retry_while_blocked(|| out.write(bytes))? {
             0 => return Err(ErrorKind::WriteZero.into()),
             written => bytes = &bytes[written..],
         }
@@ -105,11 +105,11 @@ fn write_all(out: &mut impl Write, mut bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Repeats `step` while it is interrupted or would block.
-fn patiently<T>(mut step: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn retry_while_blocked<T>(mut step: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match step() {
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(PAUSE),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(WRITE_RETRY_DELAY),
             result => return result,
         }
     }

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 /// The maximum length of a line.
-const LONGEST_LINE: u64 = 64 * 1024;
+const MAX_LINE_LEN: u64 = 64 * 1024;
 
 /// One executed request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl FromStr for Row {
 pub fn parse(text: &str) -> Result<Vec<Row>, String> {
     let complete = text.rfind('\n').map_or("", |end| &text[..end]);
     let numbered = complete.lines().enumerate();
-    numbered.map(|(at, line)| line.parse().map_err(|why| format!("line {}: {why}", at + 1))).collect()
+    numbered.map(|(index, line)| line.parse().map_err(|why| format!("line {}: {why}", index + 1))).collect()
 }
 
 /// Truncates a log of a host after its last line break.
@@ -76,12 +76,13 @@ pub(crate) fn cut_torn_line(path: &Path) -> io::Result<()> {
     }
     let mut file = OpenOptions::new().read(true).write(true).open(path)?;
     let size = file.metadata()?.len();
-    let start = size.saturating_sub(LONGEST_LINE);
+    let start = size.saturating_sub(MAX_LINE_LEN);
     file.seek(SeekFrom::Start(start))?;
     let mut end = Vec::new();
-    (&file).take(LONGEST_LINE).read_to_end(&mut end)?;
-    let whole = start + end.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at as u64 + 1);
-    if whole < size { file.set_len(whole) } else { Ok(()) }
+    (&file).take(MAX_LINE_LEN).read_to_end(&mut end)?;
+    let complete_len =
+        start + end.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline as u64 + 1);
+    if complete_len < size { file.set_len(complete_len) } else { Ok(()) }
 }
 
 /// The one history that all replicas executed.
@@ -90,7 +91,7 @@ pub struct History {
     /// The row at each position (decree, index), with the first replica whose log had it.
     rows: BTreeMap<(u64, u32), (Row, String)>,
     /// Maps the head of a request to the positions (decree, index) at which it was executed.
-    places: BTreeMap<String, Vec<(u64, u32)>>,
+    positions_by_head: BTreeMap<String, Vec<(u64, u32)>>,
 }
 
 impl History {
@@ -98,11 +99,11 @@ impl History {
     /// restart, executed at the same position.
     pub fn add(&mut self, replica: &str, rows: &[Row]) -> Result<(), String> {
         for row in rows {
-            let at = (row.seq, row.index);
-            match self.rows.get(&at) {
+            let position = (row.seq, row.index);
+            match self.rows.get(&position) {
                 None => {
-                    self.rows.insert(at, (row.clone(), replica.to_owned()));
-                    self.places.entry(row.head.clone()).or_default().push(at);
+                    self.rows.insert(position, (row.clone(), replica.to_owned()));
+                    self.positions_by_head.entry(row.head.clone()).or_default().push(position);
                 }
                 Some((first, other)) => {
                     let same = (first.length, first.hash, &first.head) == (row.length, row.hash, &row.head);
@@ -131,7 +132,7 @@ impl History {
 
     /// How often a request with this head (hexadecimal) was executed.
     pub fn executions(&self, head: &str) -> usize {
-        self.places.get(head).map_or(0, Vec::len)
+        self.positions_by_head.get(head).map_or(0, Vec::len)
     }
 
     /// All rows, in the order of their execution.

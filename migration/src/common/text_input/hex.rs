@@ -39,7 +39,7 @@ pub fn parse_hex(text: &str) -> Result<Vec<u8>, HexError> {
     if let Ok(bytes) = hex::decode(text) {
         return Ok(bytes);
     }
-    offsets(text)?;
+    reject_dump(text)?;
     let text = text.replace("\\x", " 0x");
     let groups: Vec<&str> = text.split(is_separator).filter(|group| !group.is_empty()).collect();
     let mut bytes = Vec::with_capacity(text.len() / 2);
@@ -51,10 +51,9 @@ pub fn parse_hex(text: &str) -> Result<Vec<u8>, HexError> {
         let digits = digits.unwrap_or(group);
         if let Some(found) = digits.chars().find(|found| !found.is_ascii_hexdigit()) {
             // Quote from up to eight digits before the wrong character.
-            let rest = digits
-                .find(found)
-                .map_or(*group, |at| &group[group.len() - digits.len() + at.saturating_sub(8)..]);
-            return Err(HexError::Character { found, group: start_of(rest) });
+            let prefix_len = group.len() - digits.len();
+            let start = digits.find(found).map_or(0, |position| prefix_len + position.saturating_sub(8));
+            return Err(HexError::Character { found, group: start_of(&group[start..]) });
         }
         bytes.extend(hex::decode(digits).map_err(|_| HexError::Odd(start_of(group)))?);
     }
@@ -67,29 +66,30 @@ fn start_of(text: &str) -> String {
 }
 
 /// Rejects a hex dump, recognised by each line starting with its byte offset.
-fn offsets(text: &str) -> Result<(), HexError> {
+fn reject_dump(text: &str) -> Result<(), HexError> {
     // The number of bytes in the earlier lines, which a dump would give as the offset of this line.
-    let mut before = 0;
-    let mut first = None;
+    let mut bytes_before = 0;
+    let mut first_column = None;
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let mut groups = line.split_whitespace();
         let column = groups.next().unwrap_or_default();
         let offset = column.trim_end_matches(':');
-        let rest: usize = groups.map(str::len).sum();
-        if offset.len() < 4 || u64::from_str_radix(offset, 16) != Ok(before) || (before == 0 && rest == 0) {
+        let digit_count: usize = groups.map(str::len).sum();
+        let is_offset = offset.len() >= 4 && u64::from_str_radix(offset, 16) == Ok(bytes_before);
+        let is_empty_first_line = bytes_before == 0 && digit_count == 0;
+        if !is_offset || is_empty_first_line {
             return Ok(());
         }
-        first.get_or_insert(column);
-        before += rest as u64 / 2;
+        first_column.get_or_insert(column);
+        bytes_before += digit_count as u64 / 2;
     }
-    match first {
-        // On a single line, leading zeros may be data. Treat them as an offset only if a colon or
-        // single bytes follow.
-        Some(column) if text.trim().lines().count() > 1 || column.ends_with(':') || is_dump_line(text) => {
-            Err(HexError::Offset(column.to_owned()))
-        }
-        _ => Ok(()),
-    }
+    let Some(column) = first_column else { return Ok(()) };
+
+    // On a single line, leading zeros may be data. Treat them as an offset only if a colon or single bytes
+    // follow.
+    let has_several_lines = text.trim().lines().count() > 1;
+    let is_dump = has_several_lines || column.ends_with(':') || is_dump_line(text);
+    if is_dump { Err(HexError::Offset(column.to_owned())) } else { Ok(()) }
 }
 
 /// Whether single bytes follow a long first group.

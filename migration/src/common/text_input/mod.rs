@@ -37,7 +37,7 @@ enum Encoding {
 }
 
 /// The byte-order mark. Concatenated files can have one in the middle, where it is ignored.
-const MARK: char = '\u{FEFF}';
+const BYTE_ORDER_MARK: char = '\u{FEFF}';
 /// The end-of-file marker of CP/M and `copy con`.
 const CTRL_Z: char = '\u{1A}';
 
@@ -105,8 +105,8 @@ impl Encoding {
             }
         };
         match text.find('\0') {
-            Some(at) => Err(TextError::Zero { line: lines_in(&text[..at]) }),
-            None if text.contains(MARK) => Ok(text.replace(MARK, "")),
+            Some(position) => Err(TextError::Zero { line: lines_in(&text[..position]) }),
+            None if text.contains(BYTE_ORDER_MARK) => Ok(text.replace(BYTE_ORDER_MARK, "")),
             None => Ok(text),
         }
     }
@@ -117,14 +117,19 @@ fn lines_in(text: &str) -> usize {
     1 + text.matches('\n').count().max(text.matches('\r').count())
 }
 
-fn not_utf8(bytes: &[u8], at: usize) -> TextError {
+fn not_utf8(bytes: &[u8], position: usize) -> TextError {
     let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
-    let start = bytes[..at].iter().rposition(is_end).map_or(0, |end| end + 1).max(at.saturating_sub(30));
-    let end = bytes[at..].iter().position(is_end).map_or(bytes.len(), |end| at + end).min(at + 30);
+    let start =
+        bytes[..position].iter().rposition(is_end).map_or(0, |end| end + 1).max(position.saturating_sub(30));
+    let end = bytes[position..]
+        .iter()
+        .position(is_end)
+        .map_or(bytes.len(), |end| position + end)
+        .min(position + 30);
     TextError::NotUtf8 {
-        line: lines_in(&String::from_utf8_lossy(&bytes[..at])),
+        line: lines_in(&String::from_utf8_lossy(&bytes[..position])),
         text: String::from_utf8_lossy(&bytes[start..end]).trim().to_owned(),
-        byte: bytes[at],
+        byte: bytes[position],
     }
 }
 
@@ -175,7 +180,8 @@ mod tests {
         let text = "title = \"Zwölf \u{10348}\"\n\nx = 1\n";
         for ends in ["\n", "\r\n", "\r"] {
             let stored = text.replace('\n', ends);
-            for stored in [stored.clone(), format!("{MARK}{stored}"), format!("{stored}{CTRL_Z}")] {
+            for stored in [stored.clone(), format!("{BYTE_ORDER_MARK}{stored}"), format!("{stored}{CTRL_Z}")]
+            {
                 assert_eq!(decode(stored.as_bytes()).unwrap(), text);
                 assert_eq!(decode(&utf16(&stored, false)).unwrap(), text);
                 assert_eq!(decode(&utf16(&stored, true)).unwrap(), text);

@@ -38,9 +38,9 @@ pub fn seconds(allowed: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, Str
     }
 }
 
-/// A parser for a time up to `most`. A bare number means milliseconds.
-pub fn milliseconds(most: Duration) -> impl Fn(&str) -> Result<Duration, String> + Clone {
-    move |text| time(text, 1000.0, &(Duration::ZERO..=most))
+/// A parser for a time up to `max`. A bare number means milliseconds.
+pub fn milliseconds(max: Duration) -> impl Fn(&str) -> Result<Duration, String> + Clone {
+    move |text| time(text, 1000.0, &(Duration::ZERO..=max))
 }
 
 /// Reads the id of a member.

@@ -24,18 +24,22 @@ pub fn office(status: &Value) -> Option<(u64, usize, String)> {
 }
 
 /// How long one status query may take.
-const STATUS: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Starts all hosts and waits until each has printed READY.
-    pub fn start(template: &Template, all: Vec<HostSettings>, ready: Duration) -> Result<Self, HostError> {
+    pub fn start(
+        template: &Template,
+        all: Vec<HostSettings>,
+        ready_timeout: Duration,
+    ) -> Result<Self, HostError> {
         let mut cluster = Self { hosts: Vec::with_capacity(all.len()), controls: Vec::new() };
-        for (place, settings) in all.into_iter().enumerate() {
-            cluster.hosts.push(Host::start(template.of(place), settings)?);
+        for (index, settings) in all.into_iter().enumerate() {
+            cluster.hosts.push(Host::start(template.of(index), settings)?);
             cluster.controls.push(None);
         }
         for host in &mut cluster.hosts {
-            host.wait_ready(ready)?;
+            host.wait_ready(ready_timeout)?;
         }
         Ok(cluster)
     }
@@ -47,23 +51,23 @@ impl Cluster {
     }
 
     /// Changes the program that a host runs from its next start.
-    pub fn set_template(&mut self, place: usize, template: &Template) {
-        self.hosts[place].set_template(template.of(place));
+    pub fn set_template(&mut self, index: usize, template: &Template) {
+        self.hosts[index].set_template(template.of(index));
     }
 
-    /// Asks a host to exit, and kills it if it is still running after `patience`. Returns whether
+    /// Asks a host to exit, and kills it if it is still running after `timeout`. Returns whether
     /// it exited on its own with code 0.
-    pub fn stop(&mut self, place: usize, patience: Duration) -> bool {
+    pub fn stop(&mut self, index: usize, timeout: Duration) -> bool {
         // Ignore the answer. Only the exit of the process matters.
-        let _ = self.control(place).and_then(|control| control.ask("exit", STATUS));
-        let ended = self.hosts[place].wait_exit(patience).is_some_and(|status| status.success());
-        self.kill(place);
+        let _ = self.control(index).and_then(|control| control.ask("exit", STATUS_TIMEOUT));
+        let ended = self.hosts[index].wait_exit(timeout).is_some_and(|status| status.success());
+        self.kill(index);
         ended
     }
 
     /// The settings of a host's next start.
-    pub fn settings_mut(&mut self, place: usize) -> &mut HostSettings {
-        self.hosts[place].settings_mut()
+    pub fn settings_mut(&mut self, index: usize) -> &mut HostSettings {
+        self.hosts[index].settings_mut()
     }
 
     /// How many hosts there are, running or not.
@@ -76,9 +80,9 @@ impl Cluster {
         self.hosts.is_empty()
     }
 
-    /// The host at index `place`.
-    pub fn host(&self, place: usize) -> &Host {
-        &self.hosts[place]
+    /// The host at this index.
+    pub fn host(&self, index: usize) -> &Host {
+        &self.hosts[index]
     }
 
     /// All hosts.
@@ -98,37 +102,37 @@ impl Cluster {
     }
 
     /// Kills one host immediately.
-    pub fn kill(&mut self, place: usize) {
-        self.controls[place] = None;
-        self.hosts[place].kill();
+    pub fn kill(&mut self, index: usize) {
+        self.controls[index] = None;
+        self.hosts[index].kill();
     }
 
     /// Starts a host again and waits for READY.
-    pub fn restart(&mut self, place: usize, ready: Duration) -> Result<(), HostError> {
-        self.controls[place] = None;
-        self.hosts[place].restart()?;
-        self.hosts[place].wait_ready(ready)
+    pub fn restart(&mut self, index: usize, ready_timeout: Duration) -> Result<(), HostError> {
+        self.controls[index] = None;
+        self.hosts[index].restart()?;
+        self.hosts[index].wait_ready(ready_timeout)
     }
 
     /// The control connection to one host.
-    pub fn control(&mut self, place: usize) -> Result<&mut Control, HostError> {
-        let slot = &mut self.controls[place];
+    pub fn control(&mut self, index: usize) -> Result<&mut Control, HostError> {
+        let slot = &mut self.controls[index];
         match slot {
             Some(control) => Ok(control),
-            None => Ok(slot.insert(self.hosts[place].control(STATUS)?)),
+            None => Ok(slot.insert(self.hosts[index].control(STATUS_TIMEOUT)?)),
         }
     }
 
     /// Drops a control connection, for example because an answer is still pending on it.
-    pub fn disconnect(&mut self, place: usize) {
-        self.controls[place] = None;
+    pub fn disconnect(&mut self, index: usize) {
+        self.controls[index] = None;
     }
 
     /// Queries one host's `status`. Fails while the host is restarting.
-    pub fn status(&mut self, place: usize) -> Result<Value, HostError> {
-        let answer = self.control(place)?.ask("status", STATUS);
+    pub fn status(&mut self, index: usize) -> Result<Value, HostError> {
+        let answer = self.control(index)?.ask("status", STATUS_TIMEOUT);
         if answer.is_err() {
-            self.disconnect(place);
+            self.disconnect(index);
         }
         answer
     }
@@ -140,10 +144,10 @@ impl Cluster {
 
     /// The index of the recovered primary among these hosts. A deposed primary may still claim the
     /// role, so the [newest](private::newest_primary) wins.
-    pub fn primary_among(&mut self, places: impl IntoIterator<Item = usize>) -> Option<usize> {
-        private::newest_primary(places.into_iter().filter_map(|place| {
-            self.hosts[place].pid()?;
-            Some((self.status(place).ok()?, place))
+    pub fn primary_among(&mut self, indexes: impl IntoIterator<Item = usize>) -> Option<usize> {
+        private::newest_primary(indexes.into_iter().filter_map(|index| {
+            self.hosts[index].pid()?;
+            Some((self.status(index).ok()?, index))
         }))
     }
 
@@ -157,8 +161,8 @@ impl Cluster {
         let deadline = Instant::now() + limit;
         while Instant::now() < deadline && !stop() {
             self.watch()?;
-            if let Some(place) = self.primary() {
-                return Ok(Some(place));
+            if let Some(index) = self.primary() {
+                return Ok(Some(index));
             }
             std::thread::sleep(Duration::from_millis(10));
         }

@@ -69,14 +69,17 @@ impl Dialect {
         let ours = crate::hosts::replica::Args::augment_args(clap::Command::new("replica"));
         // A value is kept or dropped with the option before it.
         let mut is_kept = true;
-        let keep = |argument: &&String| {
-            if let Some(option) = argument.strip_prefix("--").and_then(|rest| rest.split('=').next()) {
-                is_kept =
-                    self.knows(option) || ours.get_arguments().all(|known| known.get_long() != Some(option));
+        let mut selected = Vec::new();
+        for argument in arguments {
+            if let Some(option) = argument.strip_prefix("--").and_then(|option| option.split('=').next()) {
+                let is_ours = ours.get_arguments().any(|known| known.get_long() == Some(option));
+                is_kept = self.knows(option) || !is_ours;
             }
-            is_kept
-        };
-        arguments.iter().filter(keep).collect()
+            if is_kept {
+                selected.push(argument);
+            }
+        }
+        selected
     }
 }
 

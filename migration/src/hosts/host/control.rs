@@ -20,7 +20,7 @@ pub struct Control {
     /// Bytes received but not yet returned.
     buffer: Vec<u8>,
     /// The start of the last command sent, for error messages.
-    asked: String,
+    last_command: String,
 }
 
 impl Control {
@@ -30,7 +30,7 @@ impl Control {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let stream = TcpStream::connect_timeout(&address, timeout).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        Ok(Self { id: id.to_owned(), stream, buffer: Vec::new(), asked: String::new() })
+        Ok(Self { id: id.to_owned(), stream, buffer: Vec::new(), last_command: String::new() })
     }
 
     /// Sends one command and waits for its answer. An answer `{"error": ...}` is a [`HostError::Answer`].
@@ -50,7 +50,7 @@ impl Control {
 
     /// Sends a command without waiting.
     pub fn send(&mut self, command: &str, timeout: Duration) -> Result<(), HostError> {
-        self.asked = command.chars().take(40).collect();
+        self.last_command = command.chars().take(40).collect();
         let mut line = Vec::with_capacity(command.len() + 1);
         line.extend_from_slice(command.as_bytes());
         line.push(b'\n');
@@ -73,8 +73,8 @@ impl Control {
         let mut searched = 0;
         loop {
             if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
-                let rest = self.buffer.split_off(searched + end + 1);
-                let mut line = std::mem::replace(&mut self.buffer, rest);
+                let following = self.buffer.split_off(searched + end + 1);
+                let mut line = std::mem::replace(&mut self.buffer, following);
                 line.pop();
                 return Ok(line);
             }
@@ -82,11 +82,11 @@ impl Control {
             if searched > MAX_ANSWER {
                 return Err(io::Error::other("the answer has no end"));
             }
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let remaining_time = deadline.saturating_duration_since(Instant::now());
+            if remaining_time.is_zero() {
                 return Err(io::ErrorKind::TimedOut.into());
             }
-            self.stream.set_read_timeout(Some(left))?;
+            self.stream.set_read_timeout(Some(remaining_time))?;
             let mut chunk = [0; 16 << 10];
             match before_read(&self.stream, || Ok(())).and_then(|()| self.stream.read(&mut chunk)) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -106,7 +106,7 @@ impl Control {
     }
 
     fn wrong_answer(&self, why: String) -> HostError {
-        HostError::Answer { id: self.id.clone(), command: self.asked.clone(), why }
+        HostError::Answer { id: self.id.clone(), command: self.last_command.clone(), why }
     }
 }
 

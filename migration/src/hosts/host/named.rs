@@ -11,8 +11,8 @@ pub const NAMES: [&str; 4] = ["legacy-model", "rust", "cpp", "csharp"];
 impl Template {
     /// Returns the template for a short name. Any other text is parsed with [`Template::parse`].
     pub fn named(text: &str) -> Result<Template, HostError> {
-        let own = std::env::current_exe().map_err(|error| HostError::Template(error.to_string()))?;
-        Template::named_beside(&own, text)
+        let rsl = std::env::current_exe().map_err(|error| HostError::Template(error.to_string()))?;
+        Template::named_beside(&rsl, text)
     }
 
     /// Like [`named`](Self::named), but a command stands for [an old host](Self::of_old_host).
@@ -21,14 +21,14 @@ impl Template {
         Ok(if text == "rsl" || NAMES.contains(&text) { template } else { template.of_old_host() })
     }
 
-    /// Like `named`, but looks for the other hosts relative to the `rsl` binary at `own`.
-    fn named_beside(own: &Path, text: &str) -> Result<Template, HostError> {
+    /// Like `named`, but looks for the other hosts relative to the binary at the path `rsl`.
+    fn named_beside(rsl: &Path, text: &str) -> Result<Template, HostError> {
         match text {
-            "legacy-model" => Ok(Template::rsl_legacy_model(own)),
-            "rust" | "rsl" => Ok(Template::rsl_replica(own)),
-            "cpp" => Ok(Template::ours(&built(own, "cpp/rsl-host", "cargo xtask cpp")?, &[])),
+            "legacy-model" => Ok(Template::rsl_legacy_model(rsl)),
+            "rust" | "rsl" => Ok(Template::rsl_replica(rsl)),
+            "cpp" => Ok(Template::ours(&find_companion(rsl, "cpp/rsl-host", "cargo xtask cpp")?, &[])),
             "csharp" => {
-                let assembly = built(own, "dotnet/RSLHost.exe", "cargo xtask dotnet")?;
+                let assembly = find_companion(rsl, "dotnet/RSLHost.exe", "cargo xtask dotnet")?;
                 if cfg!(windows) {
                     return Ok(Template::ours(&assembly, &[]));
                 }
@@ -39,18 +39,18 @@ impl Template {
     }
 }
 
-/// Finds a companion program: next to `own` in an installation, otherwise in cargo's target
+/// Finds a companion program: next to `rsl` in an installation, otherwise in cargo's target
 /// directory.
-fn built(own: &Path, path: &str, command: &str) -> Result<PathBuf, HostError> {
+fn find_companion(rsl: &Path, path: &str, command: &str) -> Result<PathBuf, HostError> {
     let name = Path::new(path).file_name().map(Path::new).unwrap_or(Path::new(path));
-    let dir = own.parent().unwrap_or(Path::new("."));
-    let places = [dir.join(name), dir.join("..").join(path), dir.join("../..").join(path)];
+    let dir = rsl.parent().unwrap_or(Path::new("."));
+    let candidates = [dir.join(name), dir.join("..").join(path), dir.join("../..").join(path)];
     let missing = || {
         let advice =
             format!("in a checkout, run `{command}`, and this command with `cargo run --bin rsl --`");
-        HostError::Template(format!("{path} is not built beside {}: {advice}", own.display()))
+        HostError::Template(format!("{path} is not built beside {}: {advice}", rsl.display()))
     };
-    places.into_iter().find(|place| place.is_file()).ok_or_else(missing)
+    candidates.into_iter().find(|candidate| candidate.is_file()).ok_or_else(missing)
 }
 
 #[cfg(test)]
@@ -60,9 +60,9 @@ mod tests {
     #[test]
     fn a_short_name_is_a_program_beside_this_one() {
         let target = tempfile::tempdir().unwrap();
-        let own = target.path().join("debug/rsl");
-        let named = |text: &str| Template::named_beside(&own, text);
-        assert_eq!(named("rust").unwrap(), Template::rsl_replica(&own));
+        let rsl = target.path().join("debug/rsl");
+        let named = |text: &str| Template::named_beside(&rsl, text);
+        assert_eq!(named("rust").unwrap(), Template::rsl_replica(&rsl));
         assert_eq!(named("rsl").unwrap(), named("rust").unwrap());
         assert_ne!(named("rust").unwrap(), named("legacy-model").unwrap());
         let missing = named("cpp").unwrap_err().to_string();

@@ -62,7 +62,7 @@ pub(super) struct Rules {
 }
 
 /// Proxy threads notice within this time that the network is closed.
-pub(super) const NOTICE: Duration = Duration::from_millis(200);
+pub(super) const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Rules {
     pub(super) fn is_closed(&self) -> bool {
@@ -77,8 +77,8 @@ impl Rules {
         let mut links = self.links.lock();
         while !self.is_closed() {
             let rule = links.get(link).copied().unwrap_or_default();
-            let left = (sent + rule.delay).saturating_duration_since(Instant::now());
-            if !rule.cut && left.is_zero() {
+            let remaining_delay = (sent + rule.delay).saturating_duration_since(Instant::now());
+            if !rule.cut && remaining_delay.is_zero() {
                 self.counters.delayed.fetch_add(u64::from(delayed), Ordering::Relaxed);
                 return Some(rule);
             }
@@ -86,8 +86,8 @@ impl Rules {
                 held = true;
                 self.counters.held.fetch_add(1, Ordering::Relaxed);
             }
-            delayed |= !left.is_zero();
-            let wait = if rule.cut { NOTICE } else { left.min(NOTICE) };
+            delayed |= !remaining_delay.is_zero();
+            let wait = if rule.cut { CLOSE_POLL_INTERVAL } else { remaining_delay.min(CLOSE_POLL_INTERVAL) };
             self.changed.wait_for(&mut links, wait);
         }
         None
@@ -157,7 +157,7 @@ impl Drop for Network {
         self.rules.changed.notify_all();
         for address in &self.listening {
             // Wake the accepting thread. It may have exited already.
-            let _ = std::net::TcpStream::connect_timeout(address, NOTICE);
+            let _ = std::net::TcpStream::connect_timeout(address, CLOSE_POLL_INTERVAL);
         }
     }
 }

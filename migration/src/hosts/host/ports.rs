@@ -40,8 +40,8 @@ impl PortLease {
 pub fn lease(count: usize) -> Result<Vec<PortLease>, HostError> {
     let pairs = (LAST - FIRST) / 2;
     // Start at a random pair, so that concurrent drivers do not try the ports in the same order.
-    let chance = std::hash::RandomState::new().build_hasher().finish() % u64::from(pairs);
-    let start = u16::try_from(chance).unwrap_or_default();
+    let random_pair = std::hash::RandomState::new().build_hasher().finish() % u64::from(pairs);
+    let start = u16::try_from(random_pair).unwrap_or_default();
     let candidates = (0..pairs).map(|step| FIRST + (start + step) % pairs * 2);
     let leases: Vec<PortLease> = candidates.filter_map(try_lease).take(count).collect();
     if leases.len() < count {

@@ -36,7 +36,8 @@ pub fn ballot(status: &Value) -> Option<u64> {
 pub fn field<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
     let value = &status[name];
     let is_blank = *value == 0 || value[0] == 0 || value.as_array().is_some_and(Vec::is_empty);
-    (!(value.is_null() || is_blank && ballot(status).is_none())).then_some(value)
+    let is_filler = is_blank && ballot(status).is_none();
+    if value.is_null() || is_filler { None } else { Some(value) }
 }
 
 /// An optional field that is a number.

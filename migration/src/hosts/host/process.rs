@@ -96,7 +96,7 @@ struct OutputState {
 const KEPT_LINES: usize = 100;
 /// How long the last lines of a process that has ended are waited for. A child of the host may keep the pipes
 /// open.
-const LAST_LINES: Duration = Duration::from_millis(200);
+const LAST_LINES_TIMEOUT: Duration = Duration::from_millis(200);
 
 impl Host {
     /// Starts the process. Use [`wait_ready`](Self::wait_ready) to wait until it is ready.
@@ -164,6 +164,7 @@ impl Host {
             events: &events,
             execlog: &execlog,
         });
+
         let mut command = Command::new(self.template.program());
         command.args(arguments).args(self.template.dialect.select(&self.settings.extra));
         command.envs(self.template.environment.iter().map(|(name, value)| (name, value)));
@@ -173,11 +174,12 @@ impl Host {
             program: self.template.program().to_string_lossy().into_owned(),
             source,
         })?;
+
         let output = Arc::new(Output::default());
         if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
-            let of_errors = Arc::clone(&output);
+            let error_output = Arc::clone(&output);
             let output = Arc::clone(&output);
-            let note = move |line| keep(&mut of_errors.state.lock().errors, line);
+            let note = move |line| keep_recent(&mut error_output.state.lock().errors, line);
             let errors = std::thread::spawn(move || copy_lines(stderr, log_of_errors, note));
             std::thread::spawn(move || {
                 copy_lines(stdout, log, |line| output.note(line));
@@ -291,13 +293,13 @@ impl Output {
     fn note(&self, line: String) {
         let mut state = self.state.lock();
         state.ready |= line == "READY";
-        keep(&mut state.lines, line);
+        keep_recent(&mut state.lines, line);
         self.changed.notify_all();
     }
 
     /// Waits briefly until the last lines are here and in the log.
     fn wait_for_end(&self) {
-        let deadline = Instant::now() + LAST_LINES;
+        let deadline = Instant::now() + LAST_LINES_TIMEOUT;
         let mut state = self.state.lock();
         while !state.ended && !self.changed.wait_until(&mut state, deadline).timed_out() {}
     }
@@ -320,7 +322,7 @@ impl OutputState {
     }
 }
 
-fn keep(lines: &mut Vec<String>, line: String) {
+fn keep_recent(lines: &mut Vec<String>, line: String) {
     if lines.len() == KEPT_LINES {
         lines.remove(0);
     }

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use rsl_core::wire::{PACKET_HEADER_SIZE, PREFIX_SIZE, RawHeader};
 
-use super::network::{NOTICE, Rules};
+use super::network::{CLOSE_POLL_INTERVAL, Rules};
 use super::stream::Stream;
 
 /// The protocol of a connection.
@@ -25,14 +25,14 @@ pub(super) enum Kind {
 }
 
 /// The maximum number of packets or chunks queued in one direction. The sender blocks beyond that.
-const QUEUE: usize = 256;
+const MAX_QUEUED: usize = 256;
 /// The chunk size in bytes.
-const PIECE: usize = 64 << 10;
+const CHUNK_SIZE: usize = 64 << 10;
 /// The proxy waits for at most this many bytes of a learn connection's first message.
-const LEARN_REQUEST: usize = 4 << 10;
+const MAX_LEARN_REQUEST: usize = 4 << 10;
 /// The delay before closing a connection whose target is down. Without it the peer would retry in a
 /// tight loop.
-const REFUSE: Duration = Duration::from_millis(20);
+const REFUSAL_DELAY: Duration = Duration::from_millis(20);
 
 /// Data in transit, and the time at which it was sent.
 type Sent = (Instant, Bytes);
@@ -57,36 +57,34 @@ fn connection(
     to: &str,
     target: SocketAddr,
 ) -> io::Result<()> {
-    let client = Stream::accepted(client, &rules.tls, NOTICE)?;
+    let client = Stream::accepted(client, &rules.tls, CLOSE_POLL_INTERVAL)?;
     let mut requests = Source::new(client.try_clone()?, kind);
-    let Some(first) = requests.first(rules)? else { return Ok(()) };
-    let Ok(server) = Stream::connect(target, &rules.tls, NOTICE) else {
-        std::thread::sleep(REFUSE);
+    let Some(first) = requests.read_first(rules)? else { return Ok(()) };
+    let Ok(server) = Stream::connect(target, &rules.tls, CLOSE_POLL_INTERVAL) else {
+        std::thread::sleep(REFUSAL_DELAY);
         return Ok(());
     };
     let from = first.sender.unwrap_or_default();
-    let there = (from.clone(), to.to_owned());
-    let back = (to.to_owned(), from);
+    let request_link = (from.clone(), to.to_owned());
+    let answer_link = (to.to_owned(), from);
     let answers = Source::new(server.try_clone()?, kind);
-    let first = first.bytes;
-    let answers_from = answers;
     // Each direction has one thread that reads into a queue, and one that delivers from it.
     for (source, first, destination, link) in [
-        (requests, first, server.try_clone()?, there),
-        (answers_from, Bytes::new(), client.try_clone()?, back),
+        (requests, first.bytes, server.try_clone()?, request_link),
+        (answers, Bytes::new(), client.try_clone()?, answer_link),
     ] {
-        let (queue, under_way) = sync_channel(QUEUE);
+        let (queue, in_transit) = sync_channel(MAX_QUEUED);
         let for_source = Arc::clone(rules);
-        std::thread::spawn(move || source.carry(&for_source, first, &queue));
+        std::thread::spawn(move || source.read_into_queue(&for_source, first, &queue));
         let for_destination = Arc::clone(rules);
-        let ends = (client.try_clone()?, server.try_clone()?);
-        std::thread::spawn(move || deliver(&for_destination, &under_way, destination, kind, &link, &ends));
+        let ends = [client.try_clone()?, server.try_clone()?];
+        std::thread::spawn(move || deliver(&for_destination, &in_transit, destination, kind, &link, &ends));
     }
     Ok(())
 }
 
 /// The first complete message of a connection.
-struct First {
+struct FirstMessage {
     /// All bytes up to the end of the message.
     bytes: Bytes,
     /// The sender, or `None` if the message cannot be decoded.
@@ -98,25 +96,31 @@ struct Source {
     stream: Stream,
     kind: Kind,
     buffer: BytesMut,
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
     /// The stream does not consist of packets, and is forwarded unchanged.
     unframed: bool,
 }
 
 impl Source {
     fn new(stream: Stream, kind: Kind) -> Source {
-        Source { stream, kind, buffer: BytesMut::new(), piece: vec![0; PIECE], unframed: kind == Kind::Learn }
+        Source {
+            stream,
+            kind,
+            buffer: BytesMut::new(),
+            chunk: vec![0; CHUNK_SIZE],
+            unframed: kind == Kind::Learn,
+        }
     }
 
     /// Reads enough of the first message to identify its sender, if it can be decoded. Returns
     /// `None` if the connection closes first.
-    fn first(&mut self, rules: &Rules) -> io::Result<Option<First>> {
+    fn read_first(&mut self, rules: &Rules) -> io::Result<Option<FirstMessage>> {
         loop {
             match self.kind {
                 Kind::Packets => {
-                    if let Some(bytes) = self.take() {
+                    if let Some(bytes) = self.take_buffered() {
                         let sender = bytes.get(PACKET_HEADER_SIZE..).and_then(sender);
-                        return Ok(Some(First { bytes, sender }));
+                        return Ok(Some(FirstMessage { bytes, sender }));
                     }
                 }
                 Kind::Learn => {
@@ -124,10 +128,10 @@ impl Source {
                         let [_, _, l0, l1, l2, l3] = *prefix;
                         u32::from_le_bytes([l0, l1, l2, l3]) as usize
                     });
-                    if length.is_some_and(|length| self.buffer.len() >= length.min(LEARN_REQUEST)) {
+                    if length.is_some_and(|length| self.buffer.len() >= length.min(MAX_LEARN_REQUEST)) {
                         let bytes = self.buffer.split().freeze();
                         let sender = sender(&bytes);
-                        return Ok(Some(First { bytes, sender }));
+                        return Ok(Some(FirstMessage { bytes, sender }));
                     }
                 }
             }
@@ -143,20 +147,20 @@ impl Source {
             if rules.is_closed() {
                 return Ok(false);
             }
-            match self.stream.read(&mut self.piece) {
+            match self.stream.read(&mut self.chunk) {
                 Ok(0) => return Ok(false),
                 Ok(count) => {
-                    self.buffer.extend_from_slice(&self.piece[..count]);
+                    self.buffer.extend_from_slice(&self.chunk[..count]);
                     return Ok(true);
                 }
-                Err(error) if is_pause(&error) => {}
+                Err(error) if is_transient(&error) => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
     /// Takes the next packet from the buffer, or the whole buffer if the stream is unframed.
-    fn take(&mut self) -> Option<Bytes> {
+    fn take_buffered(&mut self) -> Option<Bytes> {
         if !self.unframed {
             let size = u32::from_le_bytes(*self.buffer.first_chunk()?) as usize;
             self.unframed = size < PACKET_HEADER_SIZE;
@@ -169,10 +173,10 @@ impl Source {
 
     /// Queues all incoming data until the stream ends or the network is closed. Closing the queue
     /// signals the end of the stream.
-    fn carry(mut self, rules: &Rules, first: Bytes, queue: &SyncSender<Sent>) {
+    fn read_into_queue(mut self, rules: &Rules, first: Bytes, queue: &SyncSender<Sent>) {
         let mut next = (!first.is_empty()).then_some(first);
         loop {
-            while let Some(bytes) = next.take().or_else(|| self.take()) {
+            while let Some(bytes) = next.take().or_else(|| self.take_buffered()) {
                 if queue.send((Instant::now(), bytes)).is_err() {
                     return;
                 }
@@ -194,28 +198,29 @@ fn sender(message: impl AsRef<[u8]>) -> Option<String> {
     Some(header.header.member.to_string())
 }
 
-fn is_pause(error: &io::Error) -> bool {
+fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock)
 }
 
 /// Writes each queued item once the link's rule allows it.
 fn deliver(
     rules: &Rules,
-    under_way: &Receiver<Sent>,
+    in_transit: &Receiver<Sent>,
     mut to: Stream,
     kind: Kind,
     link: &(String, String),
-    ends: &(Stream, Stream),
+    ends: &[Stream; 2],
 ) {
     let mut number = 0_u64;
-    while let Ok((sent, bytes)) = under_way.recv() {
+    while let Ok((sent, bytes)) = in_transit.recv() {
         let Some(rule) = rules.admit(link, sent) else { return };
         number += 1;
         let twice = kind == Kind::Packets && number.is_multiple_of(rule.duplicate_every);
-        for _ in 0..=u8::from(twice) {
+        let copies = if twice { 2 } else { 1 };
+        for _ in 0..copies {
             if write(rules, &mut to, &bytes).is_err() {
                 // Close both directions, like a broken connection.
-                for end in [&ends.0, &ends.1] {
+                for end in ends {
                     end.shutdown(Shutdown::Both);
                 }
                 return;
@@ -236,7 +241,7 @@ fn write(rules: &Rules, to: &mut Stream, mut bytes: &[u8]) -> io::Result<()> {
         match to.write(bytes) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(count) => bytes = &bytes[count..],
-            Err(error) if is_pause(&error) => {}
+            Err(error) if is_transient(&error) => {}
             Err(error) => return Err(error),
         }
     }

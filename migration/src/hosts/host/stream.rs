@@ -14,11 +14,11 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConnection};
 
 /// The longest wait for a connection, and for each step of a TLS handshake.
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A peer that accepts no data for this long is considered dead.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of bytes per socket read.
-const PIECE: usize = 16 << 10;
+const READ_SIZE: usize = 16 << 10;
 
 /// A TCP or TLS stream. Clones share the connection, so that one thread can read while another
 /// writes.
@@ -31,30 +31,30 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// Wraps an accepted connection. Reads and writes time out after `notice` without progress.
-    pub(super) fn accepted(socket: TcpStream, tls: &Tls, notice: Duration) -> io::Result<Stream> {
+    /// Wraps an accepted connection. Reads and writes time out after `io_timeout` without progress.
+    pub(super) fn accepted(socket: TcpStream, tls: &Tls, io_timeout: Duration) -> io::Result<Stream> {
         let session = tls.configurations().map(|(_, server)| ServerConnection::new(server));
-        Stream::new(socket, session.transpose().map_err(io::Error::other)?.map(Into::into), notice)
+        Stream::new(socket, session.transpose().map_err(io::Error::other)?.map(Into::into), io_timeout)
     }
 
-    pub(super) fn connect(target: SocketAddr, tls: &Tls, notice: Duration) -> io::Result<Stream> {
-        let socket = TcpStream::connect_timeout(&target, CONNECT)?;
+    pub(super) fn connect(target: SocketAddr, tls: &Tls, io_timeout: Duration) -> io::Result<Stream> {
+        let socket = TcpStream::connect_timeout(&target, CONNECT_TIMEOUT)?;
         let name = ServerName::from(target.ip());
         let session = tls.configurations().map(|(client, _)| ClientConnection::new(client, name));
-        Stream::new(socket, session.transpose().map_err(io::Error::other)?.map(Into::into), notice)
+        Stream::new(socket, session.transpose().map_err(io::Error::other)?.map(Into::into), io_timeout)
     }
 
-    fn new(mut socket: TcpStream, mut tls: Option<Connection>, notice: Duration) -> io::Result<Stream> {
+    fn new(mut socket: TcpStream, mut tls: Option<Connection>, io_timeout: Duration) -> io::Result<Stream> {
         socket.set_nodelay(true)?;
         if let Some(tls) = &mut tls {
-            socket.set_read_timeout(Some(CONNECT))?;
+            socket.set_read_timeout(Some(CONNECT_TIMEOUT))?;
             while tls.is_handshaking() || tls.wants_write() {
                 tls.complete_io(&mut socket)?;
             }
         }
-        socket.set_read_timeout(Some(notice))?;
+        socket.set_read_timeout(Some(io_timeout))?;
         // On Windows, a write that has timed out cannot be repeated.
-        socket.set_write_timeout(Some(if cfg!(windows) { SEND_TIMEOUT } else { notice }))?;
+        socket.set_write_timeout(Some(if cfg!(windows) { SEND_TIMEOUT } else { io_timeout }))?;
         let tls = tls.map(|tls| Arc::new(Mutex::new(tls)));
         Ok(Stream { socket, tls, encrypted: BytesMut::new() })
     }
@@ -87,7 +87,7 @@ impl Read for Stream {
             }
             if self.encrypted.is_empty() {
                 // Read without holding the lock, so that the other thread can write meanwhile.
-                let mut piece = [0; PIECE];
+                let mut piece = [0; READ_SIZE];
                 let count = read_from(&self.socket, &mut piece)?;
                 self.encrypted.extend_from_slice(&piece[..count]);
             }
@@ -105,10 +105,10 @@ impl Write for Stream {
         let Some(tls) = &self.tls else { return self.socket.write(bytes) };
         let mut tls = tls.lock();
         let count = tls.writer().write(bytes)?;
-        let end = Instant::now() + SEND_TIMEOUT;
+        let deadline = Instant::now() + SEND_TIMEOUT;
         while tls.wants_write() {
             match tls.write_tls(&mut self.socket) {
-                Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < end => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock && Instant::now() < deadline => {}
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     return Err(ErrorKind::BrokenPipe.into());
                 }

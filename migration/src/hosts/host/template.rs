@@ -117,9 +117,9 @@ impl Template {
         self
     }
 
-    /// The template of the host at index `place` in the set.
-    pub(super) fn of(&self, place: usize) -> &Template {
-        match place % (self.others.len() + 1) {
+    /// The template of the host at this index in the set.
+    pub(super) fn of(&self, index: usize) -> &Template {
+        match index % (self.others.len() + 1) {
             0 => self,
             other => &self.others[other - 1],
         }
@@ -161,8 +161,8 @@ impl Template {
     /// Removes `--execlog` and its value. Benchmarks do not read exec logs.
     #[must_use]
     pub fn without_exec_log(mut self) -> Self {
-        while let Some(place) = self.arguments.iter().position(|argument| argument == "--execlog") {
-            self.arguments.drain(place..(place + 2).min(self.arguments.len()));
+        while let Some(index) = self.arguments.iter().position(|argument| argument == "--execlog") {
+            self.arguments.drain(index..(index + 2).min(self.arguments.len()));
         }
         self.others = self.others.into_iter().map(Template::without_exec_log).collect();
         self
@@ -195,7 +195,11 @@ impl Template {
 
     /// The arguments with all placeholders replaced.
     pub(super) fn arguments(&self, values: &Values<'_>) -> Vec<OsString> {
-        let paths = [values.dir, values.events, values.execlog].map(|path| self.mapped(path));
+        let paths = MappedPaths {
+            dir: self.mapped(values.dir),
+            events: self.mapped(values.events),
+            execlog: self.mapped(values.execlog),
+        };
         self.arguments.iter().map(|argument| expand(argument, values, &paths)).collect()
     }
 }
@@ -205,32 +209,38 @@ fn placeholders(argument: &str) -> impl Iterator<Item = &str> {
     argument.split('{').skip(1).filter_map(|part| part.split_once('}')).map(|(name, _)| name)
 }
 
-/// Replaces the placeholders in one argument. `paths` holds the working directory, event file and
-/// exec log.
-fn expand(argument: &str, values: &Values<'_>, paths: &[OsString; 3]) -> OsString {
+/// The paths among the [`Values`], as the program sees them.
+struct MappedPaths {
+    dir: OsString,
+    events: OsString,
+    execlog: OsString,
+}
+
+/// Replaces the placeholders in one argument.
+fn expand(argument: &str, values: &Values<'_>, paths: &MappedPaths) -> OsString {
     let mut expanded = OsString::new();
-    let mut rest = argument;
-    while let Some((before, after)) = rest.split_once('{') {
+    let mut unexpanded = argument;
+    while let Some((before, after)) = unexpanded.split_once('{') {
         expanded.push(before);
         let known = after.split_once('}').filter(|(name, _)| PLACEHOLDERS.contains(name));
         let Some((name, next)) = known else {
             expanded.push("{");
-            rest = after;
+            unexpanded = after;
             continue;
         };
         match name {
             "id" => expanded.push(values.id),
-            "dir" => expanded.push(&paths[0]),
+            "dir" => expanded.push(&paths.dir),
             "version" => expanded.push(values.version.to_string()),
             "members" => expanded.push(values.members),
             "self" => expanded.push(values.self_member),
             "control" => expanded.push(values.control.to_string()),
-            "events" => expanded.push(&paths[1]),
-            _execlog => expanded.push(&paths[2]),
+            "events" => expanded.push(&paths.events),
+            _execlog => expanded.push(&paths.execlog),
         }
-        rest = next;
+        unexpanded = next;
     }
-    expanded.push(rest);
+    expanded.push(unexpanded);
     expanded
 }
 

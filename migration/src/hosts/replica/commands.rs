@@ -12,7 +12,7 @@ use rsl_core::replica::{Cookie, Grouping, Refused, Replica};
 use rsl_core::types::{Decree, MemberSet, Node};
 use serde_json::{Value, json};
 
-use super::load::{Plan, Random, Rate, submit};
+use super::load::{Plan, Random, Rate, ReadState, submit};
 use super::machine::HostMachine;
 use super::report;
 use crate::common::host_state::{SAVE, pad_request};
@@ -45,6 +45,13 @@ pub(super) struct Commands {
     random: Mutex<Random>,
     /// The number of configuration changes requested so far.
     changes: AtomicU64,
+}
+
+/// Whether a command waits until its requests are executed or aborted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    Yes,
+    No,
 }
 
 /// The message for an invalid argument. It becomes the `error` field of the answer.
@@ -139,10 +146,10 @@ impl Commands {
         let machine = &*self.machine;
         let switches = &machine.switches;
         match command {
-            "replicate" => return self.replicate(words, Grouping::Batched, true),
-            "replicate-exclusive" => return self.replicate(words, Grouping::Exclusive, true),
-            "replicate-last" => return self.replicate(words, Grouping::LastDecree, true),
-            "replicate-nowait" => return self.replicate(words, Grouping::Batched, false),
+            "replicate" => return self.replicate(words, Grouping::Batched, Wait::Yes),
+            "replicate-exclusive" => return self.replicate(words, Grouping::Exclusive, Wait::Yes),
+            "replicate-last" => return self.replicate(words, Grouping::LastDecree, Wait::Yes),
+            "replicate-nowait" => return self.replicate(words, Grouping::Batched, Wait::No),
             "replicate-random" => return self.replicate_random(words, Grouping::Batched),
             "replicate-random-exclusive" => return self.replicate_random(words, Grouping::Exclusive),
             "replicate-rate" => return self.replicate_rate(words),
@@ -171,11 +178,11 @@ impl Commands {
         // The commands above have checked for surplus words themselves. These share the check at the end.
         let value = match command {
             "status" => report::status(replica, machine),
-            "checkpoint" => self.submit([Bytes::from_static(SAVE)], Grouping::Batched, true),
+            "checkpoint" => self.submit([Bytes::from_static(SAVE)], Grouping::Batched, Wait::Yes),
             "pad" => {
                 let pad: u64 = words.number("the padding")?;
                 let request = pad_request(pad);
-                self.submit([request.into()], Grouping::Batched, true)
+                self.submit([request.into()], Grouping::Batched, Wait::Yes)
             }
             "config" => report::configuration(replica),
             "primary" => report::primary(replica),
@@ -257,7 +264,7 @@ impl Commands {
         Ok(rc(self.replica.bootstrap(members, Duration::from_secs(timeout))))
     }
 
-    fn replicate(&self, words: &mut Words<'_>, grouping: Grouping, wait: bool) -> Result<Value, Failure> {
+    fn replicate(&self, words: &mut Words<'_>, grouping: Grouping, wait: Wait) -> Result<Value, Failure> {
         let mut requests = Vec::new();
         while let Some(request) = words.hex()? {
             requests.push(request);
@@ -268,8 +275,14 @@ impl Commands {
         Ok(self.submit(requests, grouping, wait))
     }
 
-    fn submit(&self, requests: impl IntoIterator<Item = Bytes>, grouping: Grouping, wait: bool) -> Value {
-        let plan = Plan { grouping, window: u64::MAX, timeout: COMMAND_TIMEOUT, wait, rate: None };
+    fn submit(&self, requests: impl IntoIterator<Item = Bytes>, grouping: Grouping, wait: Wait) -> Value {
+        let plan = Plan {
+            grouping,
+            window: u64::MAX,
+            timeout: COMMAND_TIMEOUT,
+            wait: wait == Wait::Yes,
+            rate: None,
+        };
         let outcome = submit(&self.replica, &self.machine.waiters, requests, plan);
         report::outcome(&outcome, &self.machine)
     }
@@ -335,7 +348,7 @@ impl Commands {
             return Ok(json!({"rc": why.name()}));
         }
         match receiver.recv_timeout(timeout + COMMAND_TIMEOUT) {
-            Ok(Ok((seq, count, hash))) => {
+            Ok(Ok(ReadState { seq, count, hash })) => {
                 Ok(json!({"rc": "RSLSuccess", "seq": seq, "count": count, "hash": format!("{hash:016x}")}))
             }
             Ok(Err(why)) => Ok(json!({"rc": "RSLSuccess", "abort": Refused::name(why)})),

@@ -14,7 +14,7 @@ use super::commands::{Commands, Done};
 const MAX_LINE: u64 = 32 << 20;
 
 /// The pause after a connection could not be served because descriptors or threads ran out.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Binds the control port.
 pub(super) fn listen(port: u16) -> io::Result<TcpListener> {
@@ -24,7 +24,7 @@ pub(super) fn listen(port: u16) -> io::Result<TcpListener> {
 /// Serves each connection on its own thread. Answers on one connection come in order.
 pub(super) fn serve(listener: TcpListener, commands: Arc<Commands>) -> io::Result<()> {
     let started = std::time::Instant::now();
-    let mut said = LogLimit::default();
+    let mut log_limit = LogLimit::default();
     std::thread::Builder::new().name("control".into()).spawn(move || {
         for stream in listener.incoming() {
             let commands = Arc::clone(&commands);
@@ -37,10 +37,10 @@ pub(super) fn serve(listener: TcpListener, commands: Arc<Commands>) -> io::Resul
                 std::thread::Builder::new().name("control connection".into()).spawn(serve)
             });
             if let Err(error) = served {
-                if let Some(left_out) = said.allows(Instant(0) + started.elapsed(), ()) {
+                if let Some(left_out) = log_limit.allows(Instant(0) + started.elapsed(), ()) {
                     tracing::warn!(%error, left_out, "control connection refused");
                 }
-                std::thread::sleep(PAUSE);
+                std::thread::sleep(ACCEPT_RETRY_DELAY);
             }
         }
     })?;

@@ -13,8 +13,15 @@ use hdrhistogram::Histogram;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rsl_core::replica::{Cookie, Grouping, Refused, Replica};
 
-/// The result of a fast read: sequence number, count and hash.
-pub(super) type ReadResult = Result<(u64, u64, u64), Refused>;
+/// The state that a fast read has seen.
+#[derive(Debug)]
+pub(super) struct ReadState {
+    pub(super) seq: u64,
+    pub(super) count: u64,
+    pub(super) hash: u64,
+}
+
+pub(super) type ReadResult = Result<ReadState, Refused>;
 
 /// Bits of a cookie that number a request within its batch.
 const INDEX_BITS: u32 = 32;
@@ -190,7 +197,7 @@ pub(super) struct Plan {
 pub(super) struct Rate(pub(super) u32);
 
 impl Rate {
-    fn due(self, started: Instant, number: u64) -> Instant {
+    fn due_time(self, started: Instant, number: u64) -> Instant {
         let nanos = u128::from(number) * 1_000_000_000 / u128::from(self.0);
         started + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
@@ -213,28 +220,30 @@ pub(super) fn submit(
     };
     let batch = Arc::new(Batch { state: Mutex::new(state), changed: Condvar::new() });
     waiters.batches.lock().insert(number, Arc::clone(&batch));
+
     let started = Instant::now();
     let deadline = started + plan.timeout;
     let mut refused = None;
     // Window slots that are reserved but not used yet.
-    let mut places = 0..0;
-    for (place, request) in (0..).zip(requests) {
-        let due = plan.rate.map(|rate| rate.due(started, place));
-        if let Some(wait) = due.and_then(|due| due.checked_duration_since(Instant::now())) {
+    let mut reserved = 0..0;
+    for (request_number, request) in (0..).zip(requests) {
+        let due_time = plan.rate.map(|rate| rate.due_time(started, request_number));
+        if let Some(wait) = due_time.and_then(|due_time| due_time.checked_duration_since(Instant::now())) {
             std::thread::sleep(wait);
         }
-        let submitted = batch.find_place(&mut places, plan.window, due, deadline).and_then(|index| {
+        let submitted = batch.next_slot(&mut reserved, plan.window, due_time, deadline).and_then(|index| {
             submit_one(replica, request, Cookie(number << INDEX_BITS | index), plan.grouping, deadline)
         });
         if let Err(why) = submitted {
             refused = Some(why);
             break;
         }
-        places.start += 1;
+        reserved.start += 1;
     }
+
     let mut state = batch.state.lock();
     // Give back the slots that were reserved but not used.
-    let unused = usize::try_from(places.end - places.start).unwrap_or_default();
+    let unused = usize::try_from(reserved.end - reserved.start).unwrap_or_default();
     let issued = state.starts.len() - unused;
     state.starts.truncate(issued);
     if plan.wait {
@@ -274,29 +283,29 @@ fn submit_one(
 }
 
 impl Batch {
-    /// Returns the number of the next request, the first of `places`. If `places` is empty, waits
+    /// Returns the number of the next request, the first of `reserved`. If that is empty, waits
     /// for room in the window and reserves several slots, because executions also complete in
-    /// groups. An open loop reserves one slot, whose latency counts from `due`.
-    fn find_place(
+    /// groups. An open loop reserves one slot, whose latency counts from `due_time`.
+    fn next_slot(
         &self,
-        places: &mut Range<u64>,
+        reserved: &mut Range<u64>,
         window: u64,
-        due: Option<Instant>,
+        due_time: Option<Instant>,
         deadline: Instant,
     ) -> Result<u64, Refused> {
-        const AT_ONCE: u64 = 64;
-        if places.is_empty() {
+        const MAX_RESERVED: u64 = 64;
+        if reserved.is_empty() {
             let mut state = self.state.lock();
             if !self.wait(&mut state, deadline, |state| state.in_flight() < window) {
                 return Err(Refused::QueueFull);
             }
-            let count = if due.is_some() { 1 } else { AT_ONCE.min(window - state.in_flight()) };
+            let count = if due_time.is_some() { 1 } else { MAX_RESERVED.min(window - state.in_flight()) };
             let first = state.starts.len() as u64;
-            let start = due.unwrap_or_else(Instant::now);
+            let start = due_time.unwrap_or_else(Instant::now);
             state.starts.extend((0..count).map(|_| start));
-            *places = first..first + count;
+            *reserved = first..first + count;
         }
-        Ok(places.start)
+        Ok(reserved.start)
     }
 
     /// Waits for a condition. Returns false on timeout.
@@ -387,9 +396,9 @@ mod tests {
     #[test]
     fn an_open_loop_has_a_timetable() {
         let now = Instant::now();
-        let due = |number| Rate(40_000).due(now, number) - now;
-        assert_eq!(due(0), Duration::ZERO);
-        assert_eq!(due(1), Duration::from_micros(25));
-        assert_eq!(due(4_000_000), Duration::from_secs(100));
+        let due_time = |number| Rate(40_000).due_time(now, number) - now;
+        assert_eq!(due_time(0), Duration::ZERO);
+        assert_eq!(due_time(1), Duration::from_micros(25));
+        assert_eq!(due_time(4_000_000), Duration::from_secs(100));
     }
 }

@@ -26,7 +26,7 @@ impl LogFile {
     }
 
     /// Whether there is a file to write to.
-    pub(super) const fn is_kept(&self) -> bool {
+    pub(super) const fn is_enabled(&self) -> bool {
         self.0.is_some()
     }
 
@@ -41,7 +41,7 @@ impl LogFile {
 
     /// Writes a line `HH:MM:SS.mmm text`, in UTC.
     pub(super) fn event(&self, text: &str) {
-        if self.is_kept() {
+        if self.is_enabled() {
             self.write(&escape_line(&format!("{} {text}\n", time_of_day(SystemTime::now()))));
         }
     }
@@ -49,18 +49,18 @@ impl LogFile {
 
 /// Appends all or nothing, because a partial line would corrupt the next one.
 fn append(file: &mut File, lines: &[u8]) -> io::Result<()> {
-    let mut left = lines;
-    while !left.is_empty() {
-        let error = match file.write(left) {
+    let mut unwritten = lines;
+    while !unwritten.is_empty() {
+        let error = match file.write(unwritten) {
             Ok(0) => io::ErrorKind::WriteZero.into(),
             Ok(written) => {
-                left = &left[written..];
+                unwritten = &unwritten[written..];
                 continue;
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => error,
         };
-        let written = (lines.len() - left.len()) as u64;
+        let written = (lines.len() - unwritten.len()) as u64;
         if written > 0 {
             file.set_len(file.metadata()?.len() - written)?;
         }

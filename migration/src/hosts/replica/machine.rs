@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex};
 use rsl_core::replica::{Cookie, CookieSink, Execution, Refused, Replica, StateMachine, StateReader};
 use rsl_core::types::{Decree, Node};
 
-use super::load::Waiters;
+use super::load::{ReadState, Waiters};
 use super::logs::LogFile;
 use crate::common::host_state::HostState;
 use crate::common::output;
@@ -23,14 +23,14 @@ pub(super) struct Switches {
     pub(super) may_lead: AtomicBool,
     pub(super) may_save: AtomicBool,
     /// The result of LoadState when there is no checkpoint.
-    pub(super) loads_nothing: bool,
+    pub(super) accepts_empty_state: bool,
     pub(super) primary_cookie: Mutex<Vec<u8>>,
     /// Extra delay in milliseconds for executing a request (`exec_delay`) and for saving
     /// (`save_delay`).
     pub(super) exec_delay: AtomicU64,
     pub(super) save_delay: AtomicU64,
     /// How many leading bytes of a request affect the state.
-    pub(super) hashed: usize,
+    pub(super) hashed_bytes: usize,
 }
 
 /// Callback counters for `status`.
@@ -67,12 +67,12 @@ struct Work {
     /// Exec log lines of this decree.
     lines: String,
     /// The cookies of this decree's requests that were submitted on this replica.
-    own: Vec<Cookie>,
+    local_cookies: Vec<Cookie>,
 }
 
 impl Work {
     /// Buffers the exec log line of a request that was just executed.
-    fn note(&mut self, seq: u64, request: &[u8], cookie: Cookie) {
+    fn buffer_exec_line(&mut self, seq: u64, request: &[u8], cookie: Cookie) {
         let index = self.index;
         let hash = self.state.hash;
         let local = u8::from(!cookie.is_none());
@@ -162,7 +162,7 @@ impl StateMachine for HostMachine {
         let Some(reader) = checkpoint else {
             self.work.lock().state = HostState::default();
             self.event("LoadState NULL");
-            return self.switches.loads_nothing;
+            return self.switches.accepts_empty_state;
         };
         let size = reader.size();
         let path = reader.path().display().to_string();
@@ -190,15 +190,15 @@ impl StateMachine for HostMachine {
         delay(&self.switches.exec_delay);
         let seq = execution.decree().0;
         let mut work = self.work.lock();
-        if work.state.apply(seq, &request[..request.len().min(self.switches.hashed)]) {
+        if work.state.apply(seq, &request[..request.len().min(self.switches.hashed_bytes)]) {
             execution.save_state();
         }
         let cookie = execution.cookie();
-        if self.exec_log.is_kept() {
-            work.note(seq, request, cookie);
+        if self.exec_log.is_enabled() {
+            work.buffer_exec_line(seq, request, cookie);
         }
         if !cookie.is_none() {
-            work.own.push(cookie);
+            work.local_cookies.push(cookie);
         }
     }
 
@@ -206,15 +206,16 @@ impl StateMachine for HostMachine {
         let mut work = self.work.lock();
         self.exec_log.write(&work.lines);
         work.lines.clear();
-        self.waiters.executed(&work.own, work.state.last_seq);
-        work.own.clear();
+        self.waiters.executed(&work.local_cookies, work.state.last_seq);
+        work.local_cookies.clear();
         self.advanced.notify_all();
     }
 
     fn execute_fast_read(&self, _request: &[u8], cookie: Cookie) {
         count(&self.counts.fast_reads);
         let state = self.state();
-        self.waiters.read(cookie, Ok((self.sequence(), state.count, state.hash)));
+        self.waiters
+            .read(cookie, Ok(ReadState { seq: self.sequence(), count: state.count, hash: state.hash }));
     }
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {
@@ -279,10 +280,10 @@ impl StateMachine for HostMachine {
     }
 
     fn can_become_primary(&self, sink: &mut CookieSink) -> bool {
-        let yes = self.switches.may_lead.load(Ordering::Relaxed);
+        let may_lead = self.switches.may_lead.load(Ordering::Relaxed);
         sink.set(&self.switches.primary_cookie.lock());
-        self.event(&format!("CanBecomePrimary -> {}", u8::from(yes)));
-        yes
+        self.event(&format!("CanBecomePrimary -> {}", u8::from(may_lead)));
+        may_lead
     }
 
     fn accept_message_from_replica(&self, _from: &Node, cookie: &[u8]) -> bool {

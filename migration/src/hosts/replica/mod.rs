@@ -195,24 +195,14 @@ impl Args {
     /// Runs the replica and returns why it stopped. A failure before READY returns an exit code and
     /// a message.
     fn run_until_end(&self, start: Start) -> Result<Option<StopReason>, (u8, String)> {
-        let stopping = unload_on_signal().map_err(|why| (1, why))?;
+        let signal_handler = unload_on_signal().map_err(|why| (1, why))?;
         let usage = |why: String| (USAGE, why);
         let node = self.node().map_err(usage)?;
         let nodes: Result<Vec<Node>, String> = self.members().map(Member::node).collect();
         let members = MemberSet { nodes: nodes.map_err(usage)?, ..MemberSet::default() };
         let id = node.id;
-        // Without this warning, the start would wait for its port for minutes with no explanation.
-        for (option, port) in
-            [("--control", self.control), ("--metrics", self.metrics.map(|address| address.port()))]
-        {
-            if let Some(port) =
-                port.filter(|port| [node.rsl_port, node.effective_learn_port()].contains(port))
-            {
-                output::print_error(format_args!(
-                    "warning: ports overlap: {option} has port {port}, which is the packet port or the learn port of this member"
-                ));
-            }
-        }
+        self.warn_about_port_overlap(&node);
+
         // An invalid setting is reported further down, because the contract makes it a failed start.
         let setup = match self.setup(node, members.clone()) {
             Ok(setup) => Ok(rsl_rdma::apply(setup).map_err(|error| (USAGE, format!("--rdma: {error}")))?),
@@ -236,9 +226,9 @@ impl Args {
             accept: AtomicBool::new(true),
             may_lead: AtomicBool::new(!self.cannot_become),
             may_save: AtomicBool::new(true),
-            loads_nothing: !self.load_null_false,
+            accepts_empty_state: !self.load_null_false,
             primary_cookie: Mutex::new(cookie),
-            hashed: if self.short_hash { 64 } else { usize::MAX },
+            hashed_bytes: if self.short_hash { 64 } else { usize::MAX },
             exec_delay: 0.into(),
             save_delay: 0.into(),
         };
@@ -262,8 +252,8 @@ impl Args {
             }
         };
         // The thread that waits for signals lives as long as the process.
-        let _ = stopping.send(replica.clone());
-        drop(stopping);
+        let _ = signal_handler.send(replica.clone());
+        drop(signal_handler);
         if let Some(listener) = listener {
             let commands = Arc::new(Commands::new(replica.clone(), machine));
             control::serve(listener, commands).map_err(|error| (1, error.to_string()))?;
@@ -279,23 +269,39 @@ impl Args {
         Ok(reason)
     }
 
+    /// Without this warning, the start would wait for its port for minutes with no explanation.
+    fn warn_about_port_overlap(&self, node: &Node) {
+        let replica_ports = [node.rsl_port, node.effective_learn_port()];
+        let metrics_port = self.metrics.map(|address| address.port());
+        for (option, port) in [("--control", self.control), ("--metrics", metrics_port)] {
+            if let Some(port) = port
+                && replica_ports.contains(&port)
+            {
+                output::print_error(format_args!(
+                    "warning: ports overlap: {option} has port {port}, which is the packet port or the learn port of this member"
+                ));
+            }
+        }
+    }
+
     fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().flat_map(|list| &list.0)
     }
 
     fn is_new_api(&self) -> bool {
-        self.new_api || self.bootstrap || self.version >= 4 && self.members.is_empty()
+        let is_implied = self.version >= 4 && self.members.is_empty();
+        self.new_api || self.bootstrap || is_implied
     }
 
     /// This replica's node, from `--self` or else from `--members`.
     fn node(&self) -> Result<Node, String> {
         let own = self.own.as_ref().or_else(|| self.members().find(|member| member.id == self.id));
         let own = own.ok_or_else(|| {
-            let like = self.members().find(|member| member.id.eq_ignore_ascii_case(&self.id));
-            let like = like
+            let similar = self.members().find(|member| member.id.eq_ignore_ascii_case(&self.id));
+            let similar = similar
                 .map(|member| format!(" ({} is, with other upper and lower case letters)", member.id))
                 .unwrap_or_default();
-            format!("--id {} is not among --members{like}, and --self is not given", self.id)
+            format!("--id {} is not among --members{similar}, and --self is not given", self.id)
         })?;
         if own.id != self.id {
             return Err(format!("--self is {}, --id is {}", own.id, self.id));
@@ -360,12 +366,14 @@ fn unload_on_signal() -> Result<Sender<Replica>, String> {
 
 /// Lets a filter name the modules of the nested crates by their public paths, such as `rsl_core::net`.
 fn log_targets(filter: &str) -> String {
-    let protocol =
-        ["engine", "format", "types", "wire"].map(|module| (module, format!("protocol::{module}")));
-    let crates = ["net", "storage"].map(|module| (module, module.to_owned()));
-    protocol.iter().chain(&crates).fold(filter.to_owned(), |filter, (module, target)| {
-        filter.replace(&format!("rsl_core::{module}"), &format!("rsl_core_{target}"))
-    })
+    let mut filter = filter.to_owned();
+    for module in ["engine", "format", "types", "wire"] {
+        filter = filter.replace(&format!("rsl_core::{module}"), &format!("rsl_core_protocol::{module}"));
+    }
+    for module in ["net", "storage"] {
+        filter = filter.replace(&format!("rsl_core::{module}"), &format!("rsl_core_{module}"));
+    }
+    filter
 }
 
 /// Exit code 0 asks for a restart, as legacy does [DEC-3].

@@ -33,13 +33,19 @@ impl SettingArgs {
     /// Applies the requested defaults, and then the flags. A default for new services wins over one for
     /// tests.
     pub(super) fn apply(&self, setup: Setup, for_tests: bool, is_new: bool) -> Result<Setup, ConfigError> {
-        let setup = if is_new { setup.with_new_service_defaults() } else { setup };
+        let mut setup = if is_new { setup.with_new_service_defaults() } else { setup };
         let has_new_default = |name| {
             is_new && ALL.iter().any(|setting| setting.name == name && setting.for_new_services.is_some())
         };
-        let mut tests = FOR_TESTS.into_iter().filter(|(name, _)| for_tests && !has_new_default(*name));
-        let setup = tests.try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
-        self.0.iter().try_fold(setup, |setup, (flag, value)| setup.set(flag, value))
+        for (name, value) in FOR_TESTS {
+            if for_tests && !has_new_default(name) {
+                setup = setup.set(name, value)?;
+            }
+        }
+        for (flag, value) in &self.0 {
+            setup = setup.set(flag, value)?;
+        }
+        Ok(setup)
     }
 }
 

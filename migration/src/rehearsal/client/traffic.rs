@@ -11,10 +11,10 @@ use super::load::{BATCH, Load};
 use crate::hosts::host::{Control, HostError, private};
 
 /// The pause between batches, and between attempts to find the primary.
-const PAUSE: Duration = Duration::from_millis(5);
-const CONNECT: Duration = Duration::from_millis(500);
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A batch that takes longer counts as unacknowledged. The exec logs show whether it was executed.
-const ANSWER: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// When a batch was answered, and how many of its requests were executed.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ struct Shared {
     hosts: Mutex<Vec<(String, u16)>>,
     stop: AtomicBool,
     /// While set, nothing is submitted.
-    resting: AtomicBool,
+    is_paused: AtomicBool,
     acknowledged: AtomicU64,
     answered: Mutex<Vec<Batch>>,
     /// The error that stopped the load, if any.
@@ -59,13 +59,13 @@ impl Traffic {
     }
 
     /// Pauses the load after the current batch, or resumes it.
-    pub(crate) fn rest(&self, rest: bool) {
-        self.shared.resting.store(rest, Ordering::Relaxed);
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.shared.is_paused.store(is_paused, Ordering::Relaxed);
     }
 
     /// Whether the load is paused.
-    pub(crate) fn is_resting(&self) -> bool {
-        self.shared.resting.load(Ordering::Relaxed)
+    pub(crate) fn is_paused(&self) -> bool {
+        self.shared.is_paused.load(Ordering::Relaxed)
     }
 
     /// Requests acknowledged so far.
@@ -112,8 +112,8 @@ fn submit_all(shared: &Shared, mut load: Load) -> Load {
 fn submit_until_stopped(shared: &Shared, load: &mut Load) -> Result<(), String> {
     let mut primary: Option<Control> = None;
     while !shared.stop.load(Ordering::Relaxed) {
-        std::thread::sleep(PAUSE);
-        if shared.resting.load(Ordering::Relaxed) {
+        std::thread::sleep(BATCH_INTERVAL);
+        if shared.is_paused.load(Ordering::Relaxed) {
             continue;
         }
         let Some(control) = &mut primary else {
@@ -121,7 +121,7 @@ fn submit_until_stopped(shared: &Shared, load: &mut Load) -> Result<(), String> 
             continue;
         };
         let command = load.next_command(BATCH);
-        let executed = match control.ask(&command, ANSWER) {
+        let executed = match control.ask(&command, ANSWER_TIMEOUT) {
             Ok(answer) => answer["executed"].as_u64().ok_or_else(|| format!("no `executed` in {answer}"))?,
             // A wrong answer is a bug. A broken connection only means that the replica is down.
             Err(error @ HostError::Answer { .. }) => return Err(error.to_string()),
@@ -143,8 +143,8 @@ fn submit_until_stopped(shared: &Shared, load: &mut Load) -> Result<(), String> 
 fn find_primary(shared: &Shared) -> Option<Control> {
     let hosts = shared.hosts.lock().clone();
     let claims = hosts.iter().filter_map(|(id, port)| {
-        let mut control = Control::connect(id, *port, CONNECT).ok()?;
-        let status = control.ask("status", CONNECT).ok()?;
+        let mut control = Control::connect(id, *port, CONNECT_TIMEOUT).ok()?;
+        let status = control.ask("status", CONNECT_TIMEOUT).ok()?;
         Some((status, control))
     });
     private::newest_primary(claims)

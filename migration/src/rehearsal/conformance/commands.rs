@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Case;
 use super::checks::{Failure, Kind, ensure, fields, has, hash, number, same, text};
-use super::fixture::{Fixture, Running, SOON, pause};
+use super::fixture::{Fixture, Running, SHORT_TIMEOUT, pause};
 use crate::common::host_state::HostState;
 use crate::hosts::host::private;
 use crate::hosts::random_requests::Random;
@@ -93,7 +93,7 @@ fn status_fields(status: &Value) -> Result<Vec<&'static str>, Failure> {
 }
 
 fn status(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let status = running.status()?;
     let missing = status_fields(&status)?;
@@ -120,7 +120,7 @@ fn status(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn malformed(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let long = "x".repeat(100_000);
     let lines = [
@@ -145,7 +145,7 @@ fn malformed(fixture: &Fixture) -> Result<(), Failure> {
         &long,
     ];
     for line in lines {
-        let answer = running.control.ask_raw(line, SOON)?;
+        let answer = running.control.ask_raw(line, SHORT_TIMEOUT)?;
         let short: String = line.chars().take(30).collect();
         ensure(answer["error"].is_string(), || format!("`{short}` was answered with {answer}"))?;
     }
@@ -163,7 +163,7 @@ fn replicated(answer: &Value, requests: u64, expected: &HostState) -> Result<(),
 }
 
 fn replicate(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let mut expected = HostState::default();
     // The host chooses the sequence numbers. The hash and count do not depend on them.
@@ -184,13 +184,13 @@ fn replicate(fixture: &Fixture) -> Result<(), Failure> {
     let answer = running.ask("replicate-nowait c3")?;
     has(&answer, "rc", "RSLSuccess")?;
     expected.apply(0, &[0xc3]);
-    let status =
-        running.wait("the request not waited for is executed", SOON, |s| s["count"] == expected.count)?;
+    let status = running
+        .wait("the request not waited for is executed", SHORT_TIMEOUT, |s| s["count"] == expected.count)?;
     same("hash", hash(&status)?, expected.hash)
 }
 
 fn exclusive(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     has(&running.ask("replicate-exclusive a1 b2")?, "executed", 2)?;
     let answer = running.ask("replicate-random-exclusive 10 32 5")?;
@@ -201,7 +201,7 @@ fn exclusive(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn last(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let answer = running.ask("replicate-last a1")?;
     has(&answer, "executed", 1)?;
@@ -211,7 +211,7 @@ fn last(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn random(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let mut expected = HostState::default();
     let mut carried = Random::default();
@@ -229,7 +229,7 @@ fn random(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn connections(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     // Retry, because a busy machine occasionally stalls for longer than the delay.
     let mut attempts = 5;
@@ -242,22 +242,26 @@ fn connections(fixture: &Fixture) -> Result<(), Failure> {
 
 /// Whether a second connection is answered while the first one waits for a slow request.
 fn answers_meanwhile(running: &mut Running) -> Result<bool, Failure> {
-    let mut other = running.host.control(SOON)?;
+    let mut other = running.host.control(SHORT_TIMEOUT)?;
     same("answer", running.ask("exec-delay 1500")?, json!({"ok": true}))?;
-    running.control.send("replicate a1", SOON)?;
+    running.control.send("replicate a1", SHORT_TIMEOUT)?;
     let asked = Instant::now();
-    running.control.send("exec-delay 0", SOON)?;
-    let status = other.ask("status", SOON)?;
+    running.control.send("exec-delay 0", SHORT_TIMEOUT)?;
+    let status = other.ask("status", SHORT_TIMEOUT)?;
     let in_time = asked.elapsed() < Duration::from_millis(1000);
     has(&status, "id", running.host.id())?;
-    has(&running.control.receive(SOON)?, "executed", 1)?;
+    has(&running.control.receive(SHORT_TIMEOUT)?, "executed", 1)?;
     ensure(asked.elapsed() > Duration::from_millis(1000), || "exec-delay had no effect".to_owned())?;
-    same("the second answer of one connection", running.control.receive(SOON)?, json!({"ok": true}))?;
+    same(
+        "the second answer of one connection",
+        running.control.receive(SHORT_TIMEOUT)?,
+        json!({"ok": true}),
+    )?;
     Ok(in_time)
 }
 
 fn fast_reads(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     running.ask("replicate a1")?;
     let answer = running.ask("fastread")?;
@@ -272,7 +276,7 @@ fn fast_reads(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn information(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let config = running.ask("config")?;
     fields(&config, &[("number", Kind::Number), ("members", Kind::List)])?;
@@ -286,7 +290,7 @@ fn information(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn wait_seq(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let seq = number(&running.status()?, "seq")?;
     // Heartbeats use decrees, so the sequence number grows without requests.
@@ -303,7 +307,7 @@ fn wait_seq(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn settings(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let mut unsupported = Vec::new();
     for command in [
@@ -332,11 +336,11 @@ fn settings(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn stable_and_pending(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     has(&running.ask("stable")?, "stable", true)?;
     // A heartbeat is also a decree, and may be in flight.
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + SHORT_TIMEOUT;
     while running.ask("pending")?["pending"] != false {
         ensure(Instant::now() < deadline, || "something stays pending".to_owned())?;
         pause();
@@ -345,21 +349,25 @@ fn stable_and_pending(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn pause_and_resume(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     running.ask("pause")?;
     running.ask("resume")?;
-    running.wait("it is primary again", super::fixture::LATER, super::fixture::is_recovered_primary)?;
+    running.wait(
+        "it is primary again",
+        super::fixture::LONG_TIMEOUT,
+        super::fixture::is_recovered_primary,
+    )?;
     has(&running.ask("replicate a1")?, "executed", 1)
 }
 
 fn copystate(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     fields(&set.first().ask("copystate")?, &[("rc", Kind::Text)])
 }
 
 fn changeconfig(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let member = running.host.settings().member.clone();
     fields(&running.ask(&format!("changeconfig {member}"))?, &[("rc", Kind::Text)])?;
@@ -367,7 +375,7 @@ fn changeconfig(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn bootstrap(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let member = running.host.settings().member.clone();
     let answer = running.ask(&format!("bootstrap {member} 5"))?;
@@ -377,7 +385,7 @@ fn bootstrap(fixture: &Fixture) -> Result<(), Failure> {
 
 /// Waits until the host executes a request, to show that the previous command did not break it.
 fn wait_alive(running: &mut Running) -> Result<(), Failure> {
-    let deadline = Instant::now() + SOON;
+    let deadline = Instant::now() + SHORT_TIMEOUT;
     while running.ask("replicate a1")?["rc"] != "RSLSuccess" {
         ensure(Instant::now() < deadline, || "it serves no more".to_owned())?;
         pause();

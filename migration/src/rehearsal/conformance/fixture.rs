@@ -13,10 +13,10 @@ use crate::hosts::host::ports::{self, PortLease};
 use crate::hosts::host::{Control, Host, HostError, HostSettings, Member, Template, private};
 
 /// The timeout for operations that take milliseconds on an idle machine.
-pub(crate) const SOON: Duration = Duration::from_secs(20);
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for elections and checkpoints, which wait for timers set by the contract's test
 /// defaults.
-pub(crate) const LATER: Duration = Duration::from_secs(60);
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The host template, protocol version and directory of one case.
 pub(crate) struct Fixture {
@@ -87,7 +87,10 @@ impl Fixture {
     }
 
     /// Returns the settings for a single-member set.
-    pub(crate) fn sole_settings(&self, extra: &[&str]) -> Result<(HostSettings, Vec<PortLease>), Failure> {
+    pub(crate) fn single_member_settings(
+        &self,
+        extra: &[&str],
+    ) -> Result<(HostSettings, Vec<PortLease>), Failure> {
         let (mut all, leases) = self.settings(1, extra)?;
         Ok((all.remove(0), leases))
     }
@@ -96,10 +99,10 @@ impl Fixture {
     pub(crate) fn run_to_end(&self, settings: HostSettings) -> Result<(ExitStatus, String), Failure> {
         let output = settings.output();
         let mut host = Host::start(&self.template, settings)?;
-        let status = host.wait_exit(SOON);
+        let status = host.wait_exit(SHORT_TIMEOUT);
         if status.is_some() {
             // The host is not ready, but this call waits until all its output is in the log.
-            let _ = host.wait_ready(SOON);
+            let _ = host.wait_ready(SHORT_TIMEOUT);
         }
         host.kill();
         let printed = std::fs::read_to_string(output)?;
@@ -110,7 +113,7 @@ impl Fixture {
 
     /// Runs a host until it is ready. Returns its exit status if it ends before that.
     pub(crate) fn ready_or_exit(&self, settings: HostSettings) -> Result<Option<ExitStatus>, Failure> {
-        match Host::start(&self.template, settings)?.wait_ready(SOON) {
+        match Host::start(&self.template, settings)?.wait_ready(SHORT_TIMEOUT) {
             Ok(()) => Ok(None),
             Err(HostError::Ended { status, .. }) => Ok(Some(status)),
             Err(error) => Err(error.into()),
@@ -123,9 +126,9 @@ impl Fixture {
     }
 
     /// Starts a single-member set and waits until the member is primary.
-    pub(crate) fn sole(&self, extra: &[&str]) -> Result<Set, Failure> {
+    pub(crate) fn start_single_member(&self, extra: &[&str]) -> Result<Set, Failure> {
         let mut set = self.set(1, extra)?;
-        set.hosts[0].wait("it is the recovered primary", LATER, is_recovered_primary)?;
+        set.hosts[0].wait("it is the recovered primary", LONG_TIMEOUT, is_recovered_primary)?;
         Ok(set)
     }
 
@@ -143,12 +146,16 @@ pub(crate) fn is_recovered_primary(status: &Value) -> bool {
     status["isPrimary"] == true && status["recovered"] == true
 }
 
-/// Whether a replica is stable under the ballot of `lead`, or is inactive because it is not a
+/// Whether a replica is stable under the ballot of `primary_status`, or is inactive because it is not a
 /// member yet.
-fn follows(status: &Value, lead: &Value) -> bool {
-    let stable = status["state"] == "StablePrimary" || status["state"] == "StableSecondary";
-    let sign = if private::ballot(lead).is_some() { "maxBallot" } else { "currentPrimary" };
-    stable && status[sign] == lead[sign] || status["state"] == "PaxosInactive"
+fn follows(status: &Value, primary_status: &Value) -> bool {
+    if status["state"] == "PaxosInactive" {
+        return true;
+    }
+    let is_stable = status["state"] == "StablePrimary" || status["state"] == "StableSecondary";
+    let compared_field =
+        if private::ballot(primary_status).is_some() { "maxBallot" } else { "currentPrimary" };
+    is_stable && status[compared_field] == primary_status[compared_field]
 }
 
 impl Set {
@@ -170,24 +177,25 @@ impl Set {
         const IN_A_ROW: u32 = 15;
         let mut last = None;
         let mut rounds = 0;
-        let deadline = Instant::now() + LATER;
+        let deadline = Instant::now() + LONG_TIMEOUT;
         while Instant::now() < deadline {
             let mut all = Vec::with_capacity(self.hosts.len());
-            for (place, running) in self.hosts.iter_mut().enumerate() {
+            for (index, running) in self.hosts.iter_mut().enumerate() {
                 if running.host.pid().is_some() {
-                    all.push((place, running.status()?));
+                    all.push((index, running.status()?));
                 }
             }
-            let leads = |lead: &Value| {
-                is_recovered_primary(lead) && all.iter().all(|(_, status)| follows(status, lead))
+            let leads = |primary_status: &Value| {
+                is_recovered_primary(primary_status)
+                    && all.iter().all(|(_, status)| follows(status, primary_status))
             };
-            let primary = all.iter().find(|(_, status)| leads(status)).map(|(place, _)| *place);
+            let primary = all.iter().find(|(_, status)| leads(status)).map(|(index, _)| *index);
             rounds = if primary == last { rounds + 1 } else { 1 };
             last = primary;
             if rounds >= IN_A_ROW
-                && let Some(place) = primary
+                && let Some(index) = primary
             {
-                return Ok(place);
+                return Ok(index);
             }
             pause();
         }
@@ -197,14 +205,14 @@ impl Set {
 
 impl Running {
     fn from(mut host: Host) -> Result<Self, Failure> {
-        host.wait_ready(SOON)?;
-        let control = host.control(SOON)?;
+        host.wait_ready(SHORT_TIMEOUT)?;
+        let control = host.control(SHORT_TIMEOUT)?;
         Ok(Self { host, control })
     }
 
     /// Sends a command and returns the answer.
     pub(crate) fn ask(&mut self, command: &str) -> Result<Value, Failure> {
-        Ok(self.control.ask(command, SOON)?)
+        Ok(self.control.ask(command, SHORT_TIMEOUT)?)
     }
 
     /// The answer to `status`.
@@ -234,7 +242,7 @@ impl Running {
     pub(crate) fn wait_checkpoint(&mut self, wanted: impl Fn(u64) -> bool) -> Result<Value, Failure> {
         let dir = self.host.settings().dir.clone();
         // A file has its name before the library knows of it. `lastSaved` is set afterwards.
-        self.wait("the checkpoint is taken", LATER, |status| {
+        self.wait("the checkpoint is taken", LONG_TIMEOUT, |status| {
             let is_known =
                 private::field(status, "checkpointedDecree").is_some() || status["lastSaved"] != "";
             is_known && wanted(private::checkpoint(status, &dir))
@@ -244,8 +252,8 @@ impl Running {
     /// Starts the process again, with the same arguments, and connects.
     pub(crate) fn restart(&mut self) -> Result<(), Failure> {
         self.host.restart()?;
-        self.host.wait_ready(SOON)?;
-        self.control = self.host.control(SOON)?;
+        self.host.wait_ready(SHORT_TIMEOUT)?;
+        self.control = self.host.control(SHORT_TIMEOUT)?;
         Ok(())
     }
 
@@ -253,7 +261,7 @@ impl Running {
     /// just before it writes the log.
     pub(crate) fn exec_log(&self, rows: usize) -> Result<Vec<Row>, Failure> {
         let path = self.host.settings().exec_log();
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + SHORT_TIMEOUT;
         loop {
             let text = std::fs::read_to_string(&path)?;
             let found = exec_log::parse(&text).map_err(|why| Failure::broken(format!("exec log: {why}")))?;

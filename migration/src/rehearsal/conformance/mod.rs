@@ -61,7 +61,7 @@ pub(crate) struct Case {
 }
 
 /// The result of a case.
-struct Ended {
+struct CaseResult {
     name: &'static str,
     result: Result<(), Failure>,
     /// The checks that could not be made.
@@ -103,7 +103,7 @@ impl Args {
         report(&ended, self.json)
     }
 
-    fn run_cases(&self, cases: &[&Case], template: &Template) -> Vec<Ended> {
+    fn run_cases(&self, cases: &[&Case], template: &Template) -> Vec<CaseResult> {
         let next = AtomicUsize::new(0);
         let ended = Mutex::new(Vec::with_capacity(cases.len()));
         std::thread::scope(|scope| {
@@ -116,7 +116,7 @@ impl Args {
                         if !self.json {
                             output::print_line(format_args!("{:<7} {}", verdict(&result), case.name));
                         }
-                        ended.lock().push(Ended {
+                        ended.lock().push(CaseResult {
                             name: case.name,
                             result,
                             omissions,
@@ -157,7 +157,7 @@ fn verdict(result: &Result<(), Failure>) -> &'static str {
     }
 }
 
-fn report(ended: &[Ended], as_json: bool) -> ExitCode {
+fn report(ended: &[CaseResult], as_json: bool) -> ExitCode {
     let count = |which: &str| ended.iter().filter(|end| verdict(&end.result) == which).count();
     let passed = count("ok");
     let failed = count("FAILED");

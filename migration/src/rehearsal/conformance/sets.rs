@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::Case;
 use super::checks::{Failure, ensure, has, hash, number, same, text};
-use super::fixture::{Fixture, LATER, SOON, Set, is_recovered_primary, pause};
+use super::fixture::{Fixture, LONG_TIMEOUT, SHORT_TIMEOUT, Set, is_recovered_primary, pause};
 use crate::common::host_state::HostState;
 use crate::hosts::exec_log::History;
 use crate::hosts::host::{Member, private};
@@ -27,7 +27,7 @@ pub(crate) const CASES: &[&Case] = &[
 /// Waits until every running host has executed `count` requests. Checks that their hashes agree,
 /// and returns the hash.
 fn settled(set: &mut Set, count: u64) -> Result<u64, Failure> {
-    let deadline = Instant::now() + LATER;
+    let deadline = Instant::now() + LONG_TIMEOUT;
     loop {
         let mut hashes = Vec::new();
         for running in set.hosts.iter_mut().filter(|running| running.host.pid().is_some()) {
@@ -60,8 +60,8 @@ fn one_history(set: &Set, requests: usize) -> Result<History, Failure> {
 fn agree(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.set(3, &[])?;
     let primary = set.wait_primary()?;
-    for place in (0..3).filter(|place| *place != primary) {
-        let answer = set.hosts[place].ask("replicate a1")?;
+    for index in (0..3).filter(|index| *index != primary) {
+        let answer = set.hosts[index].ask("replicate a1")?;
         has(&answer, "rc", "RSLNotPrimary")?;
         has(&answer, "executed", 0)?;
     }
@@ -115,14 +115,14 @@ fn checkpoints(fixture: &Fixture) -> Result<(), Failure> {
         ensure(file.is_file(), || format!("{} is missing", file.display()))?;
     }
     let last = &mut set.hosts[primary];
-    has(&last.control.ask("replicate a1", SOON)?, "executed", 1)
+    has(&last.control.ask("replicate a1", SHORT_TIMEOUT)?, "executed", 1)
 }
 
 fn promoted(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.set(3, &[])?;
     let first = set.wait_primary()?;
     let second = (first + 1) % 3;
-    let deadline = Instant::now() + LATER;
+    let deadline = Instant::now() + LONG_TIMEOUT;
     // The primary's next vote can defeat an attempt.
     while !is_recovered_primary(&set.hosts[second].status()?) {
         ensure(Instant::now() < deadline, || "the secondary was not promoted".to_owned())?;
@@ -142,7 +142,7 @@ fn relinquished(fixture: &Fixture) -> Result<(), Failure> {
         std::thread::sleep(Duration::from_secs(2));
         return has(&set.hosts[first].ask("replicate a1")?, "executed", 1);
     }
-    let ended = set.hosts[first].host.wait_exit(LATER);
+    let ended = set.hosts[first].host.wait_exit(LONG_TIMEOUT);
     let ended = ended.ok_or_else(|| Failure::broken("it is still running after relinquishing"))?;
     same("exit code of the old primary", ended.code(), Some(0))?;
     set.hosts[first].host.kill();
@@ -165,7 +165,7 @@ fn state_copied(fixture: &Fixture) -> Result<(), Failure> {
     let before = number(&secondary.status()?, "copied")?;
     has(&secondary.ask("copystate 7")?, "rc", "RSLSuccess")?;
     // Wait for both fields, because a host may update one before the other.
-    let done = secondary.wait("the state is copied", LATER, |status| {
+    let done = secondary.wait("the state is copied", LONG_TIMEOUT, |status| {
         number(status, "copied").is_ok_and(|copied| copied > before) && status["lastCopied"] != ""
     })?;
     ensure(done["lastCopied"] != "0", || format!("nothing was copied: {done}"))
@@ -174,12 +174,12 @@ fn state_copied(fixture: &Fixture) -> Result<(), Failure> {
 fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
     let mut set = fixture.set(3, &["--maxLogs", "1", "--maxCheckpoints", "1", "--maxLogLenMB", "1"])?;
     let primary = set.wait_primary()?;
-    let behind = (primary + 1) % 3;
+    let lagging = (primary + 1) % 3;
     has(&set.hosts[primary].ask("replicate-random 10 32")?, "executed", 10)?;
-    let status = set.hosts[behind].status()?;
+    let status = set.hosts[lagging].status()?;
     let passed = number(&status, "highestPassed")?;
     let accepted = private::number(&status, "maxAcceptedDecree").unwrap_or(passed + 1);
-    set.hosts[behind].host.kill();
+    set.hosts[lagging].host.kill();
     // It may have accepted a heartbeat since that status query.
     let known = accepted + 2;
     // Fill several log files, and take checkpoints that make the old ones obsolete.
@@ -187,26 +187,26 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
         has(&set.hosts[primary].ask("replicate-random 150 20000 10 20000")?, "executed", 150)?;
         has(&set.hosts[primary].ask("checkpoint")?, "executed", 1)?;
     }
-    let running: Vec<usize> = (0..3).filter(|place| *place != behind).collect();
-    for place in running {
-        let dir = set.hosts[place].host.settings().dir.clone();
+    let running: Vec<usize> = (0..3).filter(|index| *index != lagging).collect();
+    for index in running {
+        let dir = set.hosts[index].host.settings().dir.clone();
         let wanted = |status: &Value| private::oldest_log(status, &dir) > Some(known + 1);
-        set.hosts[place].wait("the old logs are gone", LATER, wanted)?;
+        set.hosts[index].wait("the old logs are gone", LONG_TIMEOUT, wanted)?;
     }
-    set.hosts[behind].host.restart()?;
-    let ended = set.hosts[behind].host.wait_exit(LATER);
+    set.hosts[lagging].host.restart()?;
+    let ended = set.hosts[lagging].host.wait_exit(LONG_TIMEOUT);
     let ended = ended
         .ok_or_else(|| Failure::broken("it is still running, although no log can bring it up to date"))?;
     same("exit code after copying a checkpoint", ended.code(), Some(0))?;
     // If a peer without the logs answers first, the replica copies a checkpoint and exits again.
-    let deadline = Instant::now() + LATER;
+    let deadline = Instant::now() + LONG_TIMEOUT;
     // The set has executed 10 + 3 * (150 + 1) = 463 requests.
-    while !set.hosts[behind].status().is_ok_and(|status| status["count"] == 463) {
+    while !set.hosts[lagging].status().is_ok_and(|status| status["count"] == 463) {
         ensure(Instant::now() < deadline, || "it does not catch up".to_owned())?;
-        if let Some(status) = set.hosts[behind].host.exit_status() {
+        if let Some(status) = set.hosts[lagging].host.exit_status() {
             same("exit code after copying a checkpoint", status.code(), Some(0))?;
             // It may exit again before it answers.
-            let _ = set.hosts[behind].restart();
+            let _ = set.hosts[lagging].restart();
         }
         pause();
     }
@@ -217,7 +217,7 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 /// Replicates twenty requests and returns the index of the primary.
-fn twenty(set: &mut Set) -> Result<usize, Failure> {
+fn replicate_twenty(set: &mut Set) -> Result<usize, Failure> {
     let primary = set.wait_primary()?;
     has(&set.hosts[primary].ask("replicate-random 20 32")?, "executed", 20)?;
     Ok(primary)
@@ -229,18 +229,18 @@ fn bootstrapped(fixture: &Fixture) -> Result<(), Failure> {
     }
     let (all, _leases) = fixture.settings(3, &["--new-api"])?;
     let mut hosts = Vec::with_capacity(3);
-    for (place, mut settings) in all.into_iter().enumerate().rev() {
-        if place == 0 {
+    for (index, mut settings) in all.into_iter().enumerate().rev() {
+        if index == 0 {
             // This host starts last and contacts the others, which are already running.
             settings.extra = ["--bootstrap", "--bootstrap-timeout", "30"].map(str::to_owned).to_vec();
         }
         hosts.push(fixture.start(settings)?);
     }
     let mut set = Set::of(hosts);
-    twenty(&mut set)?;
+    replicate_twenty(&mut set)?;
     settled(&mut set, 20)?;
     // The bootstrap call checks for a primary only once a second.
-    let deadline = Instant::now() + LATER;
+    let deadline = Instant::now() + LONG_TIMEOUT;
     loop {
         let printed = std::fs::read_to_string(set.hosts[2].host.settings().output())?;
         if printed.lines().any(|line| line.trim_end() == "BOOTSTRAP RSLSuccess") {
@@ -253,7 +253,7 @@ fn bootstrapped(fixture: &Fixture) -> Result<(), Failure> {
     for running in &mut set.hosts {
         running.restart()?;
     }
-    twenty(&mut set)?;
+    replicate_twenty(&mut set)?;
     settled(&mut set, 40)?;
     Ok(())
 }
@@ -268,7 +268,7 @@ fn grown(fixture: &Fixture) -> Result<(), Failure> {
         hosts.push(fixture.start(settings)?);
     }
     let mut set = Set::of(hosts);
-    let primary = twenty(&mut set)?;
+    let primary = replicate_twenty(&mut set)?;
     let answer = set.hosts[primary].ask(&format!("changeconfig {}", Member::list(&members)))?;
     if fixture.version() < 3 {
         return ensure(text(&answer, "rc")? != "RSLSuccess", || "changed below version 3".to_owned());
@@ -277,9 +277,9 @@ fn grown(fixture: &Fixture) -> Result<(), Failure> {
     let number = |status: &Value| status["stateConfigNumber"].as_u64();
     let before = Some(1);
     for running in &mut set.hosts {
-        running.wait("the configuration is in force", LATER, |status| number(status) > before)?;
+        running.wait("the configuration is in force", LONG_TIMEOUT, |status| number(status) > before)?;
     }
-    twenty(&mut set)?;
+    replicate_twenty(&mut set)?;
     settled(&mut set, 40)?;
     let config = set.hosts[2].ask("config")?;
     same("members", config["members"].as_array().map(Vec::len), Some(3))

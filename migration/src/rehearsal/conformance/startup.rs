@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Case;
 use super::checks::{Failure, ensure, has, same};
-use super::fixture::{Fixture, LATER, SOON, is_recovered_primary, pause};
+use super::fixture::{Fixture, LONG_TIMEOUT, SHORT_TIMEOUT, is_recovered_primary, pause};
 
 pub(crate) const CASES: &[&Case] = &[
     &Case { name: "bad arguments exit 2 with usage", run: bad_arguments },
@@ -67,14 +67,14 @@ fn bad_arguments(fixture: &Fixture) -> Result<(), Failure> {
         &["--cookie"],
     ];
     for extra in extras {
-        let (settings, _leases) = fixture.sole_settings(extra)?;
+        let (settings, _leases) = fixture.single_member_settings(extra)?;
         let (status, printed) = fixture.run_to_end(settings)?;
         same(&format!("exit code with {extra:?}"), status.code(), Some(2))?;
         ensure(printed.contains("--members"), || format!("no usage was printed with {extra:?}: {printed}"))?;
         ensure(!printed.contains("READY"), || format!("READY with {extra:?}"))?;
     }
     for version in [0, 7] {
-        let (mut settings, _leases) = fixture.sole_settings(&[])?;
+        let (mut settings, _leases) = fixture.single_member_settings(&[])?;
         settings.version = version;
         let (status, _) = fixture.run_to_end(settings)?;
         same(&format!("exit code with --version {version}"), status.code(), Some(2))?;
@@ -83,7 +83,7 @@ fn bad_arguments(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn taken_control_port(fixture: &Fixture) -> Result<(), Failure> {
-    let (settings, _leases) = fixture.sole_settings(&[])?;
+    let (settings, _leases) = fixture.single_member_settings(&[])?;
     let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, settings.control_port))?;
     let (status, printed) = fixture.run_to_end(settings)?;
     same("exit code", status.code(), Some(3))?;
@@ -94,7 +94,7 @@ fn out_of_range(fixture: &Fixture) -> Result<(), Failure> {
     for (name, value) in
         [("electionDelaySec", "0"), ("heartBeatIntervalSec", "3601"), ("numReaderThreads", "101")]
     {
-        let (settings, _leases) = fixture.sole_settings(&[&format!("--{name}"), value])?;
+        let (settings, _leases) = fixture.single_member_settings(&[&format!("--{name}"), value])?;
         init_failed(fixture.run_to_end(settings)?, &format!("{name} {value}"))?;
     }
     Ok(())
@@ -108,7 +108,7 @@ fn init_failed((status, printed): (std::process::ExitStatus, String), what: &str
 }
 
 fn bad_directory(fixture: &Fixture) -> Result<(), Failure> {
-    let (mut settings, _leases) = fixture.sole_settings(&[])?;
+    let (mut settings, _leases) = fixture.single_member_settings(&[])?;
     settings.dir = settings.log_dir.join("a-file");
     std::fs::write(&settings.dir, b"not a directory")?;
     init_failed(fixture.run_to_end(settings.clone())?, "a file as directory")?;
@@ -117,7 +117,7 @@ fn bad_directory(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn bad_thumbprints(fixture: &Fixture) -> Result<(), Failure> {
-    let (settings, _leases) = fixture.sole_settings(&["--ssl-thumbs", "not-a-thumbprint"])?;
+    let (settings, _leases) = fixture.single_member_settings(&["--ssl-thumbs", "not-a-thumbprint"])?;
     match fixture.ready_or_exit(settings)? {
         // Legacy's `SetThumbprintsForSsl` returns true for them, and the replica runs without TLS.
         None => Ok(()),
@@ -129,7 +129,7 @@ fn every_parameter(fixture: &Fixture) -> Result<(), Failure> {
     let words: Vec<String> =
         PARAMETERS.iter().flat_map(|(name, value)| [format!("--{name}"), value.to_string()]).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let mut set = fixture.sole(&words)?;
+    let mut set = fixture.start_single_member(&words)?;
     has(&set.first().ask("replicate a1")?, "executed", 1)
 }
 
@@ -137,7 +137,7 @@ fn switches(fixture: &Fixture) -> Result<(), Failure> {
     let words =
         "--listen-all --independent-heartbeat 0 --serialize-fastreads 1 --cookie c0ffee --print-config";
     let words: Vec<&str> = words.split(' ').collect();
-    let mut set = fixture.sole(&words)?;
+    let mut set = fixture.start_single_member(&words)?;
     has(&set.first().ask("replicate a1")?, "executed", 1)?;
     let printed = std::fs::read_to_string(set.first().host.settings().output())?;
     // The contract does not specify the wording.
@@ -148,10 +148,10 @@ fn switches(fixture: &Fixture) -> Result<(), Failure> {
 
 fn original_defaults(fixture: &Fixture) -> Result<(), Failure> {
     // The library's own default adds the member id to the working directory; the test default does not.
-    let (settings, _leases) = fixture.sole_settings(&["--original-defaults"])?;
+    let (settings, _leases) = fixture.single_member_settings(&["--original-defaults"])?;
     let member_dir = settings.dir.join(&settings.member.id);
     let mut running = fixture.start(settings)?;
-    running.wait("an answer to status", SOON, |status| status["state"].is_string())?;
+    running.wait("an answer to status", SHORT_TIMEOUT, |status| status["state"].is_string())?;
     ensure(member_dir.is_dir(), || format!("{} was not created", member_dir.display()))
 }
 
@@ -160,7 +160,7 @@ fn cannot_become(fixture: &Fixture) -> Result<(), Failure> {
     let running = set.first();
     let asked = running.host.settings().events();
     // The check below is meaningful only after the host has been asked and has refused.
-    let deadline = Instant::now() + LATER;
+    let deadline = Instant::now() + LONG_TIMEOUT;
     while !std::fs::read_to_string(&asked).unwrap_or_default().contains("CanBecomePrimary") {
         ensure(Instant::now() < deadline, || "CanBecomePrimary was never called".to_owned())?;
         pause();
@@ -171,28 +171,32 @@ fn cannot_become(fixture: &Fixture) -> Result<(), Failure> {
         pause();
     }
     same("answer to canbecome", running.ask("canbecome 1")?, json!({"ok": true}))?;
-    running.wait("it is primary once allowed", LATER, is_recovered_primary)?;
+    running.wait("it is primary once allowed", LONG_TIMEOUT, is_recovered_primary)?;
     Ok(())
 }
 
 fn exit_and_crash(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     same("answer to exit", running.ask("exit")?, json!({"ok": true}))?;
-    let status =
-        running.host.wait_exit(SOON).ok_or_else(|| Failure::broken("it is still running after exit"))?;
+    let status = running
+        .host
+        .wait_exit(SHORT_TIMEOUT)
+        .ok_or_else(|| Failure::broken("it is still running after exit"))?;
     same("exit code of exit", status.code(), Some(0))?;
     running.restart()?;
-    running.control.send("crash", SOON)?;
-    let status =
-        running.host.wait_exit(SOON).ok_or_else(|| Failure::broken("it is still running after crash"))?;
+    running.control.send("crash", SHORT_TIMEOUT)?;
+    let status = running
+        .host
+        .wait_exit(SHORT_TIMEOUT)
+        .ok_or_else(|| Failure::broken("it is still running after crash"))?;
     same("exit code of crash", status.code(), Some(42))
 }
 
 fn unload(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
-    running.control.send("unload", SOON)?;
+    running.control.send("unload", SHORT_TIMEOUT)?;
     // The only valid answer is "not supported yet". A host that unloads sends none.
     if let Ok(answer) = running.control.receive(Duration::from_secs(2)) {
         return match answer["error"].as_str() {
@@ -200,7 +204,9 @@ fn unload(fixture: &Fixture) -> Result<(), Failure> {
             _ => Err(Failure::broken(format!("unload answered {answer}"))),
         };
     }
-    let status =
-        running.host.wait_exit(LATER).ok_or_else(|| Failure::broken("it is still running after unload"))?;
+    let status = running
+        .host
+        .wait_exit(LONG_TIMEOUT)
+        .ok_or_else(|| Failure::broken("it is still running after unload"))?;
     same("exit code of unload", status.code(), Some(0))
 }

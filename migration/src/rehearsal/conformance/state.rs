@@ -2,7 +2,7 @@
 
 use super::Case;
 use super::checks::{Failure, ensure, has, hash, number, same};
-use super::fixture::{Fixture, LATER, Running, SOON, is_recovered_primary};
+use super::fixture::{Fixture, LONG_TIMEOUT, Running, SHORT_TIMEOUT, is_recovered_primary};
 use crate::common::host_state::{HostState, SAVE, pad_request};
 use crate::hosts::exec_log::Row;
 use crate::hosts::host::private;
@@ -36,7 +36,7 @@ fn follow(
 }
 
 fn exec_log(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let requests: [&[u8]; 5] = [b"hello", &[0xa1], &[0xb2; 40], b"0123456789abcdef", b"0123456789abcdefg"];
     let words: Vec<String> = requests.iter().map(hex::encode).collect();
@@ -60,13 +60,15 @@ fn exec_log(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn events(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     has(&running.ask("checkpoint")?, "executed", 1)?;
-    running.wait("the checkpoint is saved", LATER, |status| number(status, "saves").is_ok_and(|n| n > 0))?;
+    running.wait("the checkpoint is saved", LONG_TIMEOUT, |status| {
+        number(status, "saves").is_ok_and(|n| n > 0)
+    })?;
     // The last event of a checkpoint is written after `saves` is incremented.
     let path = running.host.settings().events();
-    let deadline = std::time::Instant::now() + LATER;
+    let deadline = std::time::Instant::now() + LONG_TIMEOUT;
     while !std::fs::read_to_string(&path)?.contains(" StateSaved") && std::time::Instant::now() < deadline {
         super::fixture::pause();
     }
@@ -92,7 +94,7 @@ fn save(running: &mut Running, expected: &mut HostState) -> Result<u64, Failure>
     running.wait_checkpoint(|newest| newest == decree)?;
     // The callback that sets `lastSaved` runs afterwards.
     let name = decree.to_string();
-    running.wait("lastSaved names it", SOON, |status| status["lastSaved"] == name)?;
+    running.wait("lastSaved names it", SHORT_TIMEOUT, |status| status["lastSaved"] == name)?;
     Ok(decree)
 }
 
@@ -110,7 +112,7 @@ fn payload_matches(running: &Running, decree: u64, expected: &HostState) -> Resu
 }
 
 fn checkpoint(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let mut expected = HostState::default();
     execute(running, &mut expected, b"before")?;
@@ -121,7 +123,7 @@ fn checkpoint(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn pad(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let mut expected = HostState::default();
     follow(running, &mut expected, "pad 100000", &pad_request(100_000))?;
@@ -147,9 +149,9 @@ fn checkpoint_size(running: &mut Running, decree: u64) -> Result<u64, Failure> {
 fn survives(running: &mut Running, expected: &HostState) -> Result<(), Failure> {
     running.host.kill();
     running.restart()?;
-    running.wait("it is primary again", LATER, is_recovered_primary)?;
-    let status =
-        running.wait("it has executed everything", SOON, |status| status["count"] == expected.count)?;
+    running.wait("it is primary again", LONG_TIMEOUT, is_recovered_primary)?;
+    let status = running
+        .wait("it has executed everything", SHORT_TIMEOUT, |status| status["count"] == expected.count)?;
     same("hash", hash(&status)?, expected.hash)?;
     has(&status, "lastSeq", expected.last_seq)?;
     has(&status, "pad", expected.pad)?;
@@ -158,7 +160,7 @@ fn survives(running: &mut Running, expected: &HostState) -> Result<(), Failure> 
 }
 
 fn kill(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let mut expected = HostState::default();
     for round in 0..3u8 {
@@ -171,7 +173,7 @@ fn kill(fixture: &Fixture) -> Result<(), Failure> {
 }
 
 fn kill_after_checkpoint(fixture: &Fixture) -> Result<(), Failure> {
-    let mut set = fixture.sole(&[])?;
+    let mut set = fixture.start_single_member(&[])?;
     let running = set.first();
     let mut expected = HostState::default();
     execute(running, &mut expected, &pad_request(5000))?;

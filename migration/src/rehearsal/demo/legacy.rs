@@ -71,7 +71,7 @@ pub(crate) fn prepare(
             return Err(format!("this library does not start: {error}"));
         }
         copy_working_dir(&source, &target)?;
-        found.look_at(&target)?;
+        found.scan(&target)?;
         let log = source.join("exec.txt");
         if log.is_file() {
             let text = text_input::read_file(&log).map_err(|error| format!("{}: {error}", log.display()))?;
@@ -88,8 +88,8 @@ pub(crate) fn prepare(
             for member in manifest.into_iter().flatten() {
                 found.known.entry(member.id.clone()).or_insert(member);
             }
-            let left = ids.iter().filter(|id| members.iter().all(|member| member.id != **id));
-            former.extend(left.filter_map(|id| found.known.get(id).cloned()));
+            let removed_ids = ids.iter().filter(|id| members.iter().all(|member| member.id != **id));
+            former.extend(removed_ids.filter_map(|id| found.known.get(id).cloned()));
             let leases: Result<Vec<_>, _> = members
                 .iter()
                 .chain(&former)
@@ -156,17 +156,17 @@ struct Found {
 }
 
 impl Found {
-    fn look_at(&mut self, dir: &Path) -> Result<(), String> {
+    fn scan(&mut self, dir: &Path) -> Result<(), String> {
         let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", dir.display());
-        let (_, shown) = inspect::inspect_json(dir, &Members::Assumed, Vec::new()).map_err(|e| failed(&e))?;
-        let shown: Value = serde_json::from_slice(&shown).map_err(|error| failed(&error))?;
-        for file in shown["files"].as_object().into_iter().flatten().map(|(_, file)| file) {
+        let (_, json) = inspect::inspect_json(dir, &Members::Assumed, Vec::new()).map_err(|e| failed(&e))?;
+        let json: Value = serde_json::from_slice(&json).map_err(|error| failed(&error))?;
+        for file in json["files"].as_object().into_iter().flatten().map(|(_, file)| file) {
             self.version_seen(&file["checkpoint"]["version"]);
             for record in file["messages"].as_array().into_iter().flatten() {
                 self.version_seen(&record["msg"]["version"]);
             }
         }
-        self.configuration_seen(&shown["restart"]["configuration"]);
+        self.configuration_seen(&json["restart"]["configuration"]);
         Ok(())
     }
 
@@ -175,9 +175,9 @@ impl Found {
         self.version = self.version.max(version.filter(|number| (1..=6).contains(number)));
     }
 
-    fn configuration_seen(&mut self, shown: &Value) {
-        let members = shown["memberSet"]["members"].as_array();
-        let (Some(number), Some(members)) = (shown["number"].as_u64(), members) else { return };
+    fn configuration_seen(&mut self, json: &Value) {
+        let members = json["memberSet"]["members"].as_array();
+        let (Some(number), Some(members)) = (json["number"].as_u64(), members) else { return };
         let Some(members) = members.iter().map(member_of).collect::<Option<Vec<Member>>>() else { return };
         for member in &members {
             self.known.entry(member.id.clone()).or_insert_with(|| member.clone());
@@ -190,9 +190,9 @@ impl Found {
 }
 
 /// Parses a member from the JSON output of the inspection.
-fn member_of(shown: &Value) -> Option<Member> {
-    let port = |field: &str| shown[field].as_u64().and_then(|port| u16::try_from(port).ok());
-    let mut text = format!("{}@{}:{}", shown["id"].as_str()?, shown["ip"].as_str()?, port("rslPort")?);
+fn member_of(json: &Value) -> Option<Member> {
+    let port = |field: &str| json[field].as_u64().and_then(|port| u16::try_from(port).ok());
+    let mut text = format!("{}@{}:{}", json["id"].as_str()?, json["ip"].as_str()?, port("rslPort")?);
     if let Some(learn) = port("learnPort").filter(|learn| *learn != 0) {
         text.push_str(&format!(":{learn}"));
     }

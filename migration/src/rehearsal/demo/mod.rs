@@ -114,28 +114,28 @@ impl Args {
         let flag = Arc::clone(&interrupted);
         crate::common::signals::on_stop(move || flag.store(true, Ordering::Relaxed))?;
 
-        let place = WorkDir::create("rsl-demo-", self.dir.as_ref())?;
+        let work_dir = WorkDir::create("rsl-demo-", self.dir.as_ref())?;
         if self.tls {
-            let certificates = place.path.join("certificates");
+            let certificates = work_dir.path.join("certificates");
             let thumbprint = make_certificate(&certificates)?;
             template = template.with_tls(&thumbprint, &certificates);
         }
         if self.is_tour() {
-            return self.tour(&template, place, &interrupted);
+            return self.tour(&template, work_dir, &interrupted);
         }
         let outcome = match self.scenario {
             Some(scenario) => {
                 let size = self.size as usize;
-                let watched = !self.json && std::io::stderr().is_terminal();
-                scenario.play(&template, self.protocol, size, &place.path, &interrupted, watched)
+                let shows_live_view = !self.json && std::io::stderr().is_terminal();
+                scenario.play(&template, self.protocol, size, &work_dir.path, &interrupted, shows_live_view)
             }
             None => {
                 let extra: &[&str] = if self.pipelining { &["--pipelining"] } else { &[] };
-                self.kills_and_checkpoint(&template, extra, &place.path, &interrupted)
+                self.kills_and_checkpoint(&template, extra, &work_dir.path, &interrupted)
             }
         };
         let ok = outcome.as_ref().is_ok_and(report::Outcome::ok);
-        let kept = place.close(ok);
+        let kept = work_dir.close(ok);
         let mut outcome = outcome.map_err(|error| match &kept {
             Some(dir) => format!("{error} (files kept in {})", dir.display()),
             None => error,
@@ -156,23 +156,23 @@ impl Args {
     /// Whether to run the tour, which is one demo for each of `KINDS`. An option that selects a kind of set,
     /// a directory or JSON asks for a single run instead.
     fn is_tour(&self) -> bool {
-        let names_set =
+        let selects_set =
             self.protocol.is_some() || self.from.is_some() || self.scenario.is_some() || self.pipelining;
-        !names_set && self.host.is_empty() && self.dir.is_none() && !self.json
+        !selects_set && self.host.is_empty() && self.dir.is_none() && !self.json
     }
 
     /// Runs the demo for each kind of service, and tells in plain words what has happened.
-    fn tour(&self, template: &Template, place: WorkDir, interrupted: &AtomicBool) -> Result<bool, String> {
+    fn tour(&self, template: &Template, work_dir: WorkDir, interrupted: &AtomicBool) -> Result<bool, String> {
         for (name, extra, about) in KINDS {
             output::print_line(about);
-            let outcome = self.kills_and_checkpoint(template, extra, &place.path.join(name), interrupted);
+            let outcome = self.kills_and_checkpoint(template, extra, &work_dir.path.join(name), interrupted);
             if let Ok(outcome) = &outcome {
                 for line in outcome.story() {
                     output::print_line(line);
                 }
             }
             if !outcome.as_ref().is_ok_and(report::Outcome::ok) {
-                let kept = place.close(false).unwrap_or_default();
+                let kept = work_dir.close(false).unwrap_or_default();
                 let outcome =
                     outcome.map_err(|error| format!("{error} (files kept in {})", kept.display()))?;
                 output::print(outcome.text(Some(&kept)));

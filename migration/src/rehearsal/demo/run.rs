@@ -29,16 +29,16 @@ pub(crate) struct Plan {
     pub(crate) extra: Vec<String>,
 }
 
-const READY: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for an election, which waits for several timers.
-const ELECTION: Duration = Duration::from_secs(90);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The timeout for executing a batch once there is a primary.
-const BATCH_TIME: Duration = Duration::from_secs(60);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for catching up and for checkpoints.
-const SETTLE: Duration = Duration::from_secs(90);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The longest wait for a late member before the first kill.
-const JOINING: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the plan in `dir`.
 pub(crate) fn run(
@@ -55,11 +55,11 @@ pub(crate) fn run(
     fs::create_dir_all(&logs).map_err(|error| format!("{}: {error}", logs.display()))?;
     let mut all = Vec::with_capacity(hosts.len());
     for (member, lease) in hosts.iter().zip(&control) {
-        let own = member_dir(dir, &member.id);
-        fs::create_dir_all(&own).map_err(|error| format!("{}: {error}", own.display()))?;
+        let directory = member_dir(dir, &member.id);
+        fs::create_dir_all(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
         all.push(HostSettings {
             member: member.clone(),
-            dir: own,
+            dir: directory,
             version: start.version,
             members: start.members.clone(),
             control_port: lease.first(),
@@ -67,18 +67,18 @@ pub(crate) fn run(
             extra: plan.extra.clone(),
         });
     }
-    let chance = std::hash::RandomState::new().build_hasher().finish();
+    let run_id = std::hash::RandomState::new().build_hasher().finish();
     let mut demo = Demo {
-        cluster: Cluster::start(template, all, READY).map_err(text)?,
+        cluster: Cluster::start(template, all, READY_TIMEOUT).map_err(text)?,
         members: start.members.len(),
-        load: Load::new(chance, plan.size),
+        load: Load::new(run_id, plan.size),
         plan,
         interrupted,
         progress: progress_bar(plan),
         failovers: Vec::new(),
         checkpoint: None,
     };
-    let outcome = demo.course(&start);
+    let outcome = demo.run(&start);
     demo.progress.finish_and_clear();
     outcome
 }
@@ -108,12 +108,12 @@ struct Demo<'a> {
 
 /// A primary that was killed and has not been replaced yet.
 struct Killed {
-    place: usize,
+    index: usize,
     at: Instant,
 }
 
 impl Demo<'_> {
-    fn course(&mut self, start: &Start) -> Result<Outcome, String> {
+    fn run(&mut self, start: &Start) -> Result<Outcome, String> {
         self.progress.set_message("waiting for a primary");
         self.primary()?;
         let restored = self.restored(start)?;
@@ -122,10 +122,10 @@ impl Demo<'_> {
         let seconds = began.elapsed().as_secs_f64();
         self.progress.set_message("waiting for all replicas");
         let mut replicas = self.settle()?;
-        for (place, replica) in replicas.iter_mut().enumerate() {
+        for (index, replica) in replicas.iter_mut().enumerate() {
             // `stats` resets the counters. This is the only query, so it covers the life of the
             // process.
-            let stats = self.cluster.control(place).and_then(|control| control.ask("stats", BATCH_TIME));
+            let stats = self.cluster.control(index).and_then(|control| control.ask("stats", BATCH_TIMEOUT));
             replica.syncs = stats.ok().and_then(|stats| stats["syncs"].as_u64());
         }
 
@@ -161,10 +161,10 @@ impl Demo<'_> {
     /// Waits for a recovered primary.
     fn primary(&mut self) -> Result<usize, String> {
         let interrupted = self.interrupted;
-        let found = self.cluster.wait_primary(ELECTION, || interrupted.load(Ordering::Relaxed));
+        let found = self.cluster.wait_primary(ELECTION_TIMEOUT, || interrupted.load(Ordering::Relaxed));
         self.check_interrupted()?;
         let found = found.map_err(|error| error.to_string())?;
-        found.ok_or_else(|| format!("no replica became primary within {} s", ELECTION.as_secs()))
+        found.ok_or_else(|| format!("no replica became primary within {} s", ELECTION_TIMEOUT.as_secs()))
     }
 
     /// Replicates until enough requests are acknowledged, with the kills and the checkpoint spread over them.
@@ -176,28 +176,33 @@ impl Demo<'_> {
             let acknowledged = self.load.acknowledged();
             // If the others cannot form a majority, restart the killed replica without waiting for
             // a failover.
+            let majority = self.members / 2 + 1;
+            let survivors = self.members - 1;
             if let Some(dead) = &killed
-                && self.members / 2 + 1 > self.members - 1
+                && survivors < majority
             {
-                let place = dead.place;
-                self.restart(place)?;
+                self.restart_if_down(dead.index)?;
             }
+
             let primary = self.primary()?;
-            if self.checkpoint.is_none() && killed.is_none() && acknowledged >= self.plan.requests / 4 {
+            let is_checkpoint_due = self.checkpoint.is_none() && acknowledged >= self.plan.requests / 4;
+            if is_checkpoint_due && killed.is_none() {
                 self.force_checkpoint(primary)?;
                 continue;
             }
-            let left = self.plan.requests - acknowledged;
-            let command = self.load.next_command(left);
+
+            let unacknowledged = self.plan.requests - acknowledged;
+            let command = self.load.next_command(unacknowledged);
             // The number of acknowledged requests at which the next kill is due.
-            let due = self.plan.requests * u64::from(kills + 1) / u64::from(self.plan.kills + 1);
-            if killed.is_none() && kills < self.plan.kills && acknowledged + BATCH >= due {
+            let next_kill_at = self.plan.requests * u64::from(kills + 1) / u64::from(self.plan.kills + 1);
+            let is_kill_due = kills < self.plan.kills && acknowledged + BATCH >= next_kill_at;
+            if is_kill_due && killed.is_none() {
                 if kills == 0 {
                     self.wait_until_all_vote();
                 }
                 self.progress.set_message(format!("kill {} of {}", kills + 1, self.plan.kills));
-                let at = self.kill_under_load(primary, &command, kills)?;
-                killed = Some(Killed { place: primary, at });
+                let killed_at = self.kill_under_load(primary, &command, kills)?;
+                killed = Some(Killed { index: primary, at: killed_at });
                 kills += 1;
             } else {
                 self.progress.set_message(format!("replica {} is primary", self.cluster.host(primary).id()));
@@ -207,9 +212,7 @@ impl Demo<'_> {
                     && let Some(dead) = killed.take()
                 {
                     self.failovers.push(dead.at.elapsed());
-                    if self.cluster.host(dead.place).pid().is_none() {
-                        self.restart(dead.place)?;
-                    }
+                    self.restart_if_down(dead.index)?;
                 }
             }
             self.progress.set_position(self.load.acknowledged().min(self.plan.requests));
@@ -221,23 +224,23 @@ impl Demo<'_> {
     /// the primary dies before that, one voter of three is left, and the set rightly stops.
     fn wait_until_all_vote(&mut self) {
         let begun = Instant::now();
-        for place in 0..self.members {
-            let directory = self.cluster.host(place).settings().dir.clone();
+        for index in 0..self.members {
+            let directory = self.cluster.host(index).settings().dir.clone();
             // A member that may not vote stores `relearn` before its first log entry. So a log entry without
             // that mark shows that it votes.
             let mut votes = || {
-                self.cluster.status(place).is_ok_and(|status| status["maxAcceptedDecree"].as_u64() > Some(0))
+                self.cluster.status(index).is_ok_and(|status| status["maxAcceptedDecree"].as_u64() > Some(0))
                     && read_promise(&OsDisk, &directory).is_ok_and(|promise| promise.relearn.is_none())
             };
-            while !votes() && begun.elapsed() < JOINING {
+            while !votes() && begun.elapsed() < JOIN_TIMEOUT {
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
     }
 
-    fn restart(&mut self, place: usize) -> Result<(), String> {
-        if self.cluster.host(place).pid().is_none() {
-            self.cluster.restart(place, READY).map_err(|error| error.to_string())?;
+    fn restart_if_down(&mut self, index: usize) -> Result<(), String> {
+        if self.cluster.host(index).pid().is_none() {
+            self.cluster.restart(index, READY_TIMEOUT).map_err(|error| error.to_string())?;
         }
         Ok(())
     }
@@ -245,9 +248,9 @@ impl Demo<'_> {
     /// Submits a batch and waits for the answer. Losing the primary meanwhile is not an error, but
     /// leaves the batch's outcome unknown.
     fn submit(&mut self, primary: usize, command: &str) -> Result<(), String> {
-        let answer = self.cluster.control(primary).and_then(|control| control.ask(command, BATCH_TIME));
+        let answer = self.cluster.control(primary).and_then(|control| control.ask(command, BATCH_TIMEOUT));
         match answer {
-            Ok(answer) => self.note(&answer),
+            Ok(answer) => self.record_answer(&answer),
             Err(error @ HostError::Answer { .. }) => Err(error.to_string()),
             Err(_) => {
                 self.cluster.disconnect(primary);
@@ -256,7 +259,7 @@ impl Demo<'_> {
         }
     }
 
-    fn note(&mut self, answer: &Value) -> Result<(), String> {
+    fn record_answer(&mut self, answer: &Value) -> Result<(), String> {
         let executed = answer["executed"].as_u64().ok_or_else(|| format!("no `executed` in {answer}"))?;
         self.load.acknowledge(executed)
     }
@@ -265,21 +268,22 @@ impl Demo<'_> {
     /// time of the kill.
     fn kill_under_load(&mut self, primary: usize, command: &str, kill: u32) -> Result<Instant, String> {
         let control = self.cluster.control(primary).map_err(|error| error.to_string())?;
-        control.send(command, BATCH_TIME).map_err(|error| error.to_string())?;
+        control.send(command, BATCH_TIMEOUT).map_err(|error| error.to_string())?;
         std::thread::sleep(Duration::from_micros(u64::from(kill % 16) * 300));
         // An answer sent before the kill counts as an acknowledgement. None can be sent afterwards.
         let early = control.receive(Duration::from_millis(1)).ok();
         self.cluster.kill(primary);
         let at = Instant::now();
         if let Some(answer) = early {
-            self.note(&answer)?;
+            self.record_answer(&answer)?;
         }
         Ok(at)
     }
 
     /// Asks for a checkpoint on every replica; remembers its decree.
     fn force_checkpoint(&mut self, primary: usize) -> Result<(), String> {
-        let answer = self.cluster.control(primary).and_then(|control| control.ask("checkpoint", BATCH_TIME));
+        let answer =
+            self.cluster.control(primary).and_then(|control| control.ask("checkpoint", BATCH_TIMEOUT));
         let answer = answer.map_err(|error| error.to_string())?;
         if answer["executed"].as_u64() == Some(1) {
             self.checkpoint = answer["seq"].as_u64();
@@ -290,38 +294,41 @@ impl Demo<'_> {
     /// Waits until all replicas are running, the members have executed the same requests and have
     /// the checkpoint, and former members are inactive. Returns the state of the members.
     fn settle(&mut self) -> Result<Vec<Replica>, String> {
-        let deadline = Instant::now() + SETTLE;
+        let deadline = Instant::now() + SETTLE_TIMEOUT;
         loop {
             self.check_interrupted()?;
             self.cluster.watch().map_err(|error| error.to_string())?;
-            for place in 0..self.cluster.len() {
-                self.restart(place)?;
+            for index in 0..self.cluster.len() {
+                self.restart_if_down(index)?;
             }
             let replicas: Result<Vec<Replica>, String> =
-                (0..self.members).map(|place| self.replica(place)).collect();
+                (0..self.members).map(|index| self.replica(index)).collect();
             let mut former = self.members..self.cluster.len();
             if let Ok(replicas) = &replicas {
                 let count = replicas.iter().map(|replica| replica.count).max().unwrap_or_default();
                 let wanted = self.checkpoint.unwrap_or_default();
                 let settled = |replica: &Replica| replica.count == count && replica.checkpointed >= wanted;
-                if replicas.iter().all(settled)
-                    && replicas.iter().any(|replica| replica.primary)
-                    && former.all(|place| self.replica(place).is_ok_and(|left| left.has_left))
-                {
+                let have_settled = replicas.iter().all(settled);
+                let has_primary = replicas.iter().any(|replica| replica.primary);
+                let has_left = |index| self.replica(index).is_ok_and(|replica| replica.has_left);
+                if have_settled && has_primary && former.all(has_left) {
                     return Ok(replicas.clone());
                 }
             }
             if Instant::now() >= deadline {
                 let state = replicas.map_or_else(|error| error, |all| format!("{all:?}"));
-                return Err(format!("the replicas did not agree within {} s: {state}", SETTLE.as_secs()));
+                return Err(format!(
+                    "the replicas did not agree within {} s: {state}",
+                    SETTLE_TIMEOUT.as_secs()
+                ));
             }
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
-    fn replica(&mut self, place: usize) -> Result<Replica, String> {
-        let status = self.cluster.status(place).map_err(|error| error.to_string())?;
-        Replica::read(&status, &self.cluster.host(place).settings().dir)
+    fn replica(&mut self, index: usize) -> Result<Replica, String> {
+        let status = self.cluster.status(index).map_err(|error| error.to_string())?;
+        Replica::read(&status, &self.cluster.host(index).settings().dir)
     }
 
     /// Checks that every replica of a legacy set has restored the state that the legacy exec logs
@@ -335,11 +342,11 @@ impl Demo<'_> {
             }
         }
         let Some(last) = before.last().cloned() else { return Ok(problems) };
-        for place in 0..self.members {
-            let deadline = Instant::now() + SETTLE;
+        for index in 0..self.members {
+            let deadline = Instant::now() + SETTLE_TIMEOUT;
             loop {
                 // A replica exits after copying a checkpoint. It is restarted below.
-                let replica = self.replica(place);
+                let replica = self.replica(index);
                 if let Ok(replica) = &replica
                     && replica.last_seq >= last.seq
                 {
@@ -375,8 +382,8 @@ impl Demo<'_> {
         for (id, rows) in &start.executed_before {
             problems.extend(history.add(&format!("legacy {id}"), rows).err());
         }
-        for (place, host) in self.cluster.hosts().iter().enumerate() {
-            match read_exec_log(host, members.get(place).map(|replica| replica.hash)) {
+        for (index, host) in self.cluster.hosts().iter().enumerate() {
+            match read_exec_log(host, members.get(index).map(|replica| replica.hash)) {
                 Ok(rows) => problems.extend(history.add(host.id(), &rows).err()),
                 Err(why) => problems.push(why),
             }
@@ -386,14 +393,14 @@ impl Demo<'_> {
 }
 
 /// How long to wait for the last lines of an exec log.
-const LOG_TIME: Duration = Duration::from_secs(5);
+const EXEC_LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads a host's exec log, waiting until it ends with the state `hash`. A host answers before it
 /// logs a decree, so the last lines may be late. The wait is bounded, because requests covered by a
 /// copied checkpoint are never logged.
 fn read_exec_log(host: &Host, hash: Option<u64>) -> Result<Vec<Row>, String> {
     let path = host.settings().exec_log();
-    let deadline = Instant::now() + LOG_TIME;
+    let deadline = Instant::now() + EXEC_LOG_TIMEOUT;
     loop {
         let text = text_input::read_file(&path);
         let rows = text.and_then(|text| exec_log::parse(&text));

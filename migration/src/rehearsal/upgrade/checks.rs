@@ -139,8 +139,8 @@ pub(super) enum Verdict {
 
 impl Verdict {
     /// Derives the verdict from the number of items checked and whether any was wrong.
-    pub(super) const fn of(looked_at: u64, wrong: bool) -> Verdict {
-        match (looked_at, wrong) {
+    pub(super) const fn of(checked_count: u64, wrong: bool) -> Verdict {
+        match (checked_count, wrong) {
             (_, true) => Verdict::Failed,
             (0, false) => Verdict::Nothing,
             (_, false) => Verdict::Ok,

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use super::directory::State;
 use super::faults;
-use super::fleet::{Fleet, STEP_TIMEOUT, Seat};
+use super::fleet::{Fleet, ReplicaSpec, STEP_TIMEOUT};
 use super::operations::{
     await_version, begin_copy, bootstrap, change_set, checkpoint, copy_checkpoint, grow, promote, relinquish,
 };
@@ -12,7 +13,7 @@ use super::recovery::recover;
 
 /// The record of an executed step. A step that changes replicas one by one has a record for each.
 #[derive(Clone, Debug)]
-pub(super) struct Played {
+pub(super) struct StepRecord {
     pub(super) name: String,
     pub(super) began: Instant,
     pub(super) ended: Instant,
@@ -22,55 +23,75 @@ pub(super) struct Played {
     pub(super) failed: Option<String>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StepKind {
+    /// A replica is swapped or restarted.
+    Swap,
+    Other,
+}
+
 /// What changes when a replica is restarted.
 #[derive(Clone, Copy)]
 enum Change {
     To(Side),
-    Again,
+    Restart,
     Version(u16),
 }
 
 impl Change {
     /// The replica's target state after this change, or `None` if it is in that state already.
-    fn of(self, seat: Seat) -> Option<Seat> {
+    fn applied_to(self, spec: ReplicaSpec) -> Option<ReplicaSpec> {
         match self {
-            Change::To(side) => (seat.side != side).then_some(Seat { side, ..seat }),
-            Change::Version(version) => (seat.version != version).then_some(Seat { version, ..seat }),
-            Change::Again => Some(seat),
+            Change::To(side) => (spec.side != side).then_some(ReplicaSpec { side, ..spec }),
+            Change::Version(version) => (spec.version != version).then_some(ReplicaSpec { version, ..spec }),
+            Change::Restart => Some(spec),
         }
     }
 }
 
 /// Runs steps and records them.
-pub(super) struct Course<'a, 'b> {
+pub(super) struct StepRunner<'a, 'b> {
     fleet: &'a mut Fleet<'b>,
-    pub(super) played: Vec<Played>,
+    pub(super) played: Vec<StepRecord>,
 }
 
-impl<'a, 'b> Course<'a, 'b> {
+impl<'a, 'b> StepRunner<'a, 'b> {
     pub(super) fn new(fleet: &'a mut Fleet<'b>) -> Self {
         Self { fleet, played: Vec::new() }
     }
 
     /// Runs all steps, stopping at the first that fails.
-    pub(super) fn play(&mut self, mut steps: impl Iterator<Item = Step>) -> Result<(), String> {
+    pub(super) fn play(&mut self, steps: impl Iterator<Item = Step>) -> Result<(), String> {
         if !self.fleet.members.is_empty() {
-            self.record("start", false, |fleet| fleet.serve(fleet.served))?;
+            self.record("start", |fleet| fleet.serve(fleet.requests_per_step))?;
         }
-        steps.try_for_each(|step| self.step(&step))
+        for step in steps {
+            self.step(&step)?;
+        }
+        Ok(())
     }
 
+    /// Runs a step that swaps no replica, and records it.
     fn record(
         &mut self,
         name: &str,
-        swap: bool,
         play: impl FnOnce(&mut Fleet<'b>) -> Result<(), String>,
     ) -> Result<(), String> {
-        self.fleet.board.announce(name);
+        self.record_as(StepKind::Other, name, play)
+    }
+
+    fn record_as(
+        &mut self,
+        kind: StepKind,
+        name: &str,
+        play: impl FnOnce(&mut Fleet<'b>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let swap = kind == StepKind::Swap;
+        self.fleet.progress.announce(name);
         let began = Instant::now();
         let failed = play(self.fleet).err();
         let result = failed.clone().map_or(Ok(()), |why| Err(format!("{name}: {why}")));
-        self.played.push(Played { name: name.to_owned(), began, ended: Instant::now(), swap, failed });
+        self.played.push(StepRecord { name: name.to_owned(), began, ended: Instant::now(), swap, failed });
         result
     }
 
@@ -78,39 +99,42 @@ impl<'a, 'b> Course<'a, 'b> {
         match step {
             Step::Upgrade { replica, kill } => self.change_each(*replica, Change::To(Side::New), *kill),
             Step::RollBack { replica, kill } => self.change_each(*replica, Change::To(Side::Old), *kill),
-            Step::Restart { replica, kill } => self.change_each(*replica, Change::Again, *kill),
+            Step::Restart { replica, kill } => self.change_each(*replica, Change::Restart, *kill),
             Step::Version { replica, to, kill } => self.change_each(*replica, Change::Version(*to), *kill),
-            Step::AwaitVersion { version } => {
-                self.record(&format!("everybody speaks version {version}"), false, |fleet| {
+            Step::AwaitVersion { version } => self
+                .record(&format!("everybody speaks version {version}"), |fleet| {
                     await_version(fleet, *version)
-                })
-            }
-            Step::Kill { replica } => self.one("kill", *replica, |fleet, place| {
-                fleet.stop(place, true);
-                fleet.seats[place].away = true;
+                }),
+            Step::Kill { replica } => self.step_on_replica("kill", *replica, |fleet, index| {
+                fleet.cluster.kill(index);
+                fleet.specs[index].is_down = true;
                 Ok(())
             }),
-            Step::Start { replica } => self.one("start", *replica, |fleet, place| {
-                if fleet.has_run(place) {
-                    let side = fleet.seats[place].side;
-                    fleet.verify(place, side, true)?;
-                    fleet.launch(place)?;
+            Step::Start { replica } => self.step_on_replica("start", *replica, |fleet, index| {
+                if fleet.has_run(index) {
+                    let side = fleet.specs[index].side;
+                    fleet.verify(index, side, State::Killed)?;
+                    fleet.launch(index)?;
                 } else {
-                    fleet.admit(&[place])?;
+                    fleet.admit(&[index])?;
                 }
-                fleet.caught_up(place)
+                fleet.wait_caught_up(index)
             }),
-            Step::Freeze { replica, seconds } => self.one("freeze", *replica, |fleet, place| {
-                faults::freeze(fleet, place, Duration::from_secs(*seconds))
+            Step::Freeze { replica, seconds } => self.step_on_replica("freeze", *replica, |fleet, index| {
+                faults::freeze(fleet, index, Duration::from_secs(*seconds))
             }),
-            Step::Pause { replica, seconds } => self.one("pause", *replica, |fleet, place| {
-                faults::pause(fleet, place, Duration::from_secs(*seconds))
+            Step::Pause { replica, seconds } => self.step_on_replica("pause", *replica, |fleet, index| {
+                faults::pause(fleet, index, Duration::from_secs(*seconds))
             }),
-            Step::LoseDisk { replica } => self.one("lose the disk of", *replica, faults::lose_disk),
-            Step::CorruptDisk { replica } => self.one("damage the log of", *replica, faults::corrupt_disk),
+            Step::LoseDisk { replica } => {
+                self.step_on_replica("lose the disk of", *replica, faults::lose_disk)
+            }
+            Step::CorruptDisk { replica } => {
+                self.step_on_replica("damage the log of", *replica, faults::corrupt_disk)
+            }
             Step::Partition { groups } => {
                 let shown: Vec<String> = groups.iter().map(|group| numbers(group)).collect();
-                self.record(&format!("partition {}", shown.join(" | ")), false, |fleet| {
+                self.record(&format!("partition {}", shown.join(" | ")), |fleet| {
                     faults::partition(fleet, groups)
                 })
             }
@@ -120,112 +144,114 @@ impl<'a, 'b> Course<'a, 'b> {
                     Way::In => "make deaf",
                     Way::Out => "make mute",
                 };
-                self.one(verb, *replica, |fleet, place| faults::isolate(fleet, place, *way))
+                self.step_on_replica(verb, *replica, |fleet, index| faults::isolate(fleet, index, *way))
             }
             Step::Delay { replica, milliseconds } => {
                 let by = Duration::from_millis(*milliseconds);
-                self.one(&format!("{milliseconds} ms of delay around"), *replica, |fleet, place| {
-                    faults::delay(fleet, place, by)
-                })
+                self.step_on_replica(
+                    &format!("{milliseconds} ms of delay around"),
+                    *replica,
+                    |fleet, index| faults::delay(fleet, index, by),
+                )
             }
-            Step::Duplicate { replica, every } => {
-                self.one(&format!("double every {every}. packet around"), *replica, |fleet, place| {
-                    faults::duplicate(fleet, place, *every)
-                })
-            }
-            Step::Heal => self.record("heal all links", false, |fleet| faults::heal(fleet)),
+            Step::Duplicate { replica, every } => self.step_on_replica(
+                &format!("double every {every}. packet around"),
+                *replica,
+                |fleet, index| faults::duplicate(fleet, index, *every),
+            ),
+            Step::Heal => self.record("heal all links", |fleet| faults::heal(fleet)),
             Step::Await { until, replica, within } => self.wait_for(*until, *replica, *within),
-            Step::Load { on } => self.record(if *on { "load on" } else { "load off" }, false, |fleet| {
-                fleet.traffic.rest(!on);
+            Step::Load { on } => self.record(if *on { "load on" } else { "load off" }, |fleet| {
+                fleet.traffic.set_paused(!on);
                 Ok(())
             }),
             Step::Serve { requests } => {
-                self.record(&format!("serve {requests} requests"), false, |fleet| fleet.serve(*requests))
+                self.record(&format!("serve {requests} requests"), |fleet| fleet.serve(*requests))
             }
-            Step::Checkpoint => self.record("checkpoint on every replica", false, checkpoint),
+            Step::Checkpoint => self.record("checkpoint on every replica", checkpoint),
             Step::Grow { mebibytes } => {
-                self.record(&format!("a state of {mebibytes} MiB"), false, |fleet| grow(fleet, *mebibytes))
+                self.record(&format!("a state of {mebibytes} MiB"), |fleet| grow(fleet, *mebibytes))
             }
             Step::CopyCheckpoint { replica, wait: true } => {
-                self.one("copy a checkpoint to", *replica, copy_checkpoint)
+                self.step_on_replica("copy a checkpoint to", *replica, copy_checkpoint)
             }
             Step::CopyCheckpoint { replica, wait: false } => {
-                self.one("begin to copy a checkpoint to", *replica, begin_copy)
+                self.step_on_replica("begin to copy a checkpoint to", *replica, begin_copy)
             }
             Step::Members { set, within, wait } => {
                 let verb = if *wait { "change" } else { "begin to change" };
                 let within = Duration::from_secs(*within);
-                self.record(&format!("{verb} the set to {}", numbers(set)), false, |fleet| {
+                self.record(&format!("{verb} the set to {}", numbers(set)), |fleet| {
                     change_set(fleet, set, within, *wait)
                 })
             }
             Step::Recover { replica, set } => {
                 let what = format!("recover replica {replica} as the set {}", numbers(set));
-                self.record(&what, false, |fleet| recover(fleet, replica - 1, set))
+                self.record(&what, |fleet| recover(fleet, replica - 1, set))
             }
-            Step::Bootstrap { set } => self.record("bootstrap", false, |fleet| bootstrap(fleet, set)),
-            Step::Relinquish => self.record("the primary relinquishes", true, relinquish),
-            Step::Promote { replica } => self.one("promote", *replica, promote),
-            Step::Sleep { seconds } => self.record(&format!("wait {seconds} s"), false, |fleet| {
+            Step::Bootstrap { set } => self.record("bootstrap", |fleet| bootstrap(fleet, set)),
+            Step::Relinquish => self.record_as(StepKind::Swap, "the primary relinquishes", relinquish),
+            Step::Promote { replica } => self.step_on_replica("promote", *replica, promote),
+            Step::Sleep { seconds } => self.record(&format!("wait {seconds} s"), |fleet| {
                 let until = Instant::now() + Duration::from_secs(*seconds);
                 let limit = Duration::from_secs(*seconds) + STEP_TIMEOUT;
-                fleet.until("time to pass", limit, |_| Ok(Instant::now() >= until))
+                fleet.wait_until("time to pass", limit, |_| Ok(Instant::now() >= until))
             }),
         }
     }
 
     /// Resolves `target` to a single replica and runs a step on it.
-    fn one(
+    fn step_on_replica(
         &mut self,
         verb: &str,
         target: Target,
         play: impl FnOnce(&mut Fleet<'b>, usize) -> Result<(), String>,
     ) -> Result<(), String> {
-        let place = match target {
+        let index = match target {
             Target::Number(number) => number - 1,
             Target::Role(Role::Primary) => self.fleet.primary()?,
             Target::Role(_) => {
                 let primary = self.fleet.primary()?;
-                let mut members = self.fleet.members.clone();
-                members.sort_unstable();
-                let running =
-                    members.into_iter().find(|place| *place != primary && !self.fleet.seats[*place].away);
-                running.ok_or_else(|| format!("{verb}: no secondary runs"))?
+                let secondaries = self.fleet.running_members().into_iter().filter(|index| *index != primary);
+                secondaries.min().ok_or_else(|| format!("{verb}: no secondary runs"))?
             }
         };
-        let name = format!("{verb} replica {}", self.fleet.name(place));
-        self.record(&name, false, |fleet| play(fleet, place))
+        let name = format!("{verb} replica {}", self.fleet.name(index));
+        self.record(&name, |fleet| play(fleet, index))
     }
 
     fn wait_for(&mut self, until: Condition, replica: Option<usize>, within: u64) -> Result<(), String> {
-        let place = replica.map(|number| number - 1);
-        let name = match (until, place) {
+        let index = replica.map(|number| number - 1);
+        let name = match (until, index) {
             (Condition::Primary, None) => "a primary serves".to_owned(),
-            (Condition::Primary, Some(place)) => {
-                format!("replica {} serves as primary", self.fleet.name(place))
+            (Condition::Primary, Some(index)) => {
+                format!("replica {} serves as primary", self.fleet.name(index))
             }
-            (Condition::AnotherPrimary, place) => {
-                let name = place.map(|place| self.fleet.name(place));
+            (Condition::AnotherPrimary, index) => {
+                let name = index.map(|index| self.fleet.name(index));
                 format!("another than replica {} serves as primary", name.unwrap_or_default())
             }
             (Condition::UpToDate, None) => "every member is up to date".to_owned(),
-            (Condition::UpToDate, Some(place)) => format!("replica {} is up to date", self.fleet.name(place)),
+            (Condition::UpToDate, Some(index)) => format!("replica {} is up to date", self.fleet.name(index)),
         };
-        self.record(&format!("wait until {name}"), false, |fleet| {
+        self.record(&format!("wait until {name}"), |fleet| {
             let within = Duration::from_secs(within);
-            match (until, place) {
-                (Condition::UpToDate, Some(place)) => fleet.caught_up_within(place, within),
+            match (until, index) {
+                (Condition::UpToDate, Some(index)) => fleet.wait_caught_up_within(index, within),
                 (Condition::UpToDate, None) => {
-                    let members = fleet.members.clone();
-                    let running = members.into_iter().filter(|place| !fleet.seats[*place].away);
-                    let running: Vec<usize> = running.collect();
-                    running.into_iter().try_for_each(|place| fleet.caught_up_within(place, within))
+                    for index in fleet.running_members() {
+                        fleet.wait_caught_up_within(index, within)?;
+                    }
+                    Ok(())
                 }
-                (Condition::Primary | Condition::AnotherPrimary, place) => {
-                    fleet.until(&name, within, |fleet| {
-                        let wanted = until == Condition::Primary;
-                        let now = fleet.primary_now();
-                        Ok(now.is_some() && place.is_none_or(|place| (now == Some(place)) == wanted))
+                (Condition::Primary | Condition::AnotherPrimary, index) => {
+                    fleet.wait_until(&name, within, |fleet| {
+                        let Some(primary) = fleet.primary_now() else { return Ok(false) };
+                        Ok(match index {
+                            None => true,
+                            Some(index) if until == Condition::Primary => primary == index,
+                            Some(index) => primary != index,
+                        })
                     })
                 }
             }
@@ -241,20 +267,20 @@ impl<'a, 'b> Course<'a, 'b> {
                 self.change(&[primary], change, kill)
             }
             Target::Role(role) => {
-                let mut left: Vec<usize> = (0..self.fleet.seats.len()).collect();
-                left.retain(|place| !self.fleet.seats[*place].away);
+                let mut pending: Vec<usize> = (0..self.fleet.specs.len()).collect();
+                pending.retain(|index| !self.fleet.specs[*index].is_down);
                 if role == Role::All {
-                    return self.change(&left, change, kill);
+                    return self.change(&pending, change, kill);
                 }
-                left.retain(|place| change.of(self.fleet.seats[*place]).is_some());
+                pending.retain(|index| change.applied_to(self.fleet.specs[*index]).is_some());
                 if role != Role::Each {
-                    left.retain(|place| self.fleet.members.contains(place));
+                    pending.retain(|index| self.fleet.members.contains(index));
                 }
-                while !left.is_empty() {
+                while !pending.is_empty() {
                     // Look up the primary each time, because a change can trigger an election.
                     let primary = if role == Role::Each { None } else { Some(self.fleet.primary()?) };
-                    let Some(next) = left.iter().position(|place| Some(*place) != primary) else { break };
-                    self.change(&[left.remove(next)], change, kill)?;
+                    let Some(next) = pending.iter().position(|index| Some(*index) != primary) else { break };
+                    self.change(&[pending.remove(next)], change, kill)?;
                     if role == Role::Secondary {
                         break;
                     }
@@ -265,10 +291,10 @@ impl<'a, 'b> Course<'a, 'b> {
     }
 
     /// Changes several replicas at once, skipping those that need no change.
-    fn change(&mut self, places: &[usize], change: Change, kill: bool) -> Result<(), String> {
-        let seat = |place: &usize| Some((*place, change.of(self.fleet.seats[*place])?));
-        let changes: Vec<(usize, Seat)> = places.iter().filter_map(seat).collect();
-        let names: Vec<String> = changes.iter().map(|(place, _)| self.fleet.name(*place)).collect();
+    fn change(&mut self, indexes: &[usize], change: Change, kill: bool) -> Result<(), String> {
+        let spec = |index: &usize| Some((*index, change.applied_to(self.fleet.specs[*index])?));
+        let changes: Vec<(usize, ReplicaSpec)> = indexes.iter().filter_map(spec).collect();
+        let names: Vec<String> = changes.iter().map(|(index, _)| self.fleet.name(*index)).collect();
         let who = match &names[..] {
             [] => return Ok(()),
             [one] => format!("replica {one}"),
@@ -278,9 +304,9 @@ impl<'a, 'b> Course<'a, 'b> {
             Change::To(Side::New) => format!("upgrade {who}"),
             Change::To(Side::Old) => format!("roll back {who}"),
             Change::Version(version) => format!("{who} to version {version}"),
-            Change::Again => format!("restart {who}"),
+            Change::Restart => format!("restart {who}"),
         };
-        self.record(&name, true, |fleet| fleet.swap(&changes, kill))
+        self.record_as(StepKind::Swap, &name, |fleet| fleet.swap(&changes, kill))
     }
 }
 

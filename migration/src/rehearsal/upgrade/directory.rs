@@ -57,7 +57,7 @@ pub(super) struct Directory {
     pub(super) problems: Vec<String>,
     /// Damage in a last record that the old host will skip but not remove. The record stays
     /// permanently if the replica copies a checkpoint before it writes to that log again [HARD-32].
-    pub(super) remains: Vec<String>,
+    pub(super) lasting_damage: Vec<String>,
 }
 
 /// Examines a replica's directory, and also returns the votes that it shows as decided. Unless the
@@ -76,14 +76,20 @@ pub(super) fn examine(
     let (_, damage) = survey(path, &mut votes).map_err(failed)?;
     let restart = Restart::of(&WorkingDir::open(path).map_err(failed)?, &Members::Assumed).map_err(failed)?;
     // Damage is no problem if it is in a last record that a restart drops, or an old host left it earlier.
-    let (tail, mut problems): (Vec<String>, Vec<String>) = damage
+    let (tail_damage, mut problems): (Vec<String>, Vec<String>) = damage
         .lines
         .into_iter()
-        .partition(|line| restart.ours.notes.iter().any(|note| excuses(note, state, line)));
-    let is_left_over =
-        |line: &String| earlier.iter().any(|look| look.replica == replica && look.remains.contains(line));
-    problems.retain(|line| state == State::Stopped && !is_left_over(line));
-    let remains = if to == Side::Old && state != State::Running { tail } else { Vec::new() };
+        .partition(|line| restart.ours.notes.iter().any(|note| is_droppable_tail(note, state, line)));
+    let is_left_over = |line: &String| {
+        earlier.iter().any(|found| found.replica == replica && found.lasting_damage.contains(line))
+    };
+    if state == State::Stopped {
+        problems.retain(|line| !is_left_over(line));
+    } else {
+        problems.clear();
+    }
+    let lasting_damage = if to == Side::Old && state != State::Running { tail_damage } else { Vec::new() };
+
     let (executed, promised, checkpoint) = match restart.start() {
         Ok(start) => {
             let checkpoint = start.checkpoint.map_or(0, |checkpoint| checkpoint.decree.0);
@@ -92,21 +98,23 @@ pub(super) fn examine(
         Err(_) => (0, 0, 0),
     };
     votes.keep_decided(checkpoint, executed);
+
     // Why each library would refuse to start, if it would.
-    let ours = restart.start().err();
-    let legacy = (restart.legacy.outcome != Outcome::Started)
+    let our_refusal = restart.start().err();
+    let legacy_refusal = (restart.legacy.outcome != Outcome::Started)
         .then(|| format!("{}: {}", restart.legacy.outcome.name(), restart.legacy.notes.join("; ")));
     // An identity file shows that the old host is a release of this library, because legacy writes none. That
     // holds only for the first examined directory, since the new host may have run in later ones.
-    let old_is_release = earlier
-        .first()
-        .map_or_else(|| from == Side::Old && path.join(IDENTITY_FILE).exists(), |first| first.old_is_release);
+    let old_is_release = match earlier.first() {
+        Some(first) => first.old_is_release,
+        None => from == Side::Old && path.join(IDENTITY_FILE).exists(),
+    };
     let refused = match to {
-        Side::New => ours,
-        Side::Old if old_is_release => ours,
+        Side::New => our_refusal,
+        Side::Old if old_is_release => our_refusal,
         Side::Old => {
-            problems.extend(ours.map(|why| format!("our library would not start: {why}")));
-            legacy
+            problems.extend(our_refusal.map(|why| format!("our library would not start: {why}")));
+            legacy_refusal
         }
     };
     let replica = replica.to_owned();
@@ -121,7 +129,7 @@ pub(super) fn examine(
             old_is_release,
             refused,
             problems,
-            remains,
+            lasting_damage,
         },
         votes,
     ))
@@ -129,7 +137,7 @@ pub(super) fn examine(
 
 /// Whether `line` reports a damaged last record that a process in this state may leave, and that a
 /// restart drops.
-fn excuses(note: &Note, state: State, line: &str) -> bool {
+fn is_droppable_tail(note: &Note, state: State, line: &str) -> bool {
     let (path, offset) = match note {
         // `exit` does not wait for a log write in progress, so the record may be cut anywhere.
         Note::TornTail { path, offset, .. } => (path, offset),
@@ -203,11 +211,11 @@ mod tests {
         log[ends[2] - 1000] ^= 1;
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("0.log"), &log).unwrap();
-        let look = |replica, to, state, earlier: &[Directory]| {
+        let examined = |replica, to, state, earlier: &[Directory]| {
             examine(dir.path(), replica, Side::Old, to, state, earlier).unwrap().0
         };
-        let [for_old, for_new] = [Side::Old, Side::New].map(|to| [look("1", to, State::Killed, &[])]);
-        let problems = |replica, earlier| look(replica, Side::New, State::Stopped, earlier).problems;
+        let [for_old, for_new] = [Side::Old, Side::New].map(|to| [examined("1", to, State::Killed, &[])]);
+        let problems = |replica, earlier| examined(replica, Side::New, State::Stopped, earlier).problems;
         assert_eq!(problems("1", &for_old), [""; 0]);
         assert_eq!(problems("1", &for_new).len(), 1, "our library has started on it");
         assert_eq!(problems("2", &for_old).len(), 1, "another replica");

@@ -15,7 +15,7 @@ use crate::tool::inspect::dir::WorkingDir;
 use crate::tool::inspect::log::{Found, LogWalker};
 
 /// How long the remaining replicas may take to elect a primary.
-const ELECTION: Duration = Duration::from_secs(60);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn network<'f>(fleet: &'f Fleet<'_>) -> Result<&'f Network, String> {
     fleet.network.as_ref().ok_or_else(|| "there are no proxies between the replicas".to_owned())
@@ -23,10 +23,10 @@ fn network<'f>(fleet: &'f Fleet<'_>) -> Result<&'f Network, String> {
 
 /// Applies `change` to the links between one replica and all others, in the directions given by
 /// `way`.
-fn each_link(fleet: &Fleet<'_>, place: usize, way: Way, change: impl Fn(&mut Link)) -> Result<(), String> {
+fn each_link(fleet: &Fleet<'_>, index: usize, way: Way, change: impl Fn(&mut Link)) -> Result<(), String> {
     let network = network(fleet)?;
-    let own = fleet.id(place);
-    for other in (0..fleet.seats.len()).filter(|other| *other != place) {
+    let own = fleet.id(index);
+    for other in (0..fleet.specs.len()).filter(|other| *other != index) {
         let other = fleet.id(other);
         if way != Way::In {
             network.set(own, other, &change);
@@ -39,9 +39,9 @@ fn each_link(fleet: &Fleet<'_>, place: usize, way: Way, change: impl Fn(&mut Lin
 }
 
 /// Cuts the links of one replica.
-pub(super) fn isolate(fleet: &Fleet<'_>, place: usize, way: Way) -> Result<(), String> {
-    each_link(fleet, place, way, |link| link.cut = true)?;
-    fleet.sampler.cut_off(place, true);
+pub(super) fn isolate(fleet: &Fleet<'_>, index: usize, way: Way) -> Result<(), String> {
+    each_link(fleet, index, way, |link| link.cut = true)?;
+    fleet.sampler.cut_off(index, true);
     Ok(())
 }
 
@@ -49,14 +49,14 @@ pub(super) fn isolate(fleet: &Fleet<'_>, place: usize, way: Way) -> Result<(), S
 pub(super) fn partition(fleet: &Fleet<'_>, groups: &[Vec<usize>]) -> Result<(), String> {
     let network = network(fleet)?;
     for (index, group) in groups.iter().enumerate() {
-        for other in
-            groups.iter().enumerate().filter(|(other, _)| *other != index).flat_map(|(_, other)| other)
-        {
-            for one in group {
-                network.set(fleet.id(one - 1), fleet.id(other - 1), |link| link.cut = true);
+        let outsiders = groups[..index].iter().chain(&groups[index + 1..]).flatten();
+        for outsider in outsiders {
+            for member in group {
+                network.set(fleet.id(member - 1), fleet.id(outsider - 1), |link| link.cut = true);
             }
         }
-        if group.len() * 2 <= fleet.members.len() {
+        let is_minority = group.len() * 2 <= fleet.members.len();
+        if is_minority {
             for number in group {
                 fleet.sampler.cut_off(number - 1, true);
             }
@@ -66,56 +66,59 @@ pub(super) fn partition(fleet: &Fleet<'_>, groups: &[Vec<usize>]) -> Result<(), 
 }
 
 /// Slows the links of a replica.
-pub(super) fn delay(fleet: &Fleet<'_>, place: usize, by: Duration) -> Result<(), String> {
-    each_link(fleet, place, Way::Both, |link| link.delay = by)
+pub(super) fn delay(fleet: &Fleet<'_>, index: usize, by: Duration) -> Result<(), String> {
+    each_link(fleet, index, Way::Both, |link| link.delay = by)
 }
 
 /// Duplicates packets on the links of a replica.
-pub(super) fn duplicate(fleet: &Fleet<'_>, place: usize, every: u64) -> Result<(), String> {
-    each_link(fleet, place, Way::Both, |link| link.duplicate_every = every)
+pub(super) fn duplicate(fleet: &Fleet<'_>, index: usize, every: u64) -> Result<(), String> {
+    each_link(fleet, index, Way::Both, |link| link.duplicate_every = every)
 }
 
 /// Removes all link faults.
 pub(super) fn heal(fleet: &Fleet<'_>) -> Result<(), String> {
     network(fleet)?.heal();
-    for place in 0..fleet.seats.len() {
-        fleet.sampler.cut_off(place, false);
+    for index in 0..fleet.specs.len() {
+        fleet.sampler.cut_off(index, false);
     }
     Ok(())
 }
 
 /// Pauses a replica through the API for `time`, resumes it, and waits until it has caught up.
-pub(super) fn pause(fleet: &mut Fleet<'_>, place: usize, time: Duration) -> Result<(), String> {
-    fleet.ask(place, "pause")?;
-    fleet.sampler.cut_off(place, true);
+pub(super) fn pause(fleet: &mut Fleet<'_>, index: usize, time: Duration) -> Result<(), String> {
+    fleet.ask(index, "pause")?;
+    fleet.sampler.cut_off(index, true);
     let end = Instant::now() + time;
-    let waited = fleet.until("the pause to end", time + STEP_TIMEOUT, |_| Ok(Instant::now() >= end));
-    fleet.ask(place, "resume")?;
-    fleet.sampler.cut_off(place, false);
+    let waited = fleet.wait_until("the pause to end", time + STEP_TIMEOUT, |_| Ok(Instant::now() >= end));
+    fleet.ask(index, "resume")?;
+    fleet.sampler.cut_off(index, false);
     waited?;
-    fleet.caught_up(place)?;
-    fleet.serve(fleet.served)
+    fleet.wait_caught_up(index)?;
+    fleet.serve(fleet.requests_per_step)
 }
 
 /// Freezes a process with SIGSTOP for `time`, or longer if the others still need to elect a
 /// primary. Then resumes it and waits until it has caught up.
-pub(super) fn freeze(fleet: &mut Fleet<'_>, place: usize, time: Duration) -> Result<(), String> {
-    let pid = fleet.cluster.host(place).pid().ok_or("the replica does not run")?;
+pub(super) fn freeze(fleet: &mut Fleet<'_>, index: usize, time: Duration) -> Result<(), String> {
+    let pid = fleet.cluster.host(index).pid().ok_or("the replica does not run")?;
     signal(pid, "-STOP")?;
-    fleet.seats[place].away = true;
+    fleet.specs[index].is_down = true;
     let end = Instant::now() + time;
-    let waited = fleet.until("the freeze to end", time + STEP_TIMEOUT, |fleet| {
+    let waited = fleet.wait_until("the freeze to end", time + STEP_TIMEOUT, |fleet| {
         let now = Instant::now();
+        if now < end {
+            return Ok(false);
+        }
         // Give up eventually: without a majority, no primary is elected.
-        Ok(now >= end && fleet.primary_now().is_some() || now >= end + ELECTION)
+        Ok(fleet.primary_now().is_some() || now >= end + ELECTION_TIMEOUT)
     });
     signal(pid, "-CONT")?;
-    fleet.seats[place].away = false;
+    fleet.specs[index].is_down = false;
     // The answer to a timed-out command may still arrive on the old connection.
-    fleet.cluster.disconnect(place);
+    fleet.cluster.disconnect(index);
     waited?;
-    fleet.caught_up(place)?;
-    fleet.serve(fleet.served)
+    fleet.wait_caught_up(index)?;
+    fleet.serve(fleet.requests_per_step)
 }
 
 /// Sends a signal to a host process.
@@ -131,29 +134,29 @@ fn signal(pid: u32, signal: &str) -> Result<(), String> {
     }
 }
 
-fn away(fleet: &Fleet<'_>, place: usize) -> Result<std::path::PathBuf, String> {
-    if fleet.seats[place].away {
-        Ok(fleet.dir(place))
+fn dir_of_stopped(fleet: &Fleet<'_>, index: usize) -> Result<std::path::PathBuf, String> {
+    if fleet.specs[index].is_down {
+        Ok(fleet.dir(index))
     } else {
         Err("the replica runs; kill it first".to_owned())
     }
 }
 
 /// Removes all files of a replica that is down.
-pub(super) fn lose_disk(fleet: &mut Fleet<'_>, place: usize) -> Result<(), String> {
-    let dir = away(fleet, place)?;
+pub(super) fn lose_disk(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
+    let dir = dir_of_stopped(fleet, index)?;
     let failed = |error: std::io::Error| format!("{}: {error}", dir.display());
     fs::remove_dir_all(&dir).map_err(failed)?;
     fs::create_dir(&dir).map_err(failed)?;
-    fleet.ledger.forget(place);
+    fleet.ledger.forget(index);
     Ok(())
 }
 
 /// Damages the end of the newest log of a replica that is down.
-pub(super) fn corrupt_disk(fleet: &mut Fleet<'_>, place: usize) -> Result<(), String> {
-    let dir = away(fleet, place)?;
+pub(super) fn corrupt_disk(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
+    let dir = dir_of_stopped(fleet, index)?;
     corrupt(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
-    fleet.ledger.forget(place);
+    fleet.ledger.forget(index);
     Ok(())
 }
 
@@ -171,13 +174,13 @@ fn corrupt(dir: &Path) -> std::io::Result<()> {
             }
         }
         let Some(end) = last else { continue };
-        let at = end - 1;
+        let last_byte = end - 1;
         let mut file = fs::OpenOptions::new().read(true).write(true).open(&log)?;
         file.set_len(round_to_page(end))?;
         let mut byte = [0];
-        file.seek(SeekFrom::Start(at))?;
+        file.seek(SeekFrom::Start(last_byte))?;
         file.read_exact(&mut byte)?;
-        file.seek(SeekFrom::Start(at))?;
+        file.seek(SeekFrom::Start(last_byte))?;
         return file.write_all(&[byte[0] ^ 1]);
     }
     Err(std::io::Error::other("no log holds a record"))

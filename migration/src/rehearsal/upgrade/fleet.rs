@@ -19,7 +19,7 @@ use super::ledger::Ledger;
 use super::plan::{Plan, Side};
 use super::plan_check::FIRST_WITHOUT_LIST;
 use super::sampler::Sampler;
-use super::view::Board;
+use super::view::Progress;
 use crate::hosts::host::ports::{self, PortLease};
 use crate::hosts::host::{Cluster, HostError, HostSettings, Member, Network, Template, private};
 use crate::rehearsal::client::{Load, Traffic};
@@ -27,7 +27,7 @@ use crate::rehearsal::demo::report::{INACTIVE, Replica};
 
 /// The argument that starts a host without a member list.
 const WITHOUT_LIST: &str = "--new-api";
-const READY: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a host that is ready may take to answer over TLS.
 const TLS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default timeout for every wait in a step.
@@ -56,30 +56,30 @@ impl Hosts {
 
 /// The intended state of one replica.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seat {
+pub(super) struct ReplicaSpec {
     pub(super) side: Side,
     pub(super) version: u16,
     /// Its process should be down, or has not been started yet.
-    pub(super) away: bool,
+    pub(super) is_down: bool,
 }
 
 /// The record of one process start.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Move {
+pub(super) struct ProcessStart {
     pub(super) at: Instant,
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) side: Side,
     pub(super) version: u16,
 }
 
-/// The replicas, the load on them, and the problems found so far. A `place` is a zero-based index:
-/// the replica's number minus one.
+/// The replicas, the load on them, and the problems found so far. An `index` is the replica's number minus
+/// one.
 pub(super) struct Fleet<'a> {
     pub(super) cluster: Cluster,
     pub(super) hosts: &'a Hosts,
     interrupted: &'a AtomicBool,
-    pub(super) seats: Vec<Seat>,
-    /// The places of the members of the current configuration.
+    pub(super) specs: Vec<ReplicaSpec>,
+    /// The indexes of the members of the current configuration.
     pub(super) members: Vec<usize>,
     pub(super) traffic: Traffic,
     pub(super) sampler: Sampler,
@@ -92,13 +92,13 @@ pub(super) struct Fleet<'a> {
     /// ports.
     advertised: Vec<Member>,
     /// The progress shown in the live terminal view.
-    pub(super) board: Arc<Board>,
-    pub(super) moves: Vec<Move>,
+    pub(super) progress: Arc<Progress>,
+    pub(super) starts: Vec<ProcessStart>,
     pub(super) problems: Findings,
     /// How long a replica is down while its program is replaced.
     pub(super) swap_time: Duration,
     /// The number of requests that must be served to complete a step that changed something.
-    pub(super) served: u64,
+    pub(super) requests_per_step: u64,
     _leases: Vec<PortLease>,
 }
 
@@ -140,37 +140,38 @@ impl<'a> Fleet<'a> {
         hosts: &'a Hosts,
         load: Load,
         dir: &Path,
-        board: Arc<Board>,
+        progress: Arc<Progress>,
         interrupted: &'a AtomicBool,
     ) -> Result<Fleet<'a>, String> {
         let logs = dir.join("logs");
         fs::create_dir_all(&logs).map_err(|error| format!("{}: {error}", logs.display()))?;
-        // Each replica has three leases: `control` for its control port, `data` for the ports that it listens
-        // on, and `before` for those of its proxy.
+        // Each replica has three leases: one for its control port, one for the ports that it listens
+        // on, and one for those of its proxy.
         let leases = ports::lease(3 * plan.replicas).map_err(text)?;
-        let (control, data) = leases.split_at(plan.replicas);
-        let (data, before) = data.split_at(plan.replicas);
-        let named = |leases: &[PortLease]| -> Vec<Member> {
-            let named = (101..).zip(leases);
-            named.map(|(id, lease)| Member::on_loopback(id.to_string(), lease.first())).collect()
+        let (control, replica_leases) = leases.split_at(plan.replicas);
+        let (replica_leases, proxy_leases) = replica_leases.split_at(plan.replicas);
+        let members_at = |leases: &[PortLease]| -> Vec<Member> {
+            let numbered = (101..).zip(leases);
+            numbered.map(|(id, lease)| Member::on_loopback(id.to_string(), lease.first())).collect()
         };
-        let all = named(data);
+        let all = members_at(replica_leases);
         let mut advertised = all.clone();
         let mut network = None;
         if plan.disturbs_links() {
-            advertised = named(before);
+            advertised = members_at(proxy_leases);
             let proxies = network.insert(Network::with_tls(hosts.tls.clone()));
             for (shown, real) in advertised.iter().zip(&all) {
                 proxies.add(shown, real).map_err(text)?;
             }
         }
+
         let members: Vec<usize> = plan.first_members().iter().map(|number| number - 1).collect();
-        let listed: Vec<Member> = members.iter().map(|place| advertised[*place].clone()).collect();
+        let listed: Vec<Member> = members.iter().map(|index| advertised[*index].clone()).collect();
         let mut fleet = Fleet {
-            cluster: Cluster::start(&hosts.old, Vec::new(), READY).map_err(text)?,
+            cluster: Cluster::start(&hosts.old, Vec::new(), READY_TIMEOUT).map_err(text)?,
             hosts,
             interrupted,
-            seats: Vec::with_capacity(plan.replicas),
+            specs: Vec::with_capacity(plan.replicas),
             members,
             traffic: Traffic::start(load),
             sampler: Sampler::default(),
@@ -178,45 +179,39 @@ impl<'a> Fleet<'a> {
             ledger: Ledger::default(),
             network,
             advertised,
-            board,
-            moves: Vec::new(),
+            progress,
+            starts: Vec::new(),
             problems: Findings::default(),
             swap_time: Duration::from_secs(plan.swap_seconds),
-            served: plan.served,
+            requests_per_step: plan.served,
             _leases: Vec::new(),
         };
-        for (place, (member, lease)) in all.iter().zip(control).enumerate() {
-            let own = dir.join(format!("r{}", member.id));
-            fs::create_dir_all(&own).map_err(|error| format!("{}: {error}", own.display()))?;
+
+        for (index, (member, lease)) in all.iter().zip(control).enumerate() {
+            let directory = dir.join(format!("r{}", member.id));
+            fs::create_dir_all(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
             let mut extra = plan.arguments.clone();
-            let outside = !fleet.members.contains(&place);
-            let waits = outside && plan.version < FIRST_WITHOUT_LIST;
-            if outside && !waits {
+            let is_outside = !fleet.members.contains(&index);
+            let starts_when_admitted = is_outside && plan.version < FIRST_WITHOUT_LIST;
+            if is_outside && !starts_when_admitted {
                 extra.push(WITHOUT_LIST.to_owned());
             }
             let settings = HostSettings {
                 member: member.clone(),
-                dir: own,
+                dir: directory,
                 version: plan.version,
                 // A replica that is not a member yet still needs its own entry.
-                members: if outside { vec![fleet.advertised[place].clone()] } else { listed.clone() },
+                members: if is_outside { vec![fleet.advertised[index].clone()] } else { listed.clone() },
                 control_port: lease.first(),
                 log_dir: logs.clone(),
                 extra,
             };
-            let side = plan.first_host(place + 1);
+            let side = plan.first_host(index + 1);
             fleet.cluster.add(hosts.of(side), settings);
-            fleet.seats.push(Seat { side, version: plan.version, away: true });
-            if !waits {
-                fleet.launch(place).map_err(|error| {
-                    let hint = if fleet.network.is_some() {
-                        "; the plan disturbs links: a host has to listen on the ports of {self}, whatever {members} says"
-                    } else {
-                        ""
-                    };
-                    format!("{side} host: {error}{hint}")
-                })?;
-                if hosts.tls.is_enabled() && !outside {
+            fleet.specs.push(ReplicaSpec { side, version: plan.version, is_down: true });
+            if !starts_when_admitted {
+                fleet.launch_first_time(index)?;
+                if hosts.tls.is_enabled() && !is_outside {
                     check_tls(member, &hosts.tls).map_err(|error| format!("{side} host: {error}"))?;
                 }
             }
@@ -227,55 +222,72 @@ impl<'a> Fleet<'a> {
         Ok(fleet)
     }
 
-    pub(super) fn id(&self, place: usize) -> &str {
-        self.cluster.host(place).id()
+    /// Like `launch`, but the error says which host has failed, and what it may have got wrong.
+    fn launch_first_time(&mut self, index: usize) -> Result<(), String> {
+        let Err(error) = self.launch(index) else { return Ok(()) };
+        let side = self.specs[index].side;
+        let hint = if self.network.is_some() {
+            "; the plan disturbs links: a host has to listen on the ports of {self}, whatever {members} says"
+        } else {
+            ""
+        };
+        Err(format!("{side} host: {error}{hint}"))
+    }
+
+    pub(super) fn id(&self, index: usize) -> &str {
+        self.cluster.host(index).id()
     }
 
     /// The replica's name in reports: its number and id.
-    pub(super) fn name(&self, place: usize) -> String {
-        format!("{} ({})", place + 1, self.id(place))
+    pub(super) fn name(&self, index: usize) -> String {
+        format!("{} ({})", index + 1, self.id(index))
     }
 
-    pub(super) fn dir(&self, place: usize) -> PathBuf {
-        self.cluster.host(place).settings().dir.clone()
+    pub(super) fn dir(&self, index: usize) -> PathBuf {
+        self.cluster.host(index).settings().dir.clone()
     }
 
     /// Formats a member list for control commands.
-    pub(super) fn list(&self, places: &[usize]) -> String {
-        let members = places.iter().map(|place| self.advertised[*place].clone());
+    pub(super) fn list(&self, indexes: &[usize]) -> String {
+        let members = indexes.iter().map(|index| self.advertised[*index].clone());
         Member::list(&members.collect::<Vec<_>>())
     }
 
     /// Sends a command to a replica and returns the answer.
-    pub(super) fn ask(&mut self, place: usize, command: &str) -> Result<Value, String> {
-        let answer = self.cluster.control(place).and_then(|control| control.ask(command, STEP_TIMEOUT));
+    pub(super) fn ask(&mut self, index: usize, command: &str) -> Result<Value, String> {
+        let answer = self.cluster.control(index).and_then(|control| control.ask(command, STEP_TIMEOUT));
         if answer.is_err() {
-            self.cluster.disconnect(place);
+            self.cluster.disconnect(index);
         }
         answer.map_err(text)
     }
 
     /// A replica's status, or `None` if it is down or does not answer.
-    pub(super) fn status(&mut self, place: usize) -> Option<Value> {
-        if self.seats[place].away { None } else { self.cluster.status(place).ok() }
+    pub(super) fn status(&mut self, index: usize) -> Option<Value> {
+        if self.specs[index].is_down { None } else { self.cluster.status(index).ok() }
     }
 
     /// Queries and parses a replica's status.
-    pub(super) fn replica(&mut self, place: usize) -> Result<Replica, String> {
-        let status = self.cluster.status(place).map_err(text)?;
-        Replica::read(&status, &self.dir(place))
+    pub(super) fn replica(&mut self, index: usize) -> Result<Replica, String> {
+        let status = self.cluster.status(index).map_err(text)?;
+        Replica::read(&status, &self.dir(index))
+    }
+
+    /// The members whose processes should be running.
+    pub(super) fn running_members(&self) -> Vec<usize> {
+        self.members.iter().copied().filter(|index| !self.specs[*index].is_down).collect()
     }
 
     /// The current serving primary, if there is one.
     pub(super) fn primary_now(&mut self) -> Option<usize> {
-        let running = (0..self.seats.len()).filter(|place| !self.seats[*place].away);
+        let running = (0..self.specs.len()).filter(|index| !self.specs[*index].is_down);
         self.cluster.primary_among(running)
     }
 
     /// Waits for a serving primary.
     pub(super) fn primary(&mut self) -> Result<usize, String> {
         let mut found = None;
-        self.until("a primary", STEP_TIMEOUT, |fleet| {
+        self.wait_until("a primary", STEP_TIMEOUT, |fleet| {
             found = fleet.primary_now();
             Ok(found.is_some())
         })?;
@@ -283,7 +295,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// Polls until `done` returns true, supervising the processes and the load meanwhile.
-    pub(super) fn until(
+    pub(super) fn wait_until(
         &mut self,
         what: &str,
         limit: Duration,
@@ -299,7 +311,7 @@ impl<'a> Fleet<'a> {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                let states: Vec<String> = (0..self.seats.len()).map(|place| self.shown(place)).collect();
+                let states: Vec<String> = (0..self.specs.len()).map(|index| self.describe(index)).collect();
                 return Err(format!("waited {} s for {what}; {}", limit.as_secs(), states.join(", ")));
             }
             std::thread::sleep(STEP_POLL_INTERVAL);
@@ -314,9 +326,9 @@ impl<'a> Fleet<'a> {
     }
 
     /// Describes a replica's state for an error message.
-    fn shown(&mut self, place: usize) -> String {
-        let name = self.name(place);
-        match self.status(place) {
+    fn describe(&mut self, index: usize) -> String {
+        let name = self.name(index);
+        match self.status(index) {
             Some(status) => format!(
                 "{name} is {} at decree {}, configuration {}",
                 status["state"].as_str().unwrap_or("in no state"),
@@ -330,75 +342,81 @@ impl<'a> Fleet<'a> {
     /// Waits until the set has served `requests` more requests. While the load is paused, waits
     /// only for a primary.
     pub(super) fn serve(&mut self, requests: u64) -> Result<(), String> {
-        if self.traffic.is_resting() {
+        if self.traffic.is_paused() {
             return self.primary().map(drop);
         }
         let wanted = self.traffic.acknowledged() + requests;
-        self.until("requests to be served", STEP_TIMEOUT, |fleet| Ok(fleet.traffic.acknowledged() >= wanted))
+        self.wait_until("requests to be served", STEP_TIMEOUT, |fleet| {
+            Ok(fleet.traffic.acknowledged() >= wanted)
+        })
     }
 
     /// Whether a replica was ever started.
-    pub(super) fn has_run(&self, place: usize) -> bool {
-        self.moves.iter().any(|start| start.place == place)
+    pub(super) fn has_run(&self, index: usize) -> bool {
+        self.starts.iter().any(|start| start.index == index)
     }
 
     /// Starts the replicas in `set` that have never run. Their member list has all current and
     /// joining members.
     pub(super) fn admit(&mut self, set: &[usize]) -> Result<(), String> {
-        let waiting: Vec<usize> = set.iter().copied().filter(|place| !self.has_run(*place)).collect();
+        let waiting: Vec<usize> = set.iter().copied().filter(|index| !self.has_run(*index)).collect();
         let known = self.members.iter().chain(&waiting);
-        let list: Vec<Member> = known.map(|place| self.advertised[*place].clone()).collect();
-        for place in waiting {
-            self.cluster.settings_mut(place).members.clone_from(&list);
-            self.launch(place)?;
+        let list: Vec<Member> = known.map(|index| self.advertised[*index].clone()).collect();
+        for index in waiting {
+            self.cluster.settings_mut(index).members.clone_from(&list);
+            self.launch(index)?;
         }
         Ok(())
     }
 
     /// Starts these replicas as a new set.
     pub(super) fn begin_anew(&mut self, set: Vec<usize>) -> Result<(), String> {
-        let list: Vec<Member> = set.iter().map(|place| self.advertised[*place].clone()).collect();
-        for place in &set {
-            let settings = self.cluster.settings_mut(*place);
+        let list: Vec<Member> = set.iter().map(|index| self.advertised[*index].clone()).collect();
+        for index in &set {
+            let settings = self.cluster.settings_mut(*index);
             settings.members.clone_from(&list);
             settings.extra.retain(|argument| argument != WITHOUT_LIST);
         }
         self.members.clone_from(&set);
-        set.into_iter().try_for_each(|place| self.launch(place))
-    }
-
-    /// Starts the process and waits for READY.
-    pub(super) fn launch(&mut self, place: usize) -> Result<(), String> {
-        self.note_start(place);
-        self.cluster.restart(place, READY).map_err(text)?;
-        self.seats[place].away = false;
+        for index in set {
+            self.launch(index)?;
+        }
         Ok(())
     }
 
-    fn note_start(&mut self, place: usize) {
-        let Seat { side, version, .. } = self.seats[place];
-        self.moves.push(Move { at: Instant::now(), place, side, version });
-        self.board.seat(place, self.id(place), side, version);
+    /// Starts the process and waits for READY.
+    pub(super) fn launch(&mut self, index: usize) -> Result<(), String> {
+        self.note_start(index);
+        self.cluster.restart(index, READY_TIMEOUT).map_err(text)?;
+        self.specs[index].is_down = false;
+        Ok(())
+    }
+
+    fn note_start(&mut self, index: usize) {
+        let ReplicaSpec { side, version, .. } = self.specs[index];
+        self.starts.push(ProcessStart { at: Instant::now(), index, side, version });
+        self.progress.note_start(index, self.id(index), side, version);
     }
 
     /// Waits until a replica has executed everything that the others had executed when the wait
     /// began. A non-member only has to answer.
-    pub(super) fn caught_up(&mut self, place: usize) -> Result<(), String> {
-        self.caught_up_within(place, STEP_TIMEOUT)
+    pub(super) fn wait_caught_up(&mut self, index: usize) -> Result<(), String> {
+        self.wait_caught_up_within(index, STEP_TIMEOUT)
     }
 
-    pub(super) fn caught_up_within(&mut self, place: usize, limit: Duration) -> Result<(), String> {
-        let others = (0..self.seats.len()).filter(|other| *other != place);
+    pub(super) fn wait_caught_up_within(&mut self, index: usize, limit: Duration) -> Result<(), String> {
+        let others = (0..self.specs.len()).filter(|other| *other != index);
         let others: Vec<usize> = others.collect();
         let reached = others.into_iter().filter_map(|other| self.status(other));
         let reached = reached.map(|status| number(&status, "seq")).max().unwrap_or_default();
-        let is_member = self.members.contains(&place);
-        let what = format!("replica {} to be up to date", self.name(place));
-        self.until(&what, limit, |fleet| {
-            let Some(status) = fleet.status(place) else { return Ok(false) };
+        let is_member = self.members.contains(&index);
+        let what = format!("replica {} to be up to date", self.name(index));
+        self.wait_until(&what, limit, |fleet| {
+            let Some(status) = fleet.status(index) else { return Ok(false) };
             let state = status["state"].as_str().unwrap_or_default();
-            let works = state == "StablePrimary" || state == "StableSecondary";
-            Ok(!is_member || works && number(&status, "seq") >= reached)
+            let is_stable = state == "StablePrimary" || state == "StableSecondary";
+            let is_up_to_date = is_stable && number(&status, "seq") >= reached;
+            Ok(is_up_to_date || !is_member)
         })
     }
 
@@ -406,40 +424,40 @@ impl<'a> Fleet<'a> {
     /// Returns the members' states.
     pub(super) fn settle(&mut self) -> Result<Vec<(usize, Replica)>, String> {
         let mut settled = Vec::new();
-        self.until("the members to agree", STEP_TIMEOUT, |fleet| {
-            let running: Vec<usize> =
-                fleet.members.iter().copied().filter(|place| !fleet.seats[*place].away).collect();
+        self.wait_until("the members to agree", STEP_TIMEOUT, |fleet| {
+            let running = fleet.running_members();
             let mut all = Vec::with_capacity(running.len());
-            for place in running {
-                let Ok(replica) = fleet.replica(place) else { return Ok(false) };
-                all.push((place, replica));
+            for index in running {
+                let Ok(replica) = fleet.replica(index) else { return Ok(false) };
+                all.push((index, replica));
             }
             let count = all.iter().map(|(_, replica)| replica.count).max().unwrap_or_default();
             let agree = all.iter().all(|(_, replica)| replica.count == count);
-            let led = all.iter().any(|(_, replica)| replica.primary);
+            let has_primary = all.iter().any(|(_, replica)| replica.primary);
             settled = all;
-            Ok(agree && led)
+            Ok(agree && has_primary)
         })?;
-        self.leave((0..self.seats.len()).collect())?;
+        self.wait_inactive((0..self.specs.len()).collect())?;
         Ok(settled)
     }
 
-    /// Waits until every running non-member in `places` is inactive.
-    pub(super) fn leave(&mut self, mut places: Vec<usize>) -> Result<(), String> {
-        places.retain(|place| !self.members.contains(place) && !self.seats[*place].away);
-        places.into_iter().try_for_each(|place| {
-            let what = format!("replica {} outside the set to be inactive", self.name(place));
-            self.until(&what, STEP_TIMEOUT, |fleet| {
-                let Ok(replica) = fleet.replica(place) else { return Ok(false) };
+    /// Waits until every running non-member in `indexes` is inactive.
+    pub(super) fn wait_inactive(&mut self, mut indexes: Vec<usize>) -> Result<(), String> {
+        indexes.retain(|index| !self.members.contains(index) && !self.specs[*index].is_down);
+        for index in indexes {
+            let what = format!("replica {} outside the set to be inactive", self.name(index));
+            self.wait_until(&what, STEP_TIMEOUT, |fleet| {
+                let Ok(replica) = fleet.replica(index) else { return Ok(false) };
                 if replica.has_left && replica.state != INACTIVE {
-                    let side = fleet.seats[place].side;
+                    let side = fleet.specs[index].side;
                     let what = format!(
                         "that a removed replica is inactive: the {side} host shows only that it is not stable"
                     );
                     fleet.problems.omit(Check::Course, what);
                 }
                 Ok(replica.has_left)
-            })
-        })
+            })?;
+        }
+        Ok(())
     }
 }

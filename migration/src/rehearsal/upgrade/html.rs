@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use super::checks::{Check, Verdict};
-use super::report::{AtEnd, Rehearsal};
-use super::sampler::{Sample, Seen, without_primary};
+use super::report::{FinalState, Rehearsal};
+use super::sampler::{Observed, Sample, without_primary};
 
 /// The chart layout, in SVG units.
-const LEFT: f64 = 80.0;
+const LEFT_MARGIN: f64 = 80.0;
 const WIDTH: f64 = 1000.0;
-const LANE: f64 = 26.0;
-const CHART: f64 = 130.0;
+const LANE_HEIGHT: f64 = 26.0;
+const CHART_HEIGHT: f64 = 130.0;
 /// The number of bars in the request chart.
 const BARS: u32 = 160;
 /// The maximum number of points per line.
@@ -32,16 +32,16 @@ width:12px;height:12px;border-radius:2px;margin:0 5px 0 14px;vertical-align:-1px
 const LINES: [&str; 9] =
     ["#2563a8", "#c2570c", "#1a7f4b", "#8b3fa8", "#a8862b", "#0f7c86", "#b0306a", "#5b6470", "#6a4fc4"];
 
-fn colour(seen: Seen) -> &'static str {
+fn colour(seen: Observed) -> &'static str {
     match seen {
-        Seen::Down => "#d9dee5",
-        Seen::Inactive => "#aab4c0",
-        Seen::Initializing => "#f0b429",
-        Seen::Preparing => "#e8722c",
-        Seen::Secondary => "#8fb8e8",
-        Seen::Elected => "#7cc39b",
-        Seen::Primary => "#1a7f4b",
-        Seen::CutOff => "#b0306a",
+        Observed::Down => "#d9dee5",
+        Observed::Inactive => "#aab4c0",
+        Observed::Initializing => "#f0b429",
+        Observed::Preparing => "#e8722c",
+        Observed::Secondary => "#8fb8e8",
+        Observed::Elected => "#7cc39b",
+        Observed::Primary => "#1a7f4b",
+        Observed::CutOff => "#b0306a",
     }
 }
 
@@ -67,7 +67,7 @@ impl Scale {
 
     fn x(&self, at: Instant) -> f64 {
         let since = at.saturating_duration_since(self.began).as_secs_f64().min(self.total);
-        LEFT + since / self.total * (WIDTH - LEFT - 10.0)
+        LEFT_MARGIN + since / self.total * (WIDTH - LEFT_MARGIN - 10.0)
     }
 
     /// The positions and labels of about ten axis ticks, at round times.
@@ -77,7 +77,7 @@ impl Scale {
         (0..=12u32).map(move |number| f64::from(number) * step).filter(|at| *at <= self.total).map(
             move |at| {
                 let text = if step < 1.0 { format!("{at:.1} s") } else { format!("{at:.0} s") };
-                (LEFT + at / self.total * (WIDTH - LEFT - 10.0), text)
+                (LEFT_MARGIN + at / self.total * (WIDTH - LEFT_MARGIN - 10.0), text)
             },
         )
     }
@@ -119,7 +119,7 @@ pub(super) fn page(rehearsal: &Rehearsal) -> String {
 fn checks(page: &mut String, rehearsal: &Rehearsal) {
     *page += "<h2>Checks</h2>\n<table><tr><th>condition</th><th class=\"n\">checked</th><th></th></tr>\n";
     for check in Check::ALL {
-        let (looked_at, verdict) = rehearsal.verdict(check);
+        let (checked_count, verdict) = rehearsal.verdict(check);
         let class = if verdict == Verdict::Failed { "problem" } else { "" };
         let shown = rehearsal.problems.shown(check);
         let omitted = rehearsal.problems.omitted(check).map(|what| format!("not checked: {what}"));
@@ -127,7 +127,7 @@ fn checks(page: &mut String, rehearsal: &Rehearsal) {
             shown.into_iter().chain(omitted).map(|why| format!("<br>{}", escape(&why))).collect();
         let _ = writeln!(
             page,
-            "<tr><td>{}</td><td class=\"n\">{looked_at} {}</td><td class=\"{class}\">{}{}</td></tr>",
+            "<tr><td>{}</td><td class=\"n\">{checked_count} {}</td><td class=\"{class}\">{}{}</td></tr>",
             check.text(),
             check.unit(),
             verdict.word(),
@@ -142,7 +142,7 @@ fn cards(page: &mut String, rehearsal: &Rehearsal) {
         .steps
         .iter()
         .filter(|step| step.swap)
-        .map(|step| rehearsal.price(step).without_primary)
+        .map(|step| rehearsal.impact(step).without_primary)
         .collect();
     let without = without_primary(&rehearsal.samples, rehearsal.began, rehearsal.ended);
     *page += "<div class=\"cards\">";
@@ -161,7 +161,7 @@ fn cards(page: &mut String, rehearsal: &Rehearsal) {
 }
 
 /// Opens an SVG chart, with the steps as background bands and a time axis below.
-fn picture(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: f64, label: &str) {
+fn begin_chart(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: f64, label: &str) {
     let total = height + 34.0;
     *page += &format!("<svg viewBox=\"0 0 {WIDTH} {total}\" role=\"img\" aria-label=\"{label}\">\n");
     let mut last_label = f64::MIN;
@@ -201,34 +201,34 @@ fn picture(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: f64,
 }
 
 fn roles(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
-    let lanes: f64 = rehearsal.samples.iter().map(|_| LANE).sum();
-    picture(page, rehearsal, scale, lanes, "roles of the replicas over time");
+    let lanes: f64 = rehearsal.samples.iter().map(|_| LANE_HEIGHT).sum();
+    begin_chart(page, rehearsal, scale, lanes, "roles of the replicas over time");
     let mut y = 14.0;
-    for (place, samples) in rehearsal.samples.iter().enumerate() {
-        let id = rehearsal.ids.get(place).map_or("", String::as_str);
+    for (index, samples) in rehearsal.samples.iter().enumerate() {
+        let id = rehearsal.ids.get(index).map_or("", String::as_str);
         let _ = writeln!(page, "<text x=\"4\" y=\"{:.1}\">replica {}</text>", y + 14.0, escape(id));
         for (seen, since, until) in stretches(samples, rehearsal.ended) {
             bar(page, (scale.x(since), scale.x(until)), y + 3.0, 14.0, colour(seen), seen.word());
         }
-        let mut moves = rehearsal.moves.iter().filter(|one| one.place == place).peekable();
-        while let Some(one) = moves.next() {
-            let until = moves.peek().map_or(rehearsal.ended, |next| next.at);
+        let mut starts = rehearsal.starts.iter().filter(|one| one.index == index).peekable();
+        while let Some(one) = starts.next() {
+            let until = starts.peek().map_or(rehearsal.ended, |next| next.at);
             let fill = if one.side == super::plan::Side::Old { "#9a8c78" } else { "#3b5bdb" };
             let name = format!("{} host, version {}", one.side, one.version);
             bar(page, (scale.x(one.at), scale.x(until)), y + 17.0, 6.0, fill, &name);
         }
-        y += LANE;
+        y += LANE_HEIGHT;
     }
     *page += "</svg>\n<p class=\"key\">";
     for seen in [
-        Seen::Primary,
-        Seen::Elected,
-        Seen::Secondary,
-        Seen::Preparing,
-        Seen::Initializing,
-        Seen::Inactive,
-        Seen::CutOff,
-        Seen::Down,
+        Observed::Primary,
+        Observed::Elected,
+        Observed::Secondary,
+        Observed::Preparing,
+        Observed::Initializing,
+        Observed::Inactive,
+        Observed::CutOff,
+        Observed::Down,
     ] {
         *page += &format!("<i style=\"background:{}\"></i>{}", colour(seen), seen.word());
     }
@@ -245,8 +245,8 @@ fn bar(page: &mut String, (from, to): (f64, f64), y: f64, height: f64, fill: &st
 }
 
 /// Merges consecutive samples with the same state into intervals.
-fn stretches(samples: &[Sample], end: Instant) -> Vec<(Seen, Instant, Instant)> {
-    let mut all: Vec<(Seen, Instant, Instant)> = Vec::new();
+fn stretches(samples: &[Sample], end: Instant) -> Vec<(Observed, Instant, Instant)> {
+    let mut all: Vec<(Observed, Instant, Instant)> = Vec::new();
     for (index, sample) in samples.iter().enumerate() {
         let until = samples.get(index + 1).map_or(end, |next| next.at);
         match all.last_mut() {
@@ -258,7 +258,7 @@ fn stretches(samples: &[Sample], end: Instant) -> Vec<(Seen, Instant, Instant)> 
 }
 
 fn requests(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
-    picture(page, rehearsal, scale, CHART, "requests per second over time");
+    begin_chart(page, rehearsal, scale, CHART_HEIGHT, "requests per second over time");
     let slot = (rehearsal.ended - rehearsal.began) / BARS;
     let rate = |number: u32| {
         let from = rehearsal.began + slot * number;
@@ -270,35 +270,42 @@ fn requests(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
     let highest = rates.iter().copied().fold(1.0, f64::max);
     for (number, rate) in (0..).zip(&rates) {
         let from = rehearsal.began + slot * number;
-        let height = rate / highest * (CHART - 12.0);
+        let height = rate / highest * (CHART_HEIGHT - 12.0);
         let x = (scale.x(from), scale.x(from + slot) - 0.5);
         if without_primary(&rehearsal.samples, from, from + slot) > slot / 2 {
-            bar(page, x, 14.0, CHART, "#f6c7c1", "no primary");
+            bar(page, x, 14.0, CHART_HEIGHT, "#f6c7c1", "no primary");
         }
         if height > 0.0 {
-            bar(page, x, 14.0 + CHART - height, height, "#2563a8", &format!("{rate:.0} requests per second"));
+            bar(
+                page,
+                x,
+                14.0 + CHART_HEIGHT - height,
+                height,
+                "#2563a8",
+                &format!("{rate:.0} requests per second"),
+            );
         }
     }
     let _ = writeln!(
         page,
         "<text x=\"4\" y=\"30\">{highest:.0}</text><text x=\"4\" y=\"{}\">0</text></svg>\n<p class=\"key\">\
          <i style=\"background:#f6c7c1\"></i>no primary for most of the time</p>",
-        CHART + 12.0
+        CHART_HEIGHT + 12.0
     );
 }
 
 fn decrees(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
-    picture(page, rehearsal, scale, CHART, "decrees over time");
+    begin_chart(page, rehearsal, scale, CHART_HEIGHT, "decrees over time");
     let highest = rehearsal.samples.iter().flatten().map(|sample| sample.decree).max().unwrap_or(0).max(1);
-    for (place, samples) in rehearsal.samples.iter().enumerate() {
-        let known: Vec<&Sample> = samples.iter().filter(|sample| sample.seen != Seen::Down).collect();
-        let thin = known.len().div_ceil(POINTS).max(1);
-        let points = known.iter().step_by(thin).chain(known.last()).map(|sample| {
-            let y = 14.0 + CHART - sample.decree as f64 / highest as f64 * (CHART - 12.0);
+    for (index, samples) in rehearsal.samples.iter().enumerate() {
+        let known: Vec<&Sample> = samples.iter().filter(|sample| sample.seen != Observed::Down).collect();
+        let stride = known.len().div_ceil(POINTS).max(1);
+        let points = known.iter().step_by(stride).chain(known.last()).map(|sample| {
+            let y = 14.0 + CHART_HEIGHT - sample.decree as f64 / highest as f64 * (CHART_HEIGHT - 12.0);
             format!("{:.1},{y:.1}", scale.x(sample.at))
         });
         let points: Vec<String> = points.collect();
-        let stroke = LINES[place % LINES.len()];
+        let stroke = LINES[index % LINES.len()];
         let _ = writeln!(
             page,
             "<polyline points=\"{}\" fill=\"none\" stroke=\"{stroke}\" stroke-width=\"1.4\"/>",
@@ -316,7 +323,7 @@ fn steps(page: &mut String, rehearsal: &Rehearsal) {
     *page += "<h2>Steps</h2>\n<table><tr><th class=\"n\">#</th><th>step</th><th class=\"n\">took</th><th class=\"n\">without \
               primary</th><th class=\"n\">longest gap</th><th class=\"n\">requests</th><th></th></tr>\n";
     for (number, step) in (1..).zip(&rehearsal.steps) {
-        let price = rehearsal.price(step);
+        let impact = rehearsal.impact(step);
         let result = step
             .failed
             .as_ref()
@@ -327,9 +334,9 @@ fn steps(page: &mut String, rehearsal: &Rehearsal) {
              class=\"n\">{}</td><td class=\"n\">{}</td><td>{result}</td></tr>",
             escape(&step.name),
             seconds(step.ended - step.began),
-            seconds(price.without_primary),
-            seconds(price.longest_gap),
-            price.acknowledged
+            seconds(impact.without_primary),
+            seconds(impact.longest_gap),
+            impact.acknowledged
         );
     }
     *page += "</table>\n";
@@ -338,7 +345,7 @@ fn steps(page: &mut String, rehearsal: &Rehearsal) {
 fn replicas(page: &mut String, rehearsal: &Rehearsal) {
     *page += "<h2>Members at the end</h2>\n<table><tr><th>replica</th><th>host</th><th class=\"n\">version</th><th>role</th>\
               <th class=\"n\">decree</th><th class=\"n\">requests</th><th>state hash</th><th class=\"n\">checkpoint</th></tr>\n";
-    for AtEnd { side, replica } in &rehearsal.members {
+    for FinalState { side, replica } in &rehearsal.members {
         let _ = writeln!(
             page,
             "<tr><td>{}</td><td>{side}</td><td class=\"n\">{}</td><td>{}</td><td class=\"n\">{}</td><td class=\"n\">{}</td>\
@@ -393,8 +400,8 @@ mod tests {
         let zero = Instant::now();
         let at = |ms| zero + Duration::from_millis(ms);
         let sample = |ms, seen| Sample { at: at(ms), seen, decree: 0 };
-        let samples = [sample(0, Seen::Down), sample(5, Seen::Down), sample(9, Seen::Primary)];
-        let expected = [(Seen::Down, at(0), at(9)), (Seen::Primary, at(9), at(20))];
+        let samples = [sample(0, Observed::Down), sample(5, Observed::Down), sample(9, Observed::Primary)];
+        let expected = [(Observed::Down, at(0), at(9)), (Observed::Primary, at(9), at(20))];
         assert_eq!(stretches(&samples, at(20)), expected);
     }
 }

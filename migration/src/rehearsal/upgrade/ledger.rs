@@ -16,8 +16,8 @@ pub(super) struct Votes(BTreeMap<u64, u64>);
 impl Votes {
     /// Keeps only the decrees that a restart would execute, because the directory shows those as
     /// decided.
-    pub(super) fn keep_decided(&mut self, behind: u64, through: u64) {
-        self.0.retain(|decree, _| (behind + 1..=through).contains(decree));
+    pub(super) fn keep_decided(&mut self, after: u64, through: u64) {
+        self.0.retain(|decree, _| (after + 1..=through).contains(decree));
     }
 
     #[cfg(test)]
@@ -81,7 +81,7 @@ fn members(sum: &mut Checksum, set: &MemberSet) {
 pub(super) struct Ledger {
     /// For each decree, the hash of its value and the first replica whose directory had it.
     decided: BTreeMap<u64, (u64, String)>,
-    /// The last executed decree of each replica, by place, as of its latest examination.
+    /// The last executed decree of each replica, by index, as of its latest examination.
     reached: BTreeMap<usize, u64>,
 }
 
@@ -93,14 +93,14 @@ impl Ledger {
 
     /// Forgets a replica's progress after its files were deliberately removed or damaged, because
     /// they may now end earlier.
-    pub(super) fn forget(&mut self, place: usize) {
-        self.reached.remove(&place);
+    pub(super) fn forget(&mut self, index: usize) {
+        self.reached.remove(&index);
     }
 
     /// Compares a directory with everything seen before, and returns the contradictions.
-    pub(super) fn add(&mut self, place: usize, who: &str, votes: Votes, executed: u64) -> Vec<String> {
+    pub(super) fn add(&mut self, index: usize, who: &str, votes: Votes, executed: u64) -> Vec<String> {
         let mut problems = Vec::new();
-        let before = self.reached.insert(place, executed).unwrap_or_default();
+        let before = self.reached.insert(index, executed).unwrap_or_default();
         if executed < before {
             problems.push(format!("it ends at decided decree {executed}, and ended at {before} earlier"));
         }

@@ -58,7 +58,7 @@ pub(crate) use scenario::Scenario;
 use soak::Soak;
 
 /// Size of a request in bytes.
-const REQUEST: usize = 100;
+const REQUEST_SIZE: usize = 100;
 
 /// Rehearse a rolling upgrade: old and new replicas in one set, under load, replaced on their own
 /// directories.
@@ -165,10 +165,61 @@ impl Args {
             output::print(read_plan(name).map_err(Failure::Usage)?);
             return Ok(true);
         }
-        let mut hosts = Hosts {
-            old: mapped(Template::named_old(&self.old), &self.old_dir_map)
+
+        let mut hosts = self.hosts(&plan)?;
+        let interrupted = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&interrupted);
+        crate::common::signals::on_stop(move || flag.store(true, Ordering::Relaxed)).map_err(Failure::Run)?;
+        let work_dir = WorkDir::create("rsl-upgrade-", self.dir.as_ref()).map_err(Failure::Run)?;
+        if self.tls {
+            self.enable_tls(&mut hosts, work_dir.path.join("certificates"))?;
+        }
+
+        let shows_live_view = !self.json && std::io::stderr().is_terminal();
+        let result = rehearse::rehearse(
+            (name, &plan, soak),
+            &hosts,
+            REQUEST_SIZE,
+            &work_dir.path,
+            &interrupted,
+            shows_live_view,
+        );
+        let ok = result.as_ref().is_ok_and(Rehearsal::ok);
+        let kept = work_dir.close(ok);
+        let rehearsal = match result {
+            Ok(rehearsal) => rehearsal,
+            Err(error) => {
+                let error = match &kept {
+                    Some(dir) => format!("{error} (files kept in {})", dir.display()),
+                    None => error,
+                };
+                if let Some(path) = &self.junit {
+                    write(path, &junit::not_played(name, &error))?;
+                }
+                return Err(Failure::Run(error));
+            }
+        };
+
+        if let Some(path) = &self.html {
+            write(path, &html::page(&rehearsal))?;
+        }
+        if let Some(path) = &self.junit {
+            write(path, &junit::document(&rehearsal))?;
+        }
+        if self.json {
+            output::print_line(rehearsal.json());
+        } else {
+            output::print(rehearsal.text(kept.as_deref()));
+        }
+        Ok(ok)
+    }
+
+    /// The old and the new host. Fails if a command lacks a placeholder that the plan needs.
+    fn hosts(&self, plan: &Plan) -> Result<Hosts, Failure> {
+        let hosts = Hosts {
+            old: with_dir_maps(Template::named_old(&self.old), &self.old_dir_map)
                 .map_err(|why| Failure::Usage(format!("--old: {why}")))?,
-            new: mapped(Template::named(&self.new), &self.new_dir_map)
+            new: with_dir_maps(Template::named(&self.new), &self.new_dir_map)
                 .map_err(|why| Failure::Usage(format!("--new: {why}")))?,
             commands: [self.old.clone(), self.new.clone()],
             tls: Tls::plain(),
@@ -184,53 +235,20 @@ impl Args {
                 return Err(Failure::Usage(format!("--{side}: {NO_EXEC_LOG}")));
             }
         }
-        let interrupted = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&interrupted);
-        crate::common::signals::on_stop(move || flag.store(true, Ordering::Relaxed)).map_err(Failure::Run)?;
-        let place = WorkDir::create("rsl-upgrade-", self.dir.as_ref()).map_err(Failure::Run)?;
-        if self.tls {
-            let certificates = place.path.join("certificates");
-            let thumbprint = match &self.certificate {
-                Some(file) => tls::copy_certificate(file, &certificates)
-                    .map_err(|why| Failure::Usage(format!("--certificate {why}")))?,
-                None => make_certificate(&certificates).map_err(Failure::Run)?,
-            };
-            hosts.old = hosts.old.with_tls(&thumbprint, &certificates);
-            hosts.new = hosts.new.with_tls(&thumbprint, &certificates);
-            hosts.tls = tls::with_certificate(&thumbprint, certificates).map_err(Failure::Run)?;
-        }
-        let watched = !self.json && std::io::stderr().is_terminal();
-        let result =
-            rehearse::rehearse((name, &plan, soak), &hosts, REQUEST, &place.path, &interrupted, watched);
-        let ok = result.as_ref().is_ok_and(Rehearsal::ok);
-        let kept = place.close(ok);
-        let rehearsal = match result {
-            Ok(rehearsal) => rehearsal,
-            Err(error) => {
-                let error = match &kept {
-                    Some(dir) => format!("{error} (files kept in {})", dir.display()),
-                    None => error,
-                };
-                if let Some(path) = &self.junit {
-                    write(path, &junit::not_played(name, &error))?;
-                }
-                return Err(Failure::Run(error));
-            }
+        Ok(hosts)
+    }
+
+    /// Puts a certificate into the directory `certificates`, and has both hosts use it.
+    fn enable_tls(&self, hosts: &mut Hosts, certificates: PathBuf) -> Result<(), Failure> {
+        let thumbprint = match &self.certificate {
+            Some(file) => tls::copy_certificate(file, &certificates)
+                .map_err(|why| Failure::Usage(format!("--certificate {why}")))?,
+            None => make_certificate(&certificates).map_err(Failure::Run)?,
         };
-        for (path, text) in [
-            (&self.html, html::page as fn(&Rehearsal) -> String),
-            (&self.junit, junit::document as fn(&Rehearsal) -> String),
-        ] {
-            if let Some(path) = path {
-                write(path, &text(&rehearsal))?;
-            }
-        }
-        if self.json {
-            output::print_line(rehearsal.json());
-        } else {
-            output::print(rehearsal.text(kept.as_deref()));
-        }
-        Ok(ok)
+        hosts.old = hosts.old.clone().with_tls(&thumbprint, &certificates);
+        hosts.new = hosts.new.clone().with_tls(&thumbprint, &certificates);
+        hosts.tls = tls::with_certificate(&thumbprint, certificates).map_err(Failure::Run)?;
+        Ok(())
     }
 
     /// Loads the named plan. For `soak`, also returns the generator of its random steps.
@@ -250,14 +268,17 @@ impl Args {
     /// The command line that reproduces the same random steps.
     fn replay(&self, seed: u64) -> String {
         let mut command = format!("rsl upgrade soak --seconds {} --seed {seed}", self.seconds);
-        let protocol = self.protocol.map(|version| version.to_string());
-        let swap = self.swap_seconds.map(|seconds| seconds.to_string());
-        let options = [("--protocol", protocol), ("--swap-seconds", swap)];
-        let maps = self.old_dir_map.iter().map(|map| ("--old-dir-map", map));
-        let maps = maps.chain(self.new_dir_map.iter().map(|map| ("--new-dir-map", map)));
-        let hosts = [("--old", &self.old), ("--new", &self.new)].into_iter().chain(maps);
-        let all = options.iter().filter_map(|(name, text)| Some((*name, text.as_ref()?))).chain(hosts);
-        for (name, text) in all {
+        if let Some(version) = self.protocol {
+            command += &format!(" --protocol {version}");
+        }
+        if let Some(seconds) = self.swap_seconds {
+            command += &format!(" --swap-seconds {seconds}");
+        }
+
+        let mut options = vec![("--old", &self.old), ("--new", &self.new)];
+        options.extend(self.old_dir_map.iter().map(|map| ("--old-dir-map", map)));
+        options.extend(self.new_dir_map.iter().map(|map| ("--new-dir-map", map)));
+        for (name, text) in options {
             // Quoting fails only on a zero byte, which a command-line argument cannot contain.
             let quoted = shlex::try_quote(text).unwrap_or_default();
             command += &format!(" {name} {quoted}");
@@ -304,7 +325,7 @@ fn write(path: &Path, text: &str) -> Result<(), Failure> {
     std::fs::write(path, text).map_err(|error| Failure::Run(format!("{}: {error}", path.display())))
 }
 
-fn mapped(
+fn with_dir_maps(
     template: Result<Template, crate::hosts::host::HostError>,
     maps: &[String],
 ) -> Result<Template, String> {

@@ -11,27 +11,29 @@ use super::plan::Side;
 use crate::hosts::host::private;
 
 /// A command that has had no effect is repeated after this time.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const COMMAND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between attempts to change the primary.
-const ELECT_AGAIN: Duration = Duration::from_secs(1);
+const ELECTION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until no running member is silent or reports another version.
 pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), String> {
-    fleet.until(&format!("version {version} on every member"), STEP_TIMEOUT, |fleet| {
-        let members = fleet.members.clone();
-        let mut running = members.into_iter().filter(|place| !fleet.seats[*place].away).collect::<Vec<_>>();
-        running.retain(|place| {
-            let Some(status) = fleet.status(*place) else { return true };
-            let spoken = private::number(&status, "version");
-            if spoken.is_none() {
-                let side = fleet.seats[*place].side;
+    fleet.wait_until(&format!("version {version} on every member"), STEP_TIMEOUT, |fleet| {
+        let mut all_have_version = true;
+        for index in fleet.running_members() {
+            let Some(status) = fleet.status(index) else {
+                all_have_version = false;
+                continue;
+            };
+            if let Some(reported) = private::number(&status, "version") {
+                all_have_version &= reported == u64::from(version);
+            } else {
+                let side = fleet.specs[index].side;
                 fleet
                     .problems
                     .omit(Check::Course, format!("the protocol version: the {side} host reports none"));
             }
-            spoken.is_some_and(|spoken| spoken != u64::from(version))
-        });
-        Ok(running.is_empty())
+        }
+        Ok(all_have_version)
     })
 }
 
@@ -39,7 +41,7 @@ pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), S
 /// every running member has it.
 pub(super) fn checkpoint(fleet: &mut Fleet<'_>) -> Result<(), String> {
     let mut wanted = None;
-    fleet.until("a checkpoint on every member", STEP_TIMEOUT, |fleet| {
+    fleet.wait_until("a checkpoint on every member", STEP_TIMEOUT, |fleet| {
         let Some(decree) = wanted else {
             if let Some(primary) = fleet.primary_now() {
                 // The primary may fail while the command is in flight.
@@ -52,14 +54,13 @@ pub(super) fn checkpoint(fleet: &mut Fleet<'_>) -> Result<(), String> {
             }
             return Ok(false);
         };
-        let members = fleet.members.clone();
-        let mut running = members.into_iter().filter(|place| !fleet.seats[*place].away).collect::<Vec<_>>();
-        running.retain(|place| {
-            fleet
-                .status(*place)
-                .is_none_or(|status| private::checkpoint(&status, &fleet.dir(*place)) < decree)
-        });
-        Ok(running.is_empty())
+
+        let mut all_have_checkpoint = true;
+        for index in fleet.running_members() {
+            let newest = fleet.status(index).map(|status| private::checkpoint(&status, &fleet.dir(index)));
+            all_have_checkpoint &= newest.is_some_and(|newest| newest >= decree);
+        }
+        Ok(all_have_checkpoint)
     })
 }
 
@@ -70,21 +71,21 @@ pub(super) fn grow(fleet: &mut Fleet<'_>, mebibytes: u64) -> Result<(), String> 
     if answer["executed"] == 1 { Ok(()) } else { Err(format!("pad answered {answer}")) }
 }
 
-pub(super) fn begin_copy(fleet: &mut Fleet<'_>, place: usize) -> Result<(), String> {
-    let answer = fleet.ask(place, "copystate 7")?;
+pub(super) fn begin_copy(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
+    let answer = fleet.ask(index, "copystate 7")?;
     if answer["rc"] == "RSLSuccess" { Ok(()) } else { Err(format!("copystate answered {answer}")) }
 }
 
-pub(super) fn copy_checkpoint(fleet: &mut Fleet<'_>, place: usize) -> Result<(), String> {
-    let before = number(&fleet.ask(place, "status")?, "copied");
-    let mut asked: Option<Instant> = None;
-    fleet.until("a checkpoint to be copied", STEP_TIMEOUT, |fleet| {
-        if asked.is_none_or(|at| at.elapsed() > ASK_AGAIN) {
-            begin_copy(fleet, place)?;
-            asked = Some(Instant::now());
+pub(super) fn copy_checkpoint(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
+    let before = number(&fleet.ask(index, "status")?, "copied");
+    let mut last_asked: Option<Instant> = None;
+    fleet.wait_until("a checkpoint to be copied", STEP_TIMEOUT, |fleet| {
+        if last_asked.is_none_or(|time| time.elapsed() > COMMAND_RETRY_INTERVAL) {
+            begin_copy(fleet, index)?;
+            last_asked = Some(Instant::now());
         }
         let copied = |status: Value| number(&status, "copied") > before && status["lastCopied"] != "";
-        Ok(fleet.status(place).is_some_and(copied))
+        Ok(fleet.status(index).is_some_and(copied))
     })
 }
 
@@ -97,21 +98,21 @@ pub(super) fn change_set(
     within: Duration,
     wait: bool,
 ) -> Result<(), String> {
-    let to: Vec<usize> = set.iter().map(|number| number - 1).collect();
-    fleet.admit(&to)?;
+    let new_members: Vec<usize> = set.iter().map(|number| number - 1).collect();
+    fleet.admit(&new_members)?;
     let primary = fleet.primary()?;
     let configuration = private::configuration;
     let old = configuration(&fleet.ask(primary, "status")?);
-    let command = format!("changeconfig {}", fleet.list(&to));
-    let mut asked: Option<Instant> = None;
-    fleet.until("every new member to work in the new set", within, |fleet| {
-        let statuses: Vec<Option<Value>> = to.iter().map(|place| fleet.status(*place)).collect();
-        let arrived = statuses.iter().flatten().any(|status| configuration(status) > old);
-        if !arrived && asked.is_none_or(|at| at.elapsed() > ASK_AGAIN) {
+    let command = format!("changeconfig {}", fleet.list(&new_members));
+    let mut last_asked: Option<Instant> = None;
+    fleet.wait_until("every new member to work in the new set", within, |fleet| {
+        let statuses: Vec<Option<Value>> = new_members.iter().map(|index| fleet.status(*index)).collect();
+        let has_changed = statuses.iter().flatten().any(|status| configuration(status) > old);
+        if !has_changed && last_asked.is_none_or(|time| time.elapsed() > COMMAND_RETRY_INTERVAL) {
             // A primary that was just deposed refuses. The next poll asks its successor.
             if let Some(primary) = fleet.primary_now() {
                 let answer = fleet.ask(primary, &command)?;
-                asked = (answer["rc"] == "RSLSuccess").then(Instant::now);
+                last_asked = (answer["rc"] == "RSLSuccess").then(Instant::now);
             }
         }
         let works = |status: &Value| {
@@ -119,62 +120,65 @@ pub(super) fn change_set(
             // The number rises by two if the change was repeated while it was in progress.
             configuration(status) > old && (state == "StablePrimary" || state == "StableSecondary")
         };
-        Ok(arrived && !wait || statuses.iter().all(|status| status.as_ref().is_some_and(works)))
+        let all_work = statuses.iter().all(|status| status.as_ref().is_some_and(works));
+        Ok(if wait { all_work } else { has_changed || all_work })
     })?;
-    let before = std::mem::replace(&mut fleet.members, to);
+    let before = std::mem::replace(&mut fleet.members, new_members);
     if !wait {
         return fleet.serve(1);
     }
-    fleet.leave(before)?;
-    fleet.serve(fleet.served)
+    fleet.wait_inactive(before)?;
+    fleet.serve(fleet.requests_per_step)
 }
 
 pub(super) fn bootstrap(fleet: &mut Fleet<'_>, set: &[usize]) -> Result<(), String> {
-    let places: Vec<usize> = set.iter().map(|number| number - 1).collect();
-    let answer = fleet.ask(places[0], &format!("bootstrap {} 60", fleet.list(&places)))?;
+    let indexes: Vec<usize> = set.iter().map(|number| number - 1).collect();
+    let answer = fleet.ask(indexes[0], &format!("bootstrap {} 60", fleet.list(&indexes)))?;
     if answer["rc"] != "RSLSuccess" {
         return Err(format!("Bootstrap answered {answer}"));
     }
-    fleet.members = places;
-    fleet.serve(fleet.served)
+    fleet.members = indexes;
+    fleet.serve(fleet.requests_per_step)
 }
 
 pub(super) fn relinquish(fleet: &mut Fleet<'_>) -> Result<(), String> {
     let primary = fleet.primary()?;
-    let mut asked: Option<Instant> = None;
-    fleet.until("another primary", STEP_TIMEOUT, |fleet| {
-        let now = fleet.primary_now();
+    let mut last_asked: Option<Instant> = None;
+    fleet.wait_until("another primary", STEP_TIMEOUT, |fleet| {
+        let current_primary = fleet.primary_now();
         // The request is easily lost, and the same replica may be elected again.
-        if now == Some(primary) && asked.is_none_or(|at| at.elapsed() > ELECT_AGAIN) {
+        if current_primary == Some(primary)
+            && last_asked.is_none_or(|time| time.elapsed() > ELECTION_RETRY_INTERVAL)
+        {
             // The process may exit before it answers. All that matters is that another replica
             // takes over.
             let _ = fleet.ask(primary, "relinquish");
-            asked = Some(Instant::now());
+            last_asked = Some(Instant::now());
         }
-        Ok(now.is_some_and(|now| now != primary))
+        Ok(current_primary.is_some_and(|current| current != primary))
     })?;
-    fleet.caught_up(primary)?;
-    fleet.serve(fleet.served)
+    fleet.wait_caught_up(primary)?;
+    fleet.serve(fleet.requests_per_step)
 }
 
-pub(super) fn promote(fleet: &mut Fleet<'_>, place: usize) -> Result<(), String> {
-    let mut asked: Option<Instant> = None;
+pub(super) fn promote(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
+    let mut last_asked: Option<Instant> = None;
     // Pause the load for an old replica, which accepts no votes while it queries the others'
     // status. Under load they would get ahead of it, and its single attempt would fail [PROTO-122].
-    let rests = fleet.traffic.is_resting();
-    fleet.traffic.rest(rests || fleet.seats[place].side == Side::Old);
-    let promoted = fleet.until("the promoted replica to be primary", STEP_TIMEOUT, |fleet| {
-        if fleet.primary_now() == Some(place) {
+    let was_paused = fleet.traffic.is_paused();
+    fleet.traffic.set_paused(was_paused || fleet.specs[index].side == Side::Old);
+    let promoted = fleet.wait_until("the promoted replica to be primary", STEP_TIMEOUT, |fleet| {
+        if fleet.primary_now() == Some(index) {
             return Ok(true);
         }
         // The request is easily lost during an election or a callback, or in a queue [HARD-332].
-        if asked.is_none_or(|at| at.elapsed() > ELECT_AGAIN) {
-            fleet.ask(place, "promote")?;
-            asked = Some(Instant::now());
+        if last_asked.is_none_or(|time| time.elapsed() > ELECTION_RETRY_INTERVAL) {
+            fleet.ask(index, "promote")?;
+            last_asked = Some(Instant::now());
         }
         Ok(false)
     });
-    fleet.traffic.rest(rests);
+    fleet.traffic.set_paused(was_paused);
     promoted?;
-    fleet.serve(fleet.served)
+    fleet.serve(fleet.requests_per_step)
 }

@@ -27,10 +27,10 @@ impl Plan {
             return Err(format!("hosts names {} of {} replicas", self.hosts.len(), self.replicas));
         }
         let members = self.first_members();
-        self.numbers("members", &members)?;
-        let first = if members.is_empty() { FIRST_WITHOUT_LIST } else { FIRST_WITH_CHANGES };
-        if members.len() < self.replicas && self.version < first {
-            return Err(format!("replicas outside the first members need version {first} or later"));
+        self.check_numbers("members", &members)?;
+        let min_version = if members.is_empty() { FIRST_WITHOUT_LIST } else { FIRST_WITH_CHANGES };
+        if members.len() < self.replicas && self.version < min_version {
+            return Err(format!("replicas outside the first members need version {min_version} or later"));
         }
         let mut version = self.version;
         for (number, step) in (1..).zip(&self.step) {
@@ -42,28 +42,28 @@ impl Plan {
     /// Validates one step. `version` tracks the highest version that the set can have reached by
     /// this step.
     fn check_step(&self, step: &Step, version: &mut u16) -> Result<(), String> {
-        let needs = |first: u16| {
-            if *version < first { Err(format!("needs version {first} or later")) } else { Ok(()) }
+        let needs = |min_version: u16| {
+            if *version < min_version { Err(format!("needs version {min_version} or later")) } else { Ok(()) }
         };
         match step {
             Step::Upgrade { replica, .. }
             | Step::RollBack { replica, .. }
-            | Step::Restart { replica, .. } => self.target(*replica),
+            | Step::Restart { replica, .. } => self.check_target(*replica),
             Step::Promote { replica }
             | Step::CopyCheckpoint { replica, .. }
             | Step::Freeze { replica, .. }
             | Step::Pause { replica, .. }
             | Step::Isolate { replica, .. }
             | Step::Delay { replica, .. }
-            | Step::Kill { replica } => self.one(*replica),
+            | Step::Kill { replica } => self.check_single_target(*replica),
             Step::Duplicate { replica, every } => match every {
                 0 => Err("every is 0".to_owned()),
-                _ => self.one(*replica),
+                _ => self.check_single_target(*replica),
             },
-            Step::Partition { groups } => self.numbers("groups", &groups.concat()),
+            Step::Partition { groups } => self.check_numbers("groups", &groups.concat()),
             Step::Await { until, replica, .. } => match (until, replica) {
                 (Condition::AnotherPrimary, None) => Err("the replica to compare with is missing".to_owned()),
-                _ => self.numbers("replica", replica.as_slice()),
+                _ => self.check_numbers("replica", replica.as_slice()),
             },
             Step::Grow { mebibytes } => match mebibytes {
                 1..=MAX_GROWTH => Ok(()),
@@ -71,7 +71,7 @@ impl Plan {
             },
             Step::Start { replica } | Step::LoseDisk { replica } | Step::CorruptDisk { replica } => {
                 match replica {
-                    Target::Number(_) => self.target(*replica),
+                    Target::Number(_) => self.check_target(*replica),
                     Target::Role(_) => Err("a stopped replica has no role; its number is needed".to_owned()),
                 }
             }
@@ -80,22 +80,22 @@ impl Plan {
                     return Err(format!("version {to}, expected 1 to 6"));
                 }
                 *version = (*version).max(*to);
-                self.target(*replica)
+                self.check_target(*replica)
             }
             Step::AwaitVersion { version: wanted } if wanted > version => {
                 Err(format!("no replica speaks version {wanted} by then"))
             }
             Step::Members { set, .. } => {
                 needs(FIRST_WITH_CHANGES)?;
-                self.set(set)
+                self.check_set(set)
             }
             Step::Recover { replica, set } => {
-                self.set(set)?;
-                self.numbers("replica and set", &[&[*replica], &set[..]].concat())
+                self.check_set(set)?;
+                self.check_numbers("replica and set", &[&[*replica], &set[..]].concat())
             }
             Step::Bootstrap { set } => {
                 needs(FIRST_WITHOUT_LIST)?;
-                self.set(set)
+                self.check_set(set)
             }
             Step::Relinquish => needs(FIRST_WITH_RELINQUISH),
             Step::AwaitVersion { .. }
@@ -107,28 +107,28 @@ impl Plan {
         }
     }
 
-    fn target(&self, target: Target) -> Result<(), String> {
+    fn check_target(&self, target: Target) -> Result<(), String> {
         match target {
-            Target::Number(number) => self.numbers("replica", &[number]),
+            Target::Number(number) => self.check_numbers("replica", &[number]),
             Target::Role(_) => Ok(()),
         }
     }
 
     /// Validates the target of a step that applies to exactly one replica.
-    fn one(&self, target: Target) -> Result<(), String> {
+    fn check_single_target(&self, target: Target) -> Result<(), String> {
         match target {
             Target::Role(Role::Secondaries | Role::Each | Role::All) => {
                 Err("it is done to one replica; expected a number, \"primary\" or \"secondary\"".to_owned())
             }
-            Target::Role(Role::Primary | Role::Secondary) | Target::Number(_) => self.target(target),
+            Target::Role(Role::Primary | Role::Secondary) | Target::Number(_) => self.check_target(target),
         }
     }
 
-    fn set(&self, set: &[usize]) -> Result<(), String> {
-        if set.is_empty() { Err("the set is empty".to_owned()) } else { self.numbers("set", set) }
+    fn check_set(&self, set: &[usize]) -> Result<(), String> {
+        if set.is_empty() { Err("the set is empty".to_owned()) } else { self.check_numbers("set", set) }
     }
 
-    fn numbers(&self, what: &str, numbers: &[usize]) -> Result<(), String> {
+    fn check_numbers(&self, what: &str, numbers: &[usize]) -> Result<(), String> {
         let mut sorted = numbers.to_vec();
         sorted.sort_unstable();
         sorted.dedup();
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn wrong_plans_are_refused_with_a_reason() {
         let head = "title = \"t\"\nreplicas = 3\n";
-        for (rest, expected) in [
+        for (body, expected) in [
             ("versoin = 3", "versoin"),
             ("version = 7", "expected 1 to 6"),
             ("hosts = [\"old\"]", "hosts names 1 of 3"),
@@ -174,8 +174,8 @@ mod tests {
             ("[[step]]\ndo = \"grow\"\nmebibytes = 0", "expected 1 to 512"),
             ("[[step]]\ndo = \"await-version\"\nversion = 6", "no replica speaks version 6"),
         ] {
-            let why = Plan::parse(&format!("{head}{rest}"), None).unwrap_err();
-            assert!(why.contains(expected), "{rest}: {why}");
+            let why = Plan::parse(&format!("{head}{body}"), None).unwrap_err();
+            assert!(why.contains(expected), "{body}: {why}");
         }
     }
 }

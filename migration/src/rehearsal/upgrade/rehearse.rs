@@ -10,39 +10,41 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use super::checks::{Check, Findings};
-use super::course::Course;
+use super::course::StepRunner;
 use super::fleet::{Fleet, Hosts};
 use super::plan::Plan;
-use super::report::{AtEnd, Rehearsal};
+use super::report::{FinalState, Rehearsal};
 use super::soak::Soak;
 use super::verdict;
-use super::view::{Board, View};
+use super::view::{Progress, View};
 use crate::hosts::host::Network;
 use crate::rehearsal::client::Load;
 
 /// Runs a plan in `dir` with requests of `size` bytes, followed by the steps of a soak if there is
-/// one. `watched` enables the live terminal view.
+/// one. `shows_live_view` enables the live terminal view.
 pub(super) fn rehearse(
     (name, plan, soak): (&str, &Plan, Option<Soak>),
     hosts: &Hosts,
     size: usize,
     dir: &Path,
     interrupted: &AtomicBool,
-    watched: bool,
+    shows_live_view: bool,
 ) -> Result<Rehearsal, String> {
     let began = Instant::now();
     let date = date();
-    let board = Arc::new(Board::default());
-    board.announce("start the processes");
+    let progress = Arc::new(Progress::default());
+    progress.announce("start the processes");
     let load = Load::new(std::hash::RandomState::new().build_hasher().finish(), size);
-    let mut fleet = Fleet::start(plan, hosts, load, dir, Arc::clone(&board), interrupted)?;
-    let view = watched.then(|| View::start(board, fleet.sampler.watch(), fleet.traffic.watch()));
-    let mut course = Course::new(&mut fleet);
-    let drawn = soak.into_iter().flatten();
-    let played = course.play(plan.step.iter().cloned().chain(drawn));
+    let mut fleet = Fleet::start(plan, hosts, load, dir, Arc::clone(&progress), interrupted)?;
+    let view = shows_live_view.then(|| View::start(progress, fleet.sampler.watch(), fleet.traffic.watch()));
+
+    let mut course = StepRunner::new(&mut fleet);
+    let random_steps = soak.into_iter().flatten();
+    let played = course.play(plan.step.iter().cloned().chain(random_steps));
     let steps = course.played;
     let ended = Instant::now();
-    fleet.board.announce("judge what was executed");
+
+    fleet.progress.announce("judge what was executed");
     let mut problems = Findings::default();
     problems.add(Check::Course, played.err());
     if interrupted.load(Ordering::Relaxed) {
@@ -66,6 +68,7 @@ pub(super) fn rehearse(
     problems.append(std::mem::take(&mut fleet.problems));
     problems.append(judgement.problems);
     drop(view);
+
     let [old, new] = hosts.commands.clone();
     Ok(Rehearsal {
         name: name.to_owned(),
@@ -79,11 +82,11 @@ pub(super) fn rehearse(
         steps,
         members: members
             .into_iter()
-            .map(|(place, replica)| AtEnd { side: fleet.seats[place].side, replica })
+            .map(|(index, replica)| FinalState { side: fleet.specs[index].side, replica })
             .collect(),
-        ids: (0..fleet.seats.len()).map(|place| fleet.id(place).to_owned()).collect(),
+        ids: (0..fleet.specs.len()).map(|index| fleet.id(index).to_owned()).collect(),
         samples,
-        moves: std::mem::take(&mut fleet.moves),
+        starts: std::mem::take(&mut fleet.starts),
         answered,
         acknowledged: load.acknowledged(),
         executed: judgement.executed,

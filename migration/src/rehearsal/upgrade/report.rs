@@ -8,9 +8,9 @@ use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
 use super::checks::{Check, Findings, Verdict};
-use super::course::Played;
+use super::course::StepRecord;
 use super::directory::{Directory, State};
-use super::fleet::Move;
+use super::fleet::ProcessStart;
 use super::plan::Side;
 use super::sampler::{Sample, without_primary};
 use crate::hosts::host::Traffic;
@@ -18,7 +18,7 @@ use crate::rehearsal::client::Batch;
 use crate::rehearsal::demo::report::Replica;
 
 /// The final state of a replica.
-pub(super) struct AtEnd {
+pub(super) struct FinalState {
     pub(super) side: Side,
     pub(super) replica: Replica,
 }
@@ -35,12 +35,12 @@ pub(super) struct Rehearsal {
     pub(super) date: String,
     pub(super) began: Instant,
     pub(super) ended: Instant,
-    pub(super) steps: Vec<Played>,
-    pub(super) members: Vec<AtEnd>,
-    /// Ids of all replicas, by place.
+    pub(super) steps: Vec<StepRecord>,
+    pub(super) members: Vec<FinalState>,
+    /// Ids of all replicas, by index.
     pub(super) ids: Vec<String>,
     pub(super) samples: Vec<Vec<Sample>>,
-    pub(super) moves: Vec<Move>,
+    pub(super) starts: Vec<ProcessStart>,
     pub(super) answered: Vec<Batch>,
     pub(super) acknowledged: u64,
     pub(super) executed: u64,
@@ -55,7 +55,7 @@ pub(super) struct Rehearsal {
 }
 
 /// The impact of a step on availability.
-pub(super) struct Price {
+pub(super) struct Impact {
     /// The time during which no replica was seen as the serving primary.
     pub(super) without_primary: Duration,
     /// The longest time without an acknowledged request.
@@ -80,7 +80,7 @@ impl Rehearsal {
     /// The number of items that a check covered, and its verdict.
     pub(super) fn verdict(&self, check: Check) -> (u64, Verdict) {
         let running = self.directories.iter().filter(|found| found.state == State::Running).count();
-        let looked_at = match check {
+        let checked_count = match check {
             Check::Course => self.steps.len() as u64,
             Check::History | Check::Requests => self.history,
             Check::Acknowledged => self.acknowledged,
@@ -88,13 +88,13 @@ impl Rehearsal {
             Check::Directories => self.directories.len() as u64,
             Check::Promises => running as u64,
         };
-        let verdict = Verdict::of(looked_at, self.problems.of(check).next().is_some());
+        let verdict = Verdict::of(checked_count, self.problems.of(check).next().is_some());
         let is_partial = verdict == Verdict::Ok && self.problems.omitted(check).next().is_some();
-        (looked_at, if is_partial { Verdict::Partial } else { verdict })
+        (checked_count, if is_partial { Verdict::Partial } else { verdict })
     }
 
     /// Computes the impact of a step on availability.
-    pub(super) fn price(&self, step: &Played) -> Price {
+    pub(super) fn impact(&self, step: &StepRecord) -> Impact {
         let within: Vec<Batch> = self
             .answered
             .iter()
@@ -107,7 +107,7 @@ impl Rehearsal {
             longest_gap = longest_gap.max(at.saturating_duration_since(before));
             before = at;
         }
-        Price {
+        Impact {
             without_primary: without_primary(&self.samples, step.began, step.ended),
             longest_gap,
             acknowledged: within.iter().map(|batch| batch.executed).sum(),
@@ -117,19 +117,19 @@ impl Rehearsal {
     /// The whole result as one JSON object.
     pub(super) fn json(&self) -> Value {
         let steps = self.steps.iter().map(|step| {
-            let price = self.price(step);
+            let impact = self.impact(step);
             json!({
                 "step": step.name,
                 "ok": step.failed.is_none(),
                 "error": step.failed,
                 "swap": step.swap,
                 "ms": milliseconds(step.ended - step.began),
-                "without_primary_ms": milliseconds(price.without_primary),
-                "longest_gap_ms": milliseconds(price.longest_gap),
-                "acknowledged": price.acknowledged,
+                "without_primary_ms": milliseconds(impact.without_primary),
+                "longest_gap_ms": milliseconds(impact.longest_gap),
+                "acknowledged": impact.acknowledged,
             })
         });
-        let replicas = self.members.iter().map(|AtEnd { side, replica }| {
+        let replicas = self.members.iter().map(|FinalState { side, replica }| {
             json!({
                 "id": replica.id,
                 "host": side.to_string(),
@@ -153,11 +153,11 @@ impl Rehearsal {
             })
         });
         let checks = Check::ALL.into_iter().map(|check| {
-            let (looked_at, verdict) = self.verdict(check);
+            let (checked_count, verdict) = self.verdict(check);
             json!({
                 "check": check.name(),
                 "ok": verdict != Verdict::Failed,
-                "looked_at": looked_at,
+                "looked_at": checked_count,
                 "problems": self.problems.of(check).collect::<Value>(),
                 "not_checked": self.problems.omitted(check).collect::<Value>(),
             })
@@ -205,13 +205,13 @@ impl Rehearsal {
         steps.load_preset(presets::UTF8_FULL_CONDENSED);
         steps.set_header(["step", "took", "without primary", "longest gap", "requests", ""]);
         for step in &self.steps {
-            let price = self.price(step);
+            let impact = self.impact(step);
             steps.add_row([
                 step.name.clone(),
                 seconds(step.ended - step.began),
-                seconds(price.without_primary),
-                seconds(price.longest_gap),
-                price.acknowledged.to_string(),
+                seconds(impact.without_primary),
+                seconds(impact.longest_gap),
+                impact.acknowledged.to_string(),
                 if step.failed.is_some() { "FAILED" } else { "ok" }.to_owned(),
             ]);
         }
@@ -227,7 +227,7 @@ impl Rehearsal {
             "state hash",
             "checkpoint",
         ]);
-        for AtEnd { side, replica } in &self.members {
+        for FinalState { side, replica } in &self.members {
             replicas.add_row([
                 Escaped(&replica.id).to_string(),
                 side.to_string(),
@@ -256,10 +256,10 @@ impl Rehearsal {
         checks.load_preset(presets::UTF8_FULL_CONDENSED);
         checks.set_header(["check", "checked", ""]);
         for check in Check::ALL {
-            let (looked_at, verdict) = self.verdict(check);
+            let (checked_count, verdict) = self.verdict(check);
             checks.add_row([
                 check.text().to_owned(),
-                format!("{looked_at} {}", check.unit()),
+                format!("{checked_count} {}", check.unit()),
                 verdict.word().to_owned(),
             ]);
         }

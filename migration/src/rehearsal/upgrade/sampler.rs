@@ -13,11 +13,11 @@ use crate::hosts::host::Control;
 /// The interval between polls.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// A replica that takes longer to answer counts as down.
-const ANSWER: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The observed state of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Seen {
+pub(super) enum Observed {
     /// No process, or no answer.
     Down,
     Inactive,
@@ -32,30 +32,32 @@ pub(super) enum Seen {
     CutOff,
 }
 
-impl Seen {
+impl Observed {
     /// The state's name in reports.
     pub(super) const fn word(self) -> &'static str {
         match self {
-            Seen::Down => "down",
-            Seen::Inactive => "outside the set",
-            Seen::Initializing => "initializing",
-            Seen::Preparing => "preparing",
-            Seen::Secondary => "secondary",
-            Seen::Elected => "elected, recovering",
-            Seen::Primary => "primary",
-            Seen::CutOff => "primary, cut off",
+            Observed::Down => "down",
+            Observed::Inactive => "outside the set",
+            Observed::Initializing => "initializing",
+            Observed::Preparing => "preparing",
+            Observed::Secondary => "secondary",
+            Observed::Elected => "elected, recovering",
+            Observed::Primary => "primary",
+            Observed::CutOff => "primary, cut off",
         }
     }
 
-    fn of(status: &Value) -> Seen {
+    fn of(status: &Value) -> Observed {
         match status["state"].as_str().unwrap_or_default() {
-            "StablePrimary" if status["isPrimary"] == true && status["recovered"] == true => Seen::Primary,
-            "StablePrimary" => Seen::Elected,
-            "StableSecondary" => Seen::Secondary,
-            "Preparing" => Seen::Preparing,
-            "Initializing" => Seen::Initializing,
-            "PaxosInactive" => Seen::Inactive,
-            _ => Seen::Down,
+            "StablePrimary" if status["isPrimary"] == true && status["recovered"] == true => {
+                Observed::Primary
+            }
+            "StablePrimary" => Observed::Elected,
+            "StableSecondary" => Observed::Secondary,
+            "Preparing" => Observed::Preparing,
+            "Initializing" => Observed::Initializing,
+            "PaxosInactive" => Observed::Inactive,
+            _ => Observed::Down,
         }
     }
 }
@@ -64,7 +66,7 @@ impl Seen {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) at: Instant,
-    pub(super) seen: Seen,
+    pub(super) seen: Observed,
     /// The last decree it has executed; 0 while it is down.
     pub(super) decree: u64,
 }
@@ -91,13 +93,14 @@ impl Sampler {
         let cut_off = Arc::new(AtomicBool::new(false));
         self.replicas.push(samples);
         self.cut_off.push(Arc::clone(&cut_off));
-        self.threads.push(std::thread::spawn(move || look(&id, control_port, &stop, &cut_off, &into)));
+        self.threads
+            .push(std::thread::spawn(move || poll_until_stopped(&id, control_port, &stop, &cut_off, &into)));
     }
 
     /// Marks a replica as cut off from a majority, or clears the mark. A marked replica does not
     /// count as the serving primary.
-    pub(super) fn cut_off(&self, place: usize, cut: bool) {
-        if let Some(cut_off) = self.cut_off.get(place) {
+    pub(super) fn cut_off(&self, index: usize, cut: bool) {
+        if let Some(cut_off) = self.cut_off.get(index) {
             cut_off.store(cut, Ordering::Relaxed);
         }
     }
@@ -124,19 +127,25 @@ impl Drop for Sampler {
     }
 }
 
-fn look(id: &str, port: u16, stop: &AtomicBool, cut_off: &AtomicBool, into: &Mutex<Vec<Sample>>) {
+fn poll_until_stopped(
+    id: &str,
+    port: u16,
+    stop: &AtomicBool,
+    cut_off: &AtomicBool,
+    into: &Mutex<Vec<Sample>>,
+) {
     let mut control: Option<Control> = None;
     while !stop.load(Ordering::Relaxed) {
         if control.is_none() {
-            control = Control::connect(id, port, ANSWER).ok();
+            control = Control::connect(id, port, ANSWER_TIMEOUT).ok();
         }
-        let status = control.as_mut().and_then(|control| control.ask("status", ANSWER).ok());
+        let status = control.as_mut().and_then(|control| control.ask("status", ANSWER_TIMEOUT).ok());
         if status.is_none() {
             control = None;
         }
-        let mut seen = status.as_ref().map_or(Seen::Down, Seen::of);
-        if seen == Seen::Primary && cut_off.load(Ordering::Relaxed) {
-            seen = Seen::CutOff;
+        let mut seen = status.as_ref().map_or(Observed::Down, Observed::of);
+        if seen == Observed::Primary && cut_off.load(Ordering::Relaxed) {
+            seen = Observed::CutOff;
         }
         let decree = status.and_then(|status| status["seq"].as_u64()).unwrap_or_default();
         into.lock().push(Sample { at: Instant::now(), seen, decree });
@@ -152,7 +161,7 @@ pub(super) fn without_primary(replicas: &[Vec<Sample>], from: Instant, to: Insta
         for (index, sample) in samples.iter().enumerate() {
             let until = samples.get(index + 1).map_or(to, |next| next.at).min(to);
             let since = sample.at.max(from);
-            if sample.seen == Seen::Primary && since < until {
+            if sample.seen == Observed::Primary && since < until {
                 served.push((since, until));
             }
         }
@@ -178,8 +187,12 @@ mod tests {
         let zero = Instant::now();
         let at = |ms: u64| zero + Duration::from_millis(ms);
         let sample = |ms: u64, seen| Sample { at: at(ms), seen, decree: 0 };
-        let first = vec![sample(0, Seen::Primary), sample(100, Seen::Down)];
-        let second = vec![sample(0, Seen::Secondary), sample(300, Seen::Primary), sample(400, Seen::Primary)];
+        let first = vec![sample(0, Observed::Primary), sample(100, Observed::Down)];
+        let second = vec![
+            sample(0, Observed::Secondary),
+            sample(300, Observed::Primary),
+            sample(400, Observed::Primary),
+        ];
         let both = [first, second];
         let without = |from, to| without_primary(&both, at(from), at(to)).as_millis();
         assert_eq!(without(0, 500), 200);
@@ -192,8 +205,8 @@ mod tests {
     #[test]
     fn an_elected_primary_serves_when_it_has_recovered() {
         let status = |recovered| json!({"state": "StablePrimary", "isPrimary": true, "recovered": recovered});
-        assert_eq!(Seen::of(&status(true)), Seen::Primary);
-        assert_eq!(Seen::of(&status(false)), Seen::Elected);
-        assert_eq!(Seen::of(&json!({"state": "x"})), Seen::Down);
+        assert_eq!(Observed::of(&status(true)), Observed::Primary);
+        assert_eq!(Observed::of(&status(false)), Observed::Elected);
+        assert_eq!(Observed::of(&json!({"state": "x"})), Observed::Down);
     }
 }

@@ -36,7 +36,7 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    /// Runs the scenario in `dir`. `watched` enables the live terminal view.
+    /// Runs the scenario in `dir`. `shows_live_view` enables the live terminal view.
     pub(crate) fn play(
         self,
         template: &Template,
@@ -44,7 +44,7 @@ impl Scenario {
         size: usize,
         dir: &Path,
         interrupted: &AtomicBool,
-        watched: bool,
+        shows_live_view: bool,
     ) -> Result<Outcome, String> {
         let scenario = clap::ValueEnum::to_possible_value(&self);
         let scenario = scenario.map(|value| value.get_name().to_owned()).unwrap_or_default();
@@ -60,7 +60,7 @@ impl Scenario {
             commands: Default::default(),
             tls: Tls::plain(),
         };
-        let played = rehearse((&name, &plan, None), &hosts, size, dir, interrupted, watched)?;
+        let played = rehearse((&name, &plan, None), &hosts, size, dir, interrupted, shows_live_view)?;
         let problems: Vec<String> = played.problems.lines().map(str::to_owned).collect();
         let replicas: Vec<_> = played.members.into_iter().map(|member| member.replica).collect();
         // An unfinished scenario has no replicas to show. The first problem is the cause, and

@@ -38,7 +38,7 @@ impl Soak {
             members: vec![1, 2, 3],
             queued: VecDeque::new(),
         };
-        let drawn = FIRST_VERSION + u16::try_from(soak.below(3)).unwrap_or_default();
+        let drawn = FIRST_VERSION + u16::try_from(soak.random_below(3)).unwrap_or_default();
         soak.version = protocol.unwrap_or(drawn);
         if soak.version < FIRST_VERSION {
             return Err(format!("soak needs version {FIRST_VERSION} or later"));
@@ -60,7 +60,7 @@ impl Soak {
     }
 
     /// The next number below `bound` (splitmix64).
-    fn below(&mut self, bound: usize) -> usize {
+    fn random_below(&mut self, bound: usize) -> usize {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.random;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -70,12 +70,11 @@ impl Soak {
     }
 
     fn draw(&mut self) -> Step {
-        let replica = Target::Number(1 + self.below(REPLICAS));
-        // This coin also chooses between the alternatives of the steps that kill nothing.
-        let kill = self.below(2) == 0;
-        match self.below(11) {
-            0..3 => Step::Upgrade { replica, kill },
-            3..5 => Step::RollBack { replica, kill },
+        let replica = Target::Number(1 + self.random_below(REPLICAS));
+        let coin = self.random_below(2) == 0;
+        match self.random_below(11) {
+            0..3 => Step::Upgrade { replica, kill: coin },
+            3..5 => Step::RollBack { replica, kill: coin },
             5 => Step::Checkpoint,
             6 => {
                 // Kill the replica, serve some requests, then start it again.
@@ -84,13 +83,13 @@ impl Soak {
                 Step::Kill { replica }
             }
             7 => Step::CopyCheckpoint { replica: Target::Role(Role::Secondary), wait: true },
-            8 if self.version >= FIRST_WITH_RELINQUISH && kill => Step::Relinquish,
+            8 if self.version >= FIRST_WITH_RELINQUISH && coin => Step::Relinquish,
             8 => Step::Promote { replica: Target::Role(Role::Secondary) },
             9 => self.disturb(),
             _ => {
                 // Add or remove only one member, so that a majority always has the history.
-                if self.members.len() > SMALLEST_SET && kill {
-                    let leaves = self.below(self.members.len());
+                if self.members.len() > SMALLEST_SET && coin {
+                    let leaves = self.random_below(self.members.len());
                     self.members.remove(leaves);
                 } else if let Some(joins) = (1..=REPLICAS).find(|number| !self.members.contains(number)) {
                     self.members.push(joins);
@@ -104,13 +103,13 @@ impl Soak {
 impl Soak {
     /// Picks a temporary fault for one member, favouring the primary. The others remain a majority.
     fn disturb(&mut self) -> Step {
-        let replica = if self.below(2) == 0 {
+        let replica = if self.random_below(2) == 0 {
             Target::Role(Role::Primary)
         } else {
-            let member = self.below(self.members.len());
+            let member = self.random_below(self.members.len());
             Target::Number(self.members[member])
         };
-        let step = match self.below(6) {
+        let step = match self.random_below(6) {
             0 => Step::Isolate { replica, way: Way::Both },
             1 => Step::Isolate { replica, way: Way::In },
             2 => Step::Isolate { replica, way: Way::Out },

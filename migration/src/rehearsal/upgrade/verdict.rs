@@ -23,7 +23,7 @@ pub(super) struct Judgement {
 pub(super) fn judge(fleet: &Fleet<'_>, load: &Load, members: &[(usize, Replica)]) -> Judgement {
     let mut problems = Findings::default();
     let mut history = History::default();
-    for (_, host) in (0..).zip(fleet.cluster.hosts()).filter(|(place, _)| fleet.has_run(*place)) {
+    for (_, host) in (0..).zip(fleet.cluster.hosts()).filter(|(index, _)| fleet.has_run(*index)) {
         let path = host.settings().exec_log();
         match text_input::read_file(&path).and_then(|rows| exec_log::parse(&rows)) {
             Ok(rows) => problems.add(Check::History, history.add(host.id(), &rows).err()),
@@ -33,7 +33,10 @@ pub(super) fn judge(fleet: &Fleet<'_>, load: &Load, members: &[(usize, Replica)]
     let (executed, contradictions) = load.check(&history);
     problems.add(Check::Acknowledged, contradictions);
     problems.add(Check::Requests, recompute(&history, load));
-    problems.add(Check::History, members.iter().filter_map(|(_, replica)| claim(&history, replica)));
+    problems.add(
+        Check::History,
+        members.iter().filter_map(|(_, replica)| compare_final_state(&history, replica)),
+    );
     Judgement { executed, history: history.len() as u64, problems }
 }
 
@@ -64,7 +67,7 @@ fn recompute(history: &History, load: &Load) -> Option<String> {
 }
 
 /// Compares the state that a replica reports with the exec logs, and returns any mismatch.
-fn claim(history: &History, replica: &Replica) -> Option<String> {
+fn compare_final_state(history: &History, replica: &Replica) -> Option<String> {
     let expected = history.last().map_or_else(|| HostState::default().hash, |row| row.hash);
     let same = (replica.hash, replica.count) == (expected, history.len() as u64);
     (!same).then(|| {
@@ -144,8 +147,8 @@ mod tests {
             checkpointed: 0,
             syncs: None,
         };
-        assert_eq!(claim(&history, &replica), None);
+        assert_eq!(compare_final_state(&history, &replica), None);
         replica.count = 2;
-        assert!(claim(&history, &replica).is_some());
+        assert!(compare_final_state(&history, &replica).is_some());
     }
 }

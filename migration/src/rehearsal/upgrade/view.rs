@@ -9,22 +9,22 @@ use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 
 use super::plan::Side;
-use super::sampler::{Samples, Seen};
+use super::sampler::{Observed, Samples};
 
 /// The interval between redraws.
-const FRAME: Duration = Duration::from_millis(200);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The progress of a rehearsal, shared with the view.
 #[derive(Debug, Default)]
-pub(super) struct Board {
+pub(super) struct Progress {
     step: Mutex<String>,
     /// Number of the step.
     number: Mutex<usize>,
     /// Id, host and version of each replica.
-    seats: Mutex<Vec<Option<(String, Side, u16)>>>,
+    specs: Mutex<Vec<Option<(String, Side, u16)>>>,
 }
 
-impl Board {
+impl Progress {
     /// Records the start of a step.
     pub(super) fn announce(&self, step: &str) {
         step.clone_into(&mut self.step.lock());
@@ -32,12 +32,12 @@ impl Board {
     }
 
     /// Records the start of a replica's process.
-    pub(super) fn seat(&self, place: usize, id: &str, side: Side, version: u16) {
-        let mut seats = self.seats.lock();
-        if seats.len() <= place {
-            seats.resize(place + 1, None);
+    pub(super) fn note_start(&self, index: usize, id: &str, side: Side, version: u16) {
+        let mut specs = self.specs.lock();
+        if specs.len() <= index {
+            specs.resize(index + 1, None);
         }
-        seats[place] = Some((id.to_owned(), side, version));
+        specs[index] = Some((id.to_owned(), side, version));
     }
 }
 
@@ -52,13 +52,13 @@ impl View {
     /// Starts showing the board, each replica's latest sample, and the number of acknowledged
     /// requests.
     pub(super) fn start(
-        board: Arc<Board>,
+        progress: Arc<Progress>,
         replicas: Vec<Samples>,
         acknowledged: impl Fn() -> u64 + Send + 'static,
     ) -> View {
         let stop = Arc::new(AtomicBool::new(false));
-        let until = Arc::clone(&stop);
-        let thread = std::thread::spawn(move || show(&board, &replicas, &acknowledged, &until));
+        let stop_flag = Arc::clone(&stop);
+        let thread = std::thread::spawn(move || show(&progress, &replicas, &acknowledged, &stop_flag));
         View { stop, thread: Some(thread) }
     }
 }
@@ -73,7 +73,7 @@ impl Drop for View {
     }
 }
 
-fn show(board: &Board, replicas: &[Samples], acknowledged: &impl Fn() -> u64, stop: &AtomicBool) {
+fn show(progress: &Progress, replicas: &[Samples], acknowledged: &impl Fn() -> u64, stop: &AtomicBool) {
     let all = MultiProgress::new();
     let line = || {
         let bar = all.add(ProgressBar::new_spinner());
@@ -87,30 +87,30 @@ fn show(board: &Board, replicas: &[Samples], acknowledged: &impl Fn() -> u64, st
     let load = line();
     let lines: Vec<ProgressBar> = replicas.iter().map(|_| line()).collect();
     let began = Instant::now();
-    let mut last = acknowledged();
-    let mut at = began;
+    let mut last_count = acknowledged();
+    let mut last_measured = began;
     let mut rate = 0.0;
     while !stop.load(Ordering::Relaxed) {
         let now = Instant::now();
         let count = acknowledged();
-        if now - at >= Duration::from_secs(1) {
-            rate = (count - last) as f64 / (now - at).as_secs_f64();
-            last = count;
-            at = now;
+        if now - last_measured >= Duration::from_secs(1) {
+            rate = (count - last_count) as f64 / (now - last_measured).as_secs_f64();
+            last_count = count;
+            last_measured = now;
         }
         let seconds = began.elapsed().as_secs();
-        step.set_message(format!("{seconds:>4} s  {}. {}", *board.number.lock(), *board.step.lock()));
+        step.set_message(format!("{seconds:>4} s  {}. {}", *progress.number.lock(), *progress.step.lock()));
         load.set_message(format!("        {count} requests acknowledged, {rate:.0} per second"));
-        let seats = board.seats.lock();
-        for (place, (bar, samples)) in lines.iter().zip(replicas).enumerate() {
+        let specs = progress.specs.lock();
+        for (index, (bar, samples)) in lines.iter().zip(replicas).enumerate() {
             let latest = samples.lock().last().copied();
-            let (seen, decree) = latest.map_or((Seen::Down, 0), |sample| (sample.seen, sample.decree));
-            let Some((id, side, version)) = seats.get(place).and_then(Option::as_ref) else { continue };
+            let (seen, decree) = latest.map_or((Observed::Down, 0), |sample| (sample.seen, sample.decree));
+            let Some((id, side, version)) = specs.get(index).and_then(Option::as_ref) else { continue };
             let word = seen.word();
             bar.set_message(format!("        {id:<6} {side:<4} v{version}  {word:<20} decree {decree}"));
         }
-        drop(seats);
-        std::thread::sleep(FRAME);
+        drop(specs);
+        std::thread::sleep(REDRAW_INTERVAL);
     }
     // Bars that are not finished would stay on the screen.
     for bar in lines.iter().chain([&step, &load]) {
