@@ -3,7 +3,7 @@
 
 use super::LegacyModel;
 use rsl_core_protocol::engine::{Apply, BootstrapResult, Effect, SaveRequest};
-use rsl_core_protocol::types::{Configuration, Decree, MemberSet};
+use rsl_core_protocol::types::{Configuration, Decree, MemberSet, Node};
 use rsl_core_protocol::wire::{Bootstrap, Header, Message};
 
 impl LegacyModel {
@@ -25,18 +25,10 @@ impl LegacyModel {
             return BootstrapResult::Failed;
         }
         let persisted = (self.configuration.number > 0).then(|| &*self.configuration.members);
-        if let Some(known) = persisted.or(self.staged.as_ref()) {
-            let same = known.nodes.len() == members.nodes.len()
-                && known.nodes.iter().all(|old| {
-                    members.get(old.id).is_some_and(|new| {
-                        new.ip == old.ip
-                            && new.rsl_port == old.rsl_port
-                            && new.host_name.eq_ignore_ascii_case(&old.host_name)
-                    })
-                });
-            if !same {
-                return BootstrapResult::Failed;
-            }
+        if let Some(known) = persisted.or(self.staged.as_ref())
+            && !have_same_addresses(known, members)
+        {
+            return BootstrapResult::Failed;
         }
         self.staged = Some(members.clone());
         BootstrapResult::Success
@@ -45,7 +37,7 @@ impl LegacyModel {
     pub(super) fn send_bootstrap(&mut self, members: &MemberSet) {
         if self.peers.is_empty() {
             // The members are not peers yet, so connect to them first.
-            self.emit(Effect::Peers(first(members)));
+            self.emit(Effect::Peers(first_configuration(members)));
         }
         let header = Header { configuration: 0, ..self.header(Decree::ZERO) };
         self.send_all(Message::Bootstrap(Bootstrap { header, members: members.clone() }));
@@ -57,7 +49,7 @@ impl LegacyModel {
         if self.configuration.number == 0
             && let Some(members) = self.staged.take()
         {
-            self.configuration = first(&members);
+            self.configuration = first_configuration(&members);
             self.configurations.push(self.configuration.clone());
             if !self.set_placeholder(1) {
                 return;
@@ -73,7 +65,7 @@ impl LegacyModel {
         }
         if self.configuration.members.contains(self.settings.member) {
             self.make_peers();
-            self.init();
+            self.start_status_round();
         }
     }
 
@@ -83,17 +75,26 @@ impl LegacyModel {
         }
         self.persisting = false;
         if !written {
-            return self.dies("the bootstrap checkpoint cannot be written [HARD-362]");
+            return self.crash("the bootstrap checkpoint cannot be written [HARD-362]");
         }
         self.emit(Effect::Apply(Apply::MembersPersisted));
         if self.configuration.members.contains(self.settings.member) {
             self.make_peers();
-            self.init();
+            self.start_status_round();
         }
     }
 }
 
+fn have_same_addresses(known: &MemberSet, members: &MemberSet) -> bool {
+    let is_unchanged = |old: &Node| {
+        let Some(new) = members.get(old.id) else { return false };
+        let is_same_name = new.host_name.eq_ignore_ascii_case(&old.host_name);
+        new.ip == old.ip && new.rsl_port == old.rsl_port && is_same_name
+    };
+    known.nodes.len() == members.nodes.len() && known.nodes.iter().all(is_unchanged)
+}
+
 /// The first configuration of a bootstrapped cluster.
-fn first(members: &MemberSet) -> Configuration {
+fn first_configuration(members: &MemberSet) -> Configuration {
     Configuration { number: 1, initial_decree: Decree(1), members: std::sync::Arc::new(members.clone()) }
 }

@@ -1,24 +1,24 @@
 //! How a legacy replica executes decrees and saves checkpoints (protocol.md section 14, transfer.md section
 //! 5).
 
-use super::LegacyModel;
-use rsl_core_protocol::engine::{Apply, Effect, SaveOutcome, SaveRequest};
+use super::{LegacyModel, PendingSave};
+use rsl_core_protocol::engine::{Apply, CheckpointInfo, Effect, SaveOutcome, SaveRequest};
 use rsl_core_protocol::types::{Ballot, Decree};
 use rsl_core_protocol::wire::Vote;
 
 impl LegacyModel {
-    /// [PROTO-120]
-    pub(super) fn queue_is_ready(&self) -> bool {
+    /// Whether execution has caught up far enough for an election [PROTO-120].
+    pub(super) fn execution_allows_election(&self) -> bool {
         self.executed == self.passed || self.settings.promote_while_catching_up
     }
 
-    pub(super) fn has_executed(&mut self, decree: Decree, save_state: bool) {
+    pub(super) fn on_executed(&mut self, decree: Decree, save_state: bool) {
         self.executed = self.executed.max(decree);
         if save_state {
             // The application asks for a checkpoint, and its executor waits at this decree [XFER-35].
-            self.pending_save = Some((decree, true));
+            self.pending_save = Some(PendingSave { decree, by_application: true });
             if self.allow_save {
-                self.save_wanted_behind = Some(decree);
+                self.executor_waits_after = Some(decree);
             } else {
                 self.emit(Effect::Apply(Apply::Release { decree }));
             }
@@ -29,19 +29,20 @@ impl LegacyModel {
     /// Starts a pending save as soon as the vote that follows the state is known [XFER-33]
     /// [XFER-34].
     pub(super) fn try_save(&mut self) {
-        let Some((wanted, _)) = self.pending_save else { return };
+        let Some(PendingSave { decree: wanted, .. }) = self.pending_save else { return };
         // Do not start a second save while one runs, unless the executor is waiting at a decree
         // that requested it.
-        if self.saving && self.save_wanted_behind.is_none() {
+        if self.saving && self.executor_waits_after.is_none() {
             return;
         }
         if !self.allow_save {
-            if let Some(decree) = self.save_wanted_behind.take() {
+            if let Some(decree) = self.executor_waits_after.take() {
                 self.emit(Effect::Apply(Apply::Release { decree }));
             }
             return;
         }
-        let at = self.save_wanted_behind.unwrap_or(self.passed);
+
+        let at = self.executor_waits_after.unwrap_or(self.passed);
         // The vote after `at` is the head of the execution queue, or the accepted vote if the queue is empty.
         let next_vote = if self.passed > at {
             None
@@ -54,9 +55,10 @@ impl LegacyModel {
             return;
         }
         if next_vote.as_ref().is_some_and(is_placeholder_of_change) {
-            return self.dies("the checksum of the next vote was never computed [HARD-339]");
+            return self.crash("the checksum of the next vote was never computed [HARD-339]");
         }
-        self.save_wanted_behind = None;
+
+        self.executor_waits_after = None;
         self.saving = true;
         let request = SaveRequest {
             at,
@@ -68,7 +70,7 @@ impl LegacyModel {
         self.emit(Effect::Apply(Apply::Save(request)));
     }
 
-    pub(super) fn has_saved(&mut self, outcome: SaveOutcome) {
+    pub(super) fn on_saved(&mut self, outcome: SaveOutcome) {
         self.saving = false;
         match outcome {
             SaveOutcome::Done { decree, size } => {
@@ -77,22 +79,22 @@ impl LegacyModel {
             }
             // [XFER-38]
             SaveOutcome::Refused => self.allow_save = false,
-            SaveOutcome::Failed => self.dies("a checkpoint cannot be saved [HARD-361] [HARD-362]"),
+            SaveOutcome::Failed => self.crash("a checkpoint cannot be saved [HARD-361] [HARD-362]"),
         }
     }
 
     /// Records a saved or copied checkpoint, schedules the next one, and drops the logs that it covers
     /// [XFER-41] [XFER-42].
     pub(super) fn checkpoint_done(&mut self, decree: Decree, size: u64) {
-        if decree > self.checkpoint.0 {
-            self.checkpoint = (decree, size);
+        if decree > self.checkpoint.decree {
+            self.checkpoint = CheckpointInfo { decree, size };
             let interval = self.settings.max_checkpoint_interval;
             if !interval.is_zero() {
                 let limit = interval / 5;
                 self.checkpoint_due = Some(self.now + self.prng.randomize_duration(interval, 20, limit));
             }
         }
-        let serve_from = self.logs.trim(self.checkpoint.0.min(self.executed));
+        let serve_from = self.logs.trim(self.checkpoint.decree.min(self.executed));
         self.emit(Effect::CleanUp { serve_from });
     }
 }

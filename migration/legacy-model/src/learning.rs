@@ -1,6 +1,5 @@
 //! transfer.md sections 2 to 4: the status round, learning votes, copying checkpoints.
 
-use std::collections::VecDeque;
 use std::net::SocketAddrV4;
 
 use super::LegacyModel;
@@ -21,10 +20,17 @@ pub(super) struct Reply {
 pub(super) enum LearnThen {
     /// After learning, the replica becomes a secondary if it has caught up [XFER-11]. After a successful
     /// copy, it exits. Otherwise it starts a new status round [XFER-10].
-    Go,
+    Resume,
     /// For a transfer started by a Join. The result of learning is ignored, and a successful copy
     /// exits [PROTO-152].
     Nothing,
+}
+
+/// Whether a transfer has brought the replica up to its cached votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TransferEnd {
+    CaughtUp,
+    StillBehind,
 }
 
 /// The transfer that the turn waits for.
@@ -32,10 +38,10 @@ pub(super) enum LearnThen {
 pub(super) struct Transfer {
     fetch: FetchId,
     then: LearnThen,
-    /// `last`: the position that the next record in the stream must follow.
+    /// The position that the next record in the stream must follow.
     last: Option<Position>,
     /// The first decree in the vote cache. Learning has caught up when it reaches that decree.
-    need: Option<Decree>,
+    goal: Option<Decree>,
 }
 
 impl LegacyModel {
@@ -45,21 +51,20 @@ impl LegacyModel {
         let Some(peer) = self.peers.get(&status.header.member) else { return };
         let from = SocketAddrV4::new(peer.ip(), peer.node.effective_learn_port());
         if self.wanted_copy.is_some_and(|wanted| status.log.checkpointed_decree >= wanted)
-            && self.background.is_none()
+            && self.background_copy.is_none()
         {
             self.query_at = None;
-            self.background = Some(self.fetch_checkpoint(from, status.log));
+            self.background_copy = Some(self.fetch_checkpoint(from, status.log));
         }
-        if self.role == Role::Primary || status.query != self.at() {
+        if self.role == Role::Primary || status.query != self.accepted_position() {
             return;
         }
-        let here = status.header.position();
+        let theirs = status.header.position();
         if self.role != Role::Initializing {
-            if here.decree.follows(self.accepted.decree())
-                && here.ballot >= self.accepted.ballot()
-                && self.vote_cache.is_empty()
-            {
-                self.learn(from, LearnThen::Go);
+            let is_one_ahead =
+                theirs.decree.follows(self.accepted.decree()) && theirs.ballot >= self.accepted.ballot();
+            if is_one_ahead && self.vote_cache.is_empty() {
+                self.learn(from, LearnThen::Resume);
             }
             return;
         }
@@ -71,37 +76,42 @@ impl LegacyModel {
 
     /// Chooses between learning, an election and a copy, once a majority has replied [XFER-10].
     fn decide_round(&mut self) {
-        let here = self.at();
-        let served = |reply: &&Reply| reply.status.log.min_decree_in_log <= here.decree;
+        let accepted = self.accepted_position();
+        let log_reaches_back = |reply: &&Reply| reply.status.log.min_decree_in_log <= accepted.decree;
         let replies: Vec<Reply> = self.replies.values().copied().collect();
-        let head = self.head_of_cache().filter(|head| *head > here.decree);
+        let head = self.head_of_cache().filter(|head| *head > accepted.decree);
+
         // Prefer a peer whose log closes the gap up to the cached votes.
         if let Some(head) = head {
-            let before = Position::new(head.previous(), here.ballot);
-            let ahead: Vec<_> = replies.iter().filter(served).filter(|r| r.is_ahead_of(&before)).collect();
+            let before = Position::new(head.previous(), accepted.ballot);
+            let ahead: Vec<_> =
+                replies.iter().filter(log_reaches_back).filter(|reply| reply.is_ahead_of(&before)).collect();
             if let Some(source) = self.prng.choose(&ahead) {
-                return self.learn(source.from, LearnThen::Go);
+                return self.learn(source.from, LearnThen::Resume);
             }
         }
-        let ahead: Vec<_> = replies.iter().filter(|r| r.is_ahead_of(&here)).collect();
-        let serving: Vec<_> = ahead.iter().copied().filter(served).collect();
+
+        let ahead: Vec<_> = replies.iter().filter(|reply| reply.is_ahead_of(&accepted)).collect();
+        let serving: Vec<_> = ahead.iter().copied().filter(log_reaches_back).collect();
         if let Some(source) = self.prng.choose(&serving) {
-            return self.learn(source.from, LearnThen::Go);
+            return self.learn(source.from, LearnThen::Resume);
         }
         if ahead.is_empty() {
             // An unset election timer counts from the last vote that any peer has received [PROTO-117].
             if self.election_at.is_none() {
-                let ages = replies.iter().map(|r| u64::try_from(r.status.last_received_ago).unwrap_or(0));
+                let ages =
+                    replies.iter().map(|reply| u64::try_from(reply.status.last_received_ago).unwrap_or(0));
                 let youngest = std::time::Duration::from_millis(ages.min().unwrap_or(0));
                 self.election_at = Some(self.now - youngest + self.election_delay);
             }
             return self.maybe_elect();
         }
+
         // Peers are ahead, but their logs do not reach back far enough.
         let copies: Vec<_> =
-            replies.iter().filter(|r| r.status.log.checkpointed_decree >= here.decree).collect();
+            replies.iter().filter(|reply| reply.status.log.checkpointed_decree >= accepted.decree).collect();
         if let Some(source) = self.prng.choose(&copies) {
-            self.copy(source.from, source.status.log, LearnThen::Go);
+            self.copy(source.from, source.status.log, LearnThen::Resume);
         }
     }
 
@@ -116,10 +126,10 @@ impl LegacyModel {
 
     /// LEARN [XFER-14]
     pub(super) fn learn(&mut self, from: SocketAddrV4, then: LearnThen) {
-        let need = self.head_of_cache();
+        let goal = self.head_of_cache();
         let header = Header { ballot: self.accepted.ballot(), ..self.header(self.accepted.decree()) };
         let fetch = self.next_fetch();
-        self.transfer = Some(Transfer { fetch, then, last: None, need });
+        self.transfer = Some(Transfer { fetch, then, last: None, goal });
         self.emit(Effect::Fetch {
             fetch,
             from,
@@ -131,7 +141,7 @@ impl LegacyModel {
     /// COPY [XFER-23] [XFER-24]
     pub(super) fn copy(&mut self, from: SocketAddrV4, log: LogRange, then: LearnThen) {
         let fetch = self.fetch_checkpoint(from, log);
-        self.transfer = Some(Transfer { fetch, then, last: None, need: None });
+        self.transfer = Some(Transfer { fetch, then, last: None, goal: None });
     }
 
     fn fetch_checkpoint(&mut self, from: SocketAddrV4, log: LogRange) -> FetchId {
@@ -149,24 +159,23 @@ impl LegacyModel {
             self.transfer = Some(transfer);
             return;
         }
-        for record in VecDeque::from(records) {
+        for record in records {
             let ended = self.learn_record(&mut transfer, record);
             if self.stopped {
                 return;
             }
-            if let Some(caught_up) = ended {
+            if let Some(end) = ended {
                 self.emit(Effect::CancelFetch(fetch));
-                return self.learned(transfer.then, caught_up);
+                return self.end_transfer(transfer.then, end);
             }
         }
         self.transfer = Some(transfer);
     }
 
-    /// Processes one record of the stream. If it ends the learning, returns whether the replica has caught
-    /// up.
-    fn learn_record(&mut self, transfer: &mut Transfer, record: Record) -> Option<bool> {
+    /// Processes one record of the stream. Returns `None` if the learning continues.
+    fn learn_record(&mut self, transfer: &mut Transfer, record: Record) -> Option<TransferEnd> {
         if record.header().configuration != self.configuration.number {
-            return Some(false);
+            return Some(TransferEnd::StillBehind);
         }
         let vote = match record {
             Record::Prepare(prepare) => {
@@ -177,26 +186,26 @@ impl LegacyModel {
             }
             Record::Decision(header) => {
                 self.log_decision(header);
-                transfer.last = Some(self.at());
+                transfer.last = Some(self.accepted_position());
                 return None;
             }
             Record::Vote(vote) => vote,
         };
-        let (position, here) = (vote.position(), self.accepted.decree());
+
+        let position = vote.position();
+        let accepted = self.accepted.decree();
         let fits = match transfer.last {
-            None => position.decree == here,
-            Some(last) => {
-                position.is_next(&last) && position.decree >= here && position.decree <= here.next()
-            }
+            None => position.decree == accepted,
+            Some(last) => position.is_next(&last) && (accepted..=accepted.next()).contains(&position.decree),
         };
         if !fits {
-            return Some(false);
+            return Some(TransferEnd::StillBehind);
         }
         transfer.last = Some(position);
         if position.ballot < self.accepted.ballot() {
             return None;
         }
-        if !position.is_next(&self.at()) {
+        if !position.is_next(&self.accepted_position()) {
             // The vote raises both the decree and the ballot. So first log a synthetic copy of it under the
             // old ballot, in a separate append [XFER-16] [HARD-377].
             let header = Header { ballot: self.accepted.ballot(), payload: 0, ..*vote.header() };
@@ -207,33 +216,33 @@ impl LegacyModel {
                 requests: vote.requests().collect(),
             };
             let Ok(filler) = Vote::new(header, &content) else {
-                self.dies("the synthetic vote cannot be encoded");
+                self.crash("the synthetic vote cannot be encoded");
                 return None;
             };
             self.accept(filler, None);
         }
         self.accept(vote, None);
         // The cache may have changed during the fetch, so a reached goal is checked again.
-        if transfer.need.is_none_or(|need| need <= position.decree) {
-            transfer.need = self.head_of_cache();
-            if transfer.need.is_some_and(|need| need <= position.decree) {
-                return Some(true);
+        if transfer.goal.is_none_or(|goal| goal <= position.decree) {
+            transfer.goal = self.head_of_cache();
+            if transfer.goal.is_some_and(|goal| goal <= position.decree) {
+                return Some(TransferEnd::CaughtUp);
             }
         }
         None
     }
 
-    fn learned(&mut self, then: LearnThen, caught_up: bool) {
+    fn end_transfer(&mut self, then: LearnThen, end: TransferEnd) {
         match then {
-            LearnThen::Go if caught_up => self.secondary(),
-            LearnThen::Go => self.init(),
+            LearnThen::Resume if end == TransferEnd::CaughtUp => self.become_secondary(),
+            LearnThen::Resume => self.start_status_round(),
             LearnThen::Nothing => {}
         }
     }
 
     pub(super) fn fetch_ended(&mut self, fetch: FetchId, outcome: FetchOutcome) {
-        if self.background == Some(fetch) {
-            self.background = None;
+        if self.background_copy == Some(fetch) {
+            self.background_copy = None;
             self.wanted_copy = None;
             match outcome {
                 FetchOutcome::CheckpointCopied { decree, size } => {
@@ -246,18 +255,18 @@ impl LegacyModel {
         }
         let Some(transfer) = self.transfer.take_if(|transfer| transfer.fetch == fetch) else { return };
         match outcome {
-            FetchOutcome::VotesEnded { .. } => self.learned(transfer.then, false),
+            FetchOutcome::VotesEnded { .. } => self.end_transfer(transfer.then, TransferEnd::StillBehind),
             FetchOutcome::CheckpointCopied { decree, size } => {
                 self.checkpoint_done(decree, size);
                 self.shut_down(StopReason::CheckpointCopied);
             }
-            FetchOutcome::CheckpointFailed => self.learned(transfer.then, false),
+            FetchOutcome::CheckpointFailed => self.end_transfer(transfer.then, TransferEnd::StillBehind),
         }
     }
 }
 
 impl Reply {
-    fn is_ahead_of(&self, here: &Position) -> bool {
-        self.status.header.position().is_higher(here)
+    fn is_ahead_of(&self, position: &Position) -> bool {
+        self.status.header.position().is_higher(position)
     }
 }

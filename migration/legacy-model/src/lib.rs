@@ -68,8 +68,8 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use rsl_core_protocol::engine::{
-    AppendSeq, BootstrapToken, ChangeToken, Command, Consensus, Effect, FetchId, Input, PeerLink, PeerVote,
-    Prng, QuestionId, Recovered, RequestToken, Role, Settings, Status, StopReason,
+    AppendSeq, BootstrapToken, ChangeToken, CheckpointInfo, Command, Consensus, Effect, FetchId, Input,
+    PeerLink, PeerVote, Prng, QuestionId, Recovered, RequestToken, Role, Settings, Status, StopReason,
 };
 use rsl_core_protocol::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion,
@@ -79,14 +79,14 @@ use rsl_core_protocol::wire::{Prepare, PrimaryCookie, Vote, VoteContent};
 pub use either::Core;
 use learning::{LearnThen, Reply, Transfer};
 use logs::Logs;
-use receive::{Cached, Queued};
+use receive::{CachedVote, QueuedMessage};
 pub use restore::{NoStart, restore};
 use turn::Step;
 
 /// A turn starts when an input arrives, and at least this often [PROTO-53].
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The resend timer (`Tact`) of a candidate and of an outstanding vote [PROTO-175].
-const RESEND: Duration = Duration::from_secs(1);
+const RESEND_INTERVAL: Duration = Duration::from_secs(1);
 /// Requests are batched into a queued vote up to this many bytes [PROTO-97].
 const MAX_BATCH: usize = 10 * 1024 * 1024;
 
@@ -129,9 +129,9 @@ pub struct LegacyModel {
     /// `F`: the freshest vote found by the current Prepare.
     freshest: Option<Vote>,
     /// `VC`: votes received but not yet processed.
-    vote_cache: VecDeque<Cached>,
+    vote_cache: VecDeque<CachedVote>,
     /// `MQ`: other messages received but not yet processed.
-    messages: VecDeque<Queued>,
+    messages: VecDeque<QueuedMessage>,
     /// `SQ`: the primary's queue of votes not yet proposed.
     queue: VecDeque<Proposal>,
     /// `LE`: the last executed decree.
@@ -157,7 +157,7 @@ pub struct LegacyModel {
     /// `trans`: a promotion is in progress, and execution is held back.
     transitioning: bool,
     /// `force`: a re-election has been requested.
-    force: bool,
+    election_forced: bool,
     /// `relq`: a relinquish vote has been proposed.
     relinquishing: bool,
     /// New requests are refused [PROTO-99] [PROTO-168].
@@ -173,12 +173,11 @@ pub struct LegacyModel {
     replies: BTreeMap<MemberId, Reply>,
 
     logs: Logs,
-    /// `CK`: the decree of the newest checkpoint, with its file size.
-    checkpoint: (Decree, u64),
-    /// The earliest decree for a pending save, and whether the application requested it.
-    pending_save: Option<(Decree, bool)>,
+    /// `CK`: the newest checkpoint. Decree and size are 0 if there is none.
+    checkpoint: CheckpointInfo,
+    pending_save: Option<PendingSave>,
     /// The executor is waiting after this decree for a save or a release.
-    save_wanted_behind: Option<Decree>,
+    executor_waits_after: Option<Decree>,
     saving: bool,
     allow_save: bool,
     /// The primary wants to copy a checkpoint of this decree or later [XFER-29].
@@ -186,7 +185,7 @@ pub struct LegacyModel {
     /// When a time-based checkpoint is due [XFER-32].
     checkpoint_due: Option<Instant>,
     /// The primary's background copy of a checkpoint.
-    background: Option<FetchId>,
+    background_copy: Option<FetchId>,
 
     /// The members from a Bootstrap call or message, not yet persisted.
     staged: Option<MemberSet>,
@@ -200,7 +199,7 @@ pub struct LegacyModel {
     held: Vec<Effect>,
     /// A stop that is deferred until the pending append is durable. In legacy, the writing thread
     /// holds the lock that shutdown needs.
-    ending: Option<StopReason>,
+    deferred_stop: Option<StopReason>,
     next_question: u64,
     next_fetch: u64,
     /// The question to the application that the turn is waiting for.
@@ -209,10 +208,10 @@ pub struct LegacyModel {
     /// The current step of the turn in progress.
     step: Step,
     /// The votes that this turn has taken from the cache and not yet processed.
-    batch: VecDeque<Cached>,
+    batch: VecDeque<CachedVote>,
     accepted_in_batch: bool,
     last_turn: Option<Instant>,
-    /// A message has arrived, so the next turn does not wait for `POLL`.
+    /// A message has arrived, so the next turn does not wait for `POLL_INTERVAL`.
     wake: bool,
     /// Heartbeats come from a separate thread [HARD-344].
     independent_heartbeat: bool,
@@ -233,6 +232,14 @@ impl Peer {
     fn ip(&self) -> Ipv4Addr {
         self.link.map_or(self.node.ip, |link| link.ip)
     }
+}
+
+/// A checkpoint that is planned, and not saved yet.
+#[derive(Clone, Copy, Debug)]
+struct PendingSave {
+    /// The earliest decree that it may have.
+    decree: Decree,
+    by_application: bool,
 }
 
 /// A vote that is not proposed yet [PROTO-97].
@@ -259,7 +266,7 @@ struct Outstanding {
 /// copied.
 #[derive(Debug)]
 struct Cookies {
-    at: Position,
+    position: Position,
     tokens: Vec<u64>,
     change: Option<u64>,
 }
@@ -269,7 +276,7 @@ struct Cookies {
 struct BootstrapCall {
     members: MemberSet,
     deadline: Instant,
-    next: Instant,
+    resend_at: Instant,
     token: BootstrapToken,
 }
 
@@ -277,7 +284,7 @@ struct BootstrapCall {
 #[derive(Debug)]
 enum Asked {
     MayLead,
-    AcceptVote(Cached),
+    AcceptVote(CachedVote),
     AcceptPrepare(Prepare, rsl_core_protocol::engine::Origin),
 }
 
@@ -289,7 +296,7 @@ impl LegacyModel {
         self.out = std::mem::take(effects);
         for input in inputs {
             if !self.stopped {
-                self.take(input);
+                self.handle_input(input);
             }
         }
         *effects = std::mem::take(&mut self.out);
@@ -305,7 +312,8 @@ impl Consensus for LegacyModel {
         let mut prng = Prng::new(seed);
         let limit =
             prng.randomize(settings.max_log_len, settings.log_len_randomize_percent, settings.max_log_len);
-        let (interval, lag) = (settings.max_checkpoint_interval, disk.checkpoint_lag);
+        let interval = settings.max_checkpoint_interval;
+        let lag = disk.checkpoint_lag;
         let checkpoint_due = (!interval.is_zero()).then(|| {
             let due = now + prng.randomize_duration(interval, 50, interval);
             if due - lag > now { due - lag } else { due }
@@ -346,7 +354,7 @@ impl Consensus for LegacyModel {
             election_delay: Duration::ZERO,
             is_primary: false,
             transitioning: false,
-            force: false,
+            election_forced: false,
             relinquishing: false,
             shutting_down: false,
             cookie: PrimaryCookie::new(),
@@ -356,21 +364,21 @@ impl Consensus for LegacyModel {
             accept_messages: true,
             replies: BTreeMap::new(),
             logs: Logs::new(disk.logs, limit),
-            checkpoint: disk.checkpoint.map_or((Decree::ZERO, 0), |info| (info.decree, info.size)),
+            checkpoint: disk.checkpoint.unwrap_or(CheckpointInfo { decree: Decree::ZERO, size: 0 }),
             pending_save: None,
-            save_wanted_behind: None,
+            executor_waits_after: None,
             saving: false,
             allow_save: true,
             wanted_copy: None,
             checkpoint_due,
-            background: None,
+            background_copy: None,
             staged: None,
             persisting: false,
             bootstrap: None,
             appended: AppendSeq(0),
             durable: AppendSeq(0),
             held: Vec::new(),
-            ending: None,
+            deferred_stop: None,
             next_question: 0,
             next_fetch: 0,
             asked: None,
@@ -398,7 +406,7 @@ impl Consensus for LegacyModel {
             let has_caller =
                 matches!(&input, Input::Command(Command::Replicate(_) | Command::ChangeConfiguration { .. }));
             if !self.stopped || has_caller {
-                self.take(input);
+                self.handle_input(input);
             }
         }
         self.run();
@@ -410,7 +418,7 @@ impl Consensus for LegacyModel {
             return None;
         }
         let Some(last) = self.last_turn else { return Some(self.now) };
-        self.next_timer().map(|at| at.max(last + POLL))
+        self.next_timer().map(|at| at.max(last + POLL_INTERVAL))
     }
 
     fn version(&self) -> ProtocolVersion {
@@ -436,7 +444,7 @@ impl Consensus for LegacyModel {
             state_members: state.members,
             defunct: self.defunct,
             logs: self.logs.served(),
-            save_at: self.pending_save.map(|(decree, _)| decree),
+            save_at: self.pending_save.map(|save| save.decree),
             copy_at: self.wanted_copy,
             saving: self.saving,
             current_primary: known.then_some(owner),
@@ -469,12 +477,12 @@ impl LegacyModel {
     }
 
     /// (`A.d`, `A.b`): the decree and ballot of the accepted vote.
-    fn at(&self) -> Position {
+    fn accepted_position(&self) -> Position {
         self.accepted.position()
     }
 
     /// (`A.d`, `P`): the accepted decree with the promised ballot.
-    fn at_promise(&self) -> Position {
+    fn promised_position(&self) -> Position {
         Position::new(self.accepted.decree(), self.promised)
     }
 
@@ -485,12 +493,12 @@ impl LegacyModel {
     }
 
     fn is_waiting(&self) -> bool {
-        self.stopped
-            || self.deadlocked
-            || self.persisting
-            || self.asked.is_some()
-            || self.transfer.is_some()
-            || self.durable < self.appended
+        self.must_pause() || self.has_pending_append()
+    }
+
+    /// Whether an append is not durable yet.
+    fn has_pending_append(&self) -> bool {
+        self.durable < self.appended
     }
 
     fn draw_election_delay(&mut self) {
@@ -501,7 +509,7 @@ impl LegacyModel {
     }
 
     /// Models a failed assertion, which kills the process.
-    fn dies(&mut self, why: &str) {
+    fn crash(&mut self, why: &str) {
         self.stop(StopReason::Panicked(format!("legacy crash: {why}")));
     }
 
@@ -515,7 +523,7 @@ impl LegacyModel {
     /// Emits an effect. Anything but an append, a message or a peer change is held until earlier
     /// appends are durable.
     fn emit(&mut self, effect: Effect) {
-        let waits = self.durable < self.appended && !self.stopped;
+        let waits = self.has_pending_append() && !self.stopped;
         match effect {
             Effect::Append { .. } | Effect::Send { .. } | Effect::Peers(_) => self.out.push(effect),
             _ if waits => self.held.push(effect),

@@ -1,6 +1,6 @@
 //! Legacy's bookkeeping of its log files (transfer.md section 5).
 
-use super::LegacyModel;
+use super::{LegacyModel, PendingSave};
 use rsl_core_protocol::engine::{LogFileInfo, Role};
 use rsl_core_protocol::format::Record;
 use rsl_core_protocol::types::Decree;
@@ -62,28 +62,34 @@ impl LegacyModel {
             return None;
         }
         let current = self.logs.files.last()?;
-        let due = self.checkpoint_due.is_some_and(|due| self.now > due)
-            && self.checkpoint.0.next() >= first_decree(current);
-        if current.len <= self.logs.limit && !due {
+        let is_interval_over = self.checkpoint_due.is_some_and(|due| self.now > due);
+        let covers_older_logs = self.checkpoint.decree.next() >= first_decree(current);
+        let is_checkpoint_due = is_interval_over && covers_older_logs;
+        let is_full = current.len > self.logs.limit;
+        if !is_full && !is_checkpoint_due {
             return None;
         }
-        let (limit, percent) = (self.settings.max_log_len, self.settings.log_len_randomize_percent);
-        self.logs.limit = self.prng.randomize(limit, percent, limit);
+
+        let max_len = self.settings.max_log_len;
+        self.logs.limit = self.prng.randomize(max_len, self.settings.log_len_randomize_percent, max_len);
         Some(vote.decree())
     }
 
     /// Plans a checkpoint at the start of the newest log, if none reaches that far. A primary with peers
     /// copies it from one of them, and any other replica saves it [XFER-29].
-    pub(super) fn log_has_grown(&mut self) {
+    pub(super) fn plan_checkpoint(&mut self) {
         let Some(first) = self.logs.files.last().map(first_decree) else { return };
-        let nothing_planned = self.pending_save.is_none() && self.wanted_copy.is_none();
-        if first > self.checkpoint.0.next() && nothing_planned && self.role != Role::Preparing {
-            if self.role == Role::Primary && self.quorum() > 1 {
-                self.wanted_copy = Some(first.previous());
-                self.query_at = Some(rsl_core_protocol::types::Instant(0));
-            } else {
-                self.pending_save = Some((first.previous(), false));
-            }
+        let is_covered = first <= self.checkpoint.decree.next();
+        let is_planned = self.pending_save.is_some() || self.wanted_copy.is_some();
+        if is_covered || is_planned || self.role == Role::Preparing {
+            return;
+        }
+
+        if self.role == Role::Primary && self.quorum() > 1 {
+            self.wanted_copy = Some(first.previous());
+            self.query_at = Some(rsl_core_protocol::types::Instant(0));
+        } else {
+            self.pending_save = Some(PendingSave { decree: first.previous(), by_application: false });
         }
     }
 }

@@ -11,12 +11,12 @@ use rsl_core_protocol::wire::{Header, Message, Prepare, PrepareAccepted, Primary
 impl LegacyModel {
     /// Handles a Prepare: rejects a stale one, or logs the promise and asks the application whether to answer
     /// [PROTO-87..91].
-    pub(super) fn prepare(&mut self, from: Origin, prepare: Prepare) {
+    pub(super) fn handle_prepare(&mut self, from: Origin, prepare: Prepare) {
         if self.relinquishing {
             return;
         }
         let position = prepare.header.position();
-        if position.is_lower(&self.at_promise()) {
+        if position.is_lower(&self.promised_position()) {
             if is_far_below(position.decree, self.accepted.decree()) || position.ballot < self.promised {
                 self.refuse(from, 0);
             }
@@ -42,22 +42,22 @@ impl LegacyModel {
             let promise = PrepareAccepted { header, vote: self.accepted.clone() };
             self.send(Destination::Connection(from.connection), Message::PrepareAccepted(promise));
         }
-        if decree > self.accepted.decree() { self.init() } else { self.secondary() }
+        if decree > self.accepted.decree() { self.start_status_round() } else { self.become_secondary() }
     }
 
     /// Handles a refusal. A higher decree starts a status round, and a higher ballot is logged as a promise
     /// [PROTO-92].
     pub(super) fn not_accepted(&mut self, header: &Header) {
-        if header.position().is_lower(&self.at()) || self.role == Role::Initializing {
+        if header.position().is_lower(&self.accepted_position()) || self.role == Role::Initializing {
             return;
         }
         if header.decree > self.accepted.decree() {
-            return self.init();
+            return self.start_status_round();
         }
         if header.ballot > self.promised {
             let header = Header { checksum: 0, payload: 0, ..*header };
             self.log_prepare(Prepare { header, cookie: PrimaryCookie::new() });
-            self.secondary();
+            self.become_secondary();
         }
     }
 
@@ -65,7 +65,7 @@ impl LegacyModel {
     /// [PROTO-94].
     pub(super) fn prepare_accepted(&mut self, promise: PrepareAccepted) {
         let PrepareAccepted { header, vote } = promise;
-        if self.role != Role::Preparing || header.position() != self.at_promise() {
+        if self.role != Role::Preparing || header.position() != self.promised_position() {
             return;
         }
         if vote.decree() > header.decree || vote.ballot() > header.ballot {
@@ -86,27 +86,33 @@ impl LegacyModel {
         let Some(prepare) = self.prepare.clone() else { return };
         let Some(message) = with_checksum(&Message::Prepare(prepare)) else { return };
         let interval = self.settings.prepare_retry_interval;
-        self.resend(&message, interval, Duration::ZERO, false);
+        self.resend(&message, interval, None);
     }
 
-    /// Resends to the peers that have not answered and have nothing queued. `disconnected` is the retry
-    /// interval for a peer without a connection, and `age` is the time since the vote was proposed
-    /// [PROTO-106].
-    pub(super) fn resend(&mut self, message: &Message, disconnected: Duration, age: Duration, is_vote: bool) {
-        let mut to = Vec::new();
+    /// Resends to the peers that have not answered and have nothing queued. `offline_interval` is the retry
+    /// interval for a peer without a connection. `vote_age` is the time since the vote was proposed, and
+    /// `None` for a Prepare [PROTO-106].
+    pub(super) fn resend(
+        &mut self,
+        message: &Message,
+        offline_interval: Duration,
+        vote_age: Option<Duration>,
+    ) {
+        let mut recipients = Vec::new();
         for (id, peer) in &self.peers {
             if self.answered.contains(id) {
                 continue;
             }
             let connected = peer.link.is_some_and(|link| link.connected);
-            let interval = if connected { self.settings.receive_timeout } else { disconnected };
+            let interval = if connected { self.settings.receive_timeout } else { offline_interval };
             let sent = peer.link.and_then(|link| link.last_send).unwrap_or_default();
             let unsent = peer.link.map_or(0, |link| link.unsent);
-            if unsent == 0 && (self.now.since(sent) >= interval || (is_vote && age >= interval)) {
-                to.push(*id);
+            let is_due = self.now.since(sent) >= interval || vote_age.is_some_and(|age| age >= interval);
+            if is_due && unsent == 0 {
+                recipients.push(*id);
             }
         }
-        for id in to {
+        for id in recipients {
             self.send(Destination::Peer(id), message.clone());
         }
     }

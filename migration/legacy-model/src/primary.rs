@@ -12,11 +12,13 @@ use rsl_core_protocol::wire::{Header, Message, VoteContent};
 impl LegacyModel {
     pub(super) fn call(&mut self, command: Command) {
         match command {
-            Command::Replicate(requests) => requests.into_iter().for_each(|request| self.replicate(request)),
+            Command::Replicate(requests) => {
+                for request in requests {
+                    self.replicate(request);
+                }
+            }
             Command::ChangeConfiguration { members, token } => {
-                if !self.is_primary || self.shutting_down {
-                    let reason =
-                        if self.is_primary { AbortReason::ShuttingDown } else { AbortReason::NotPrimary };
+                if let Some(reason) = self.refusal() {
                     return self.emit(Effect::Apply(Apply::AbortChange { token, reason }));
                 }
                 let mut proposal = self.proposal(VoteContent {
@@ -34,9 +36,9 @@ impl LegacyModel {
                 }
                 let deadline = self.now + timeout;
                 self.bootstrap =
-                    Some(BootstrapCall { members: (*members).clone(), deadline, next: self.now, token });
+                    Some(BootstrapCall { members: (*members).clone(), deadline, resend_at: self.now, token });
             }
-            Command::AttemptPromotion => self.force = true,
+            Command::AttemptPromotion => self.election_forced = true,
             Command::RelinquishPrimary => {
                 if self.version.has_relinquish() && self.role == Role::Primary {
                     let content = VoteContent {
@@ -55,12 +57,23 @@ impl LegacyModel {
             }
             Command::SetAcceptMessages(accept) => self.accept_messages = accept,
             Command::InstallCheckpoint(info) => self.checkpoint_done(info.decree, info.size),
-            Command::Stop(reason) if self.durable < self.appended => self.ending = Some(reason),
+            Command::Stop(reason) if self.has_pending_append() => self.deferred_stop = Some(reason),
             Command::Stop(reason) => self.shut_down(reason),
             Command::ChangeElectionDelay(delay) => {
                 self.settings.election_delay = delay;
                 self.draw_election_delay();
             }
+        }
+    }
+
+    /// Why a request or a change of the members is aborted at once.
+    fn refusal(&self) -> Option<AbortReason> {
+        if !self.is_primary {
+            Some(AbortReason::NotPrimary)
+        } else if self.shutting_down {
+            Some(AbortReason::ShuttingDown)
+        } else {
+            None
         }
     }
 
@@ -78,20 +91,15 @@ impl LegacyModel {
     /// Adds a request to the last queued vote if it may share that vote, or else to a new one [PROTO-97..99].
     fn replicate(&mut self, request: Request) {
         let Request { payload, token, exclusive, last_decree } = request;
-        let reason = match (self.is_primary, self.shutting_down) {
-            (false, _) => Some(AbortReason::NotPrimary),
-            (true, true) => Some(AbortReason::ShuttingDown),
-            (true, false) => None,
-        };
-        if let Some(reason) = reason {
+        if let Some(reason) = self.refusal() {
             return self.emit(Effect::Apply(Apply::Abort { token, reason }));
         }
         let size = payload.len() + 4;
-        let joins = !exclusive
-            && self.queue.back().is_some_and(|last| {
-                last.content.reconfiguration.is_none() && !last.exclusive && last.size + size <= MAX_BATCH
-            });
-        if !joins {
+        let can_share = |last: &Proposal| {
+            let is_batch = last.content.reconfiguration.is_none() && !last.exclusive;
+            is_batch && last.size + size <= MAX_BATCH
+        };
+        if exclusive || !self.queue.back().is_some_and(can_share) {
             let content = VoteContent { cookie: self.cookie.clone(), ..VoteContent::default() };
             let proposal = Proposal { exclusive, ..self.proposal(content) };
             self.queue.push_back(proposal);
@@ -113,21 +121,22 @@ impl LegacyModel {
             let decree = peer.vote.map_or(header.decree, |vote| vote.decree.max(header.decree));
             peer.vote = Some(PeerVote { at: self.now, decree, payload: header.payload });
         }
-        let here = self.at_promise();
+        let expected = self.promised_position();
         let Some(outstanding) = &self.outstanding else { return };
-        if header.position() != here || outstanding.vote.position() != here {
+        if header.position() != expected || outstanding.vote.position() != expected {
             return;
         }
         self.answered.insert(header.member);
         if self.answered.len() + 1 < self.quorum() {
             return;
         }
+
         let vote = outstanding.vote.clone();
         self.action_at = None;
         self.emit(Effect::Voted { decree: vote.decree(), took: self.now.since(self.proposed_at) });
         if vote.reconfiguration().is_some() {
-            let late = self.now.since(self.proposed_at) > self.settings.heartbeat_interval;
-            if self.independent_heartbeat && late {
+            let is_heartbeat_due = self.now.since(self.proposed_at) > self.settings.heartbeat_interval;
+            if self.independent_heartbeat && is_heartbeat_due {
                 // The heartbeat is proposed after the majority is reached but before the switch, so
                 // it is in the old configuration [HARD-344].
                 self.outstanding = None;
@@ -159,38 +168,35 @@ impl LegacyModel {
             return;
         }
         self.heartbeat_poll_at = self.now + self.settings.heartbeat_interval / 3;
-        if self.role == Role::Primary
-            && self.is_primary
-            && !self.shutting_down
-            && self.outstanding.is_none()
-            && self.queue.is_empty()
-            && self.now.since(self.proposed_at) > self.settings.heartbeat_interval
-        {
+        let takes_requests = self.role == Role::Primary && self.refusal().is_none();
+        let is_idle = self.outstanding.is_none() && self.queue.is_empty();
+        if takes_requests && is_idle && self.now.since(self.proposed_at) > self.settings.heartbeat_interval {
             let content = VoteContent { cookie: self.cookie.clone(), ..VoteContent::default() };
             let proposal = self.proposal(content);
             self.queue.push_back(proposal);
         }
     }
 
-    /// [PROTO-106] [PROTO-109]
+    /// Resends the outstanding vote, or crashes if it has had no majority for too long [PROTO-106]
+    /// [PROTO-109].
     pub(super) fn resend_vote(&mut self) {
         let Some(outstanding) = &self.outstanding else {
-            return self.dies("nothing is outstanding [HARD-324]");
+            return self.crash("nothing is outstanding [HARD-324]");
         };
         let age: Duration = self.now.since(self.proposed_at);
         if age >= self.settings.vote_max_outstanding_interval {
-            return self.dies("a vote is outstanding for too long [HARD-323]");
+            return self.crash("a vote is outstanding for too long [HARD-323]");
         }
         let message = Message::Vote(outstanding.vote.clone());
         let interval = self.settings.vote_retry_interval;
-        self.resend(&message, interval, age, true);
+        self.resend(&message, interval, Some(age));
     }
 
     /// Aborts the requests of the outstanding vote, then the queued ones [PROTO-131] [PROTO-168].
     pub(super) fn abort_all(&mut self, reason: AbortReason) {
         if let Some(outstanding) = self.outstanding.take() {
             if (outstanding.vote.request_count() as usize) > outstanding.tokens.len() {
-                return self.dies("a request without cookie is aborted [HARD-330]");
+                return self.crash("a request without cookie is aborted [HARD-330]");
             }
             self.abort(outstanding.tokens, outstanding.change, reason);
         }
@@ -214,7 +220,7 @@ impl LegacyModel {
     }
 
     /// Advances the Bootstrap call in progress [PROTO-159].
-    pub(super) fn bootstrapping(&mut self) {
+    pub(super) fn advance_bootstrap(&mut self) {
         let Some(call) = self.bootstrap.take() else { return };
         if self.is_bootstrapped() {
             return self.emit(Effect::BootstrapEnded { token: call.token, result: BootstrapResult::Success });
@@ -222,10 +228,10 @@ impl LegacyModel {
         if self.now >= call.deadline {
             return self.emit(Effect::BootstrapEnded { token: call.token, result: BootstrapResult::Failed });
         }
-        if self.now >= call.next {
+        if self.now >= call.resend_at {
             self.send_bootstrap(&call.members);
-            let next: Instant = self.now + Duration::from_secs(1);
-            self.bootstrap = Some(BootstrapCall { next, ..call });
+            let resend_at: Instant = self.now + Duration::from_secs(1);
+            self.bootstrap = Some(BootstrapCall { resend_at, ..call });
         } else {
             self.bootstrap = Some(call);
         }

@@ -11,7 +11,7 @@ use rsl_core_protocol::wire::{Header, Message, Prepare, Vote, VoteContent};
 
 impl LegacyModel {
     /// INIT: starts a status round [PROTO-60].
-    pub(super) fn init(&mut self) {
+    pub(super) fn start_status_round(&mut self) {
         self.role = Role::Initializing;
         self.answered.clear();
         self.replies.clear();
@@ -30,9 +30,9 @@ impl LegacyModel {
         self.send_all(Message::StatusQuery(query));
     }
 
-    /// SEC [PROTO-61]
-    pub(super) fn secondary(&mut self) {
-        self.force = false;
+    /// SEC: becomes a secondary [PROTO-61].
+    pub(super) fn become_secondary(&mut self) {
+        self.election_forced = false;
         self.role = Role::Secondary;
         self.answered.clear();
         self.action_at = None;
@@ -41,20 +41,22 @@ impl LegacyModel {
     /// ELECT?: becomes a secondary, unless an election is due and possible. In that case it asks the
     /// application, and continues in [`may_lead`](Self::may_lead) [PROTO-62] [PROTO-121].
     pub(super) fn maybe_elect(&mut self) {
-        let due = self.election_at.is_some_and(|at| self.now >= at);
-        if due || self.promised.member == self.settings.member || self.force {
+        let is_due = self.election_at.is_some_and(|deadline| self.now >= deadline);
+        let owns_ballot = self.promised.member == self.settings.member;
+        let wants_election = is_due || owns_ballot || self.election_forced;
+        if wants_election {
             if !self.saving {
                 // An election cancels a pending save, unless the application asked for it [XFER-40].
-                if self.pending_save.is_some_and(|(_, by_application)| !by_application) {
+                if self.pending_save.is_some_and(|save| !save.by_application) {
                     self.pending_save = None;
                 }
-                if self.queue_is_ready() {
+                if self.execution_allows_election() {
                     return self.ask(Question::CanBecomePrimary, Asked::MayLead);
                 }
             }
             self.election_at = Some(self.now + self.settings.heartbeat_interval);
         }
-        self.secondary();
+        self.become_secondary();
     }
 
     pub(super) fn may_lead(&mut self, cookie: Option<rsl_core_protocol::wire::PrimaryCookie>) {
@@ -63,7 +65,7 @@ impl LegacyModel {
             self.start_preparing();
         } else {
             self.election_at = Some(self.now + self.settings.heartbeat_interval);
-            self.secondary();
+            self.become_secondary();
         }
     }
 
@@ -77,15 +79,14 @@ impl LegacyModel {
     /// PREP: starts an election with a ballot above those promised and seen [PROTO-63] [PROTO-8].
     fn start_preparing(&mut self) {
         self.role = Role::Preparing;
-        let own = |above: Ballot, model: &Self| {
-            above.id.checked_add(1).map(|id| Ballot::new(id, model.settings.member))
-        };
-        let ballot = match own(self.promised, self) {
-            Some(ballot) if ballot < self.seen => own(self.seen, self),
+        let member = self.settings.member;
+        let own_ballot_above = |ballot: Ballot| ballot.id.checked_add(1).map(|id| Ballot::new(id, member));
+        let ballot = match own_ballot_above(self.promised) {
+            Some(ballot) if ballot < self.seen => own_ballot_above(self.seen),
             other => other,
         };
-        let Some(ballot) = ballot else { return self.dies("no ballot is left [HARD-306]") };
-        self.action_at = Some(self.now + super::RESEND);
+        let Some(ballot) = ballot else { return self.crash("no ballot is left [HARD-306]") };
+        self.action_at = Some(self.now + super::RESEND_INTERVAL);
         self.give_up_at = Some(self.now + self.election_delay * 30);
         self.answered.clear();
         self.freshest = Some(self.accepted.clone());
@@ -105,16 +106,16 @@ impl LegacyModel {
     pub(super) fn become_primary(&mut self) {
         self.transitioning = true;
         self.emit(Effect::Apply(Apply::Hold(true)));
-        self.force = false;
+        self.election_forced = false;
         self.role = Role::Primary;
         self.outstanding = None;
         self.answered.clear();
         let Some(freshest) = self.freshest.take() else {
-            return self.dies("a candidate has a freshest vote");
+            return self.crash("a candidate has a freshest vote");
         };
         // Reuse the cookies from when this replica proposed the vote, even if they were aborted
         // [HARD-331] [HARD-557].
-        let cookies = self.cookies.take().filter(|cookies| cookies.at == freshest.position());
+        let cookies = self.cookies.take().filter(|cookies| cookies.position == freshest.position());
         let (tokens, change) = cookies.map_or((Vec::new(), None), |cookies| {
             let tokens = cookies.tokens.into_iter().map(RequestToken).collect();
             (tokens, cookies.change.map(ChangeToken))
@@ -138,7 +139,7 @@ impl LegacyModel {
     /// PROPOSE: logs and sends a vote. A sole member commits it at once [PROTO-65].
     pub(super) fn propose(&mut self, proposal: Proposal) {
         if self.promised.member != self.settings.member || self.outstanding.is_some() {
-            return self.dies("proposing under a foreign ballot [HARD-333]");
+            return self.crash("proposing under a foreign ballot [HARD-333]");
         }
         self.answered.clear();
         self.proposed_at = self.now;
@@ -154,18 +155,18 @@ impl LegacyModel {
         let vote = match Vote::new(header, &content) {
             Ok(vote) => vote,
             Err(error) => {
-                return self.dies(&format!("a vote cannot be encoded: {error} [HARD-302, 313, 314]"));
+                return self.crash(&format!("a vote cannot be encoded: {error} [HARD-302, 313, 314]"));
             }
         };
         self.relinquishing |= vote.relinquish();
         if self.quorum() > 1 {
             self.cookies = Some(Cookies {
-                at: vote.position(),
+                position: vote.position(),
                 tokens: tokens.iter().map(|token| token.0).collect(),
                 change: change.as_ref().map(|change| change.0),
             });
             self.outstanding = Some(Outstanding { vote: vote.clone(), tokens, change });
-            self.action_at = Some(self.now + super::RESEND);
+            self.action_at = Some(self.now + super::RESEND_INTERVAL);
             self.log_vote(vote.clone(), Some(self.now));
             self.send_all(Message::Vote(vote));
         } else if vote.reconfiguration().is_some() {
@@ -181,9 +182,9 @@ impl LegacyModel {
 
     /// ACCEPT: logs another member's vote. A new decree proves that the previous one is chosen [PROTO-66].
     pub(super) fn accept(&mut self, vote: Vote, received: Option<Instant>) {
-        let next = vote.position().is_next(&self.at());
-        if !next || vote.header().configuration != self.configuration.number {
-            return self.dies("a vote to be accepted is not the next one [HARD-336]");
+        let is_next = vote.position().is_next(&self.accepted_position());
+        if !is_next || vote.header().configuration != self.configuration.number {
+            return self.crash("a vote to be accepted is not the next one [HARD-336]");
         }
         if vote.decree().follows(self.accepted.decree()) {
             self.pass();
@@ -197,35 +198,35 @@ impl LegacyModel {
         self.log_vote(vote, received);
     }
 
-    /// LOGV [PROTO-67]
+    /// LOGV: logs a vote, and makes it the accepted one [PROTO-67].
     pub(super) fn log_vote(&mut self, vote: Vote, received: Option<Instant>) {
         self.received_at = received;
-        if vote.position().is_same(&self.at()) {
+        if vote.position().is_same(&self.accepted_position()) {
             self.accepted = vote;
             return;
         }
-        if !vote.position().is_next(&self.at()) {
-            return self.dies("ballot in decreasing order [HARD-336]");
+        if !vote.position().is_next(&self.accepted_position()) {
+            return self.crash("ballot in decreasing order [HARD-336]");
         }
         let new_log = self.new_log_for(&vote);
         self.append(Record::Vote(vote.clone()), new_log);
         self.note_defunct(vote.header().configuration.saturating_sub(1));
         let ballot = vote.ballot();
         self.accepted = vote;
-        self.raise(ballot);
-        self.log_has_grown();
+        self.raise_promise(ballot);
+        self.plan_checkpoint();
         self.try_save();
     }
 
-    /// LOGP [PROTO-68]
+    /// LOGP: logs a Prepare if it raises the promise [PROTO-68].
     pub(super) fn log_prepare(&mut self, prepare: Prepare) {
         let ballot = prepare.header.ballot;
         if ballot < self.promised {
-            return self.dies("a Prepare below the promise is to be logged");
+            return self.crash("a Prepare below the promise is to be logged");
         }
         if ballot > self.promised {
             self.append(Record::Prepare(prepare), None);
-            self.raise(ballot);
+            self.raise_promise(ballot);
         }
     }
 
@@ -236,7 +237,7 @@ impl LegacyModel {
     }
 
     /// RAISE: raises the promise, and postpones this replica's own election [PROTO-69].
-    fn raise(&mut self, ballot: Ballot) {
+    fn raise_promise(&mut self, ballot: Ballot) {
         if ballot <= self.promised {
             return;
         }
@@ -253,10 +254,11 @@ impl LegacyModel {
 
     /// PASS: commits the accepted vote, with its cookies if it is also the outstanding vote [PROTO-70].
     pub(super) fn pass(&mut self) {
-        let at = self.at();
-        let (mut tokens, mut change) = (Vec::new(), None);
-        if let Some(outstanding) =
-            self.outstanding.as_mut().filter(|outstanding| outstanding.vote.position() == at)
+        let accepted = self.accepted_position();
+        let mut tokens = Vec::new();
+        let mut change = None;
+        if let Some(outstanding) = &mut self.outstanding
+            && outstanding.vote.position() == accepted
         {
             tokens = std::mem::take(&mut outstanding.tokens);
             change = outstanding.change.take();
@@ -281,7 +283,7 @@ impl LegacyModel {
         let Some(Message::ReconfigurationDecision(header)) =
             with_checksum(&Message::ReconfigurationDecision(header))
         else {
-            return self.dies("a Decision cannot be encoded [HARD-302]");
+            return self.crash("a Decision cannot be encoded [HARD-302]");
         };
         // The Decision is sent before it is logged locally [PROTO-27 O6].
         self.send_all(Message::ReconfigurationDecision(header));
@@ -290,15 +292,19 @@ impl LegacyModel {
 
     /// LOGD: logs the Decision for the accepted vote, and switches to its configuration [PROTO-72].
     pub(super) fn log_decision(&mut self, header: Header) {
-        if header.position() != self.at() {
+        if header.position() != self.accepted_position() {
             return;
         }
         let Some(members) = self.accepted.reconfiguration().cloned() else {
-            return self.dies("a Decision for a vote that is no reconfiguration [HARD-310]");
+            return self.crash("a Decision for a vote that is no reconfiguration [HARD-310]");
         };
         self.append(Record::Decision(header), None);
         self.pass();
-        if self.outstanding.as_ref().is_some_and(|outstanding| outstanding.vote.position() == self.at()) {
+        if self
+            .outstanding
+            .as_ref()
+            .is_some_and(|outstanding| outstanding.vote.position() == self.accepted_position())
+        {
             self.outstanding = None;
         }
         let configuration = Configuration {
@@ -309,7 +315,7 @@ impl LegacyModel {
         self.change_configuration(configuration);
     }
 
-    /// NEWCFG [PROTO-73] [PROTO-148]
+    /// NEWCFG: switches to a configuration that has been chosen [PROTO-73] [PROTO-148].
     fn change_configuration(&mut self, configuration: Configuration) {
         self.configuration = configuration.clone();
         self.configurations.push(configuration);
@@ -327,9 +333,9 @@ impl LegacyModel {
         self.vote_cache.clear();
         self.messages.clear();
         if self.configuration.members.contains(self.settings.member) {
-            self.init();
+            self.start_status_round();
         } else {
-            self.inactive();
+            self.become_inactive();
         }
     }
 
@@ -345,7 +351,7 @@ impl LegacyModel {
             self.accepted = vote;
             return true;
         }
-        self.dies("an empty vote cannot be encoded");
+        self.crash("an empty vote cannot be encoded");
         false
     }
 
@@ -357,8 +363,8 @@ impl LegacyModel {
         self.emit(Effect::Peers(self.configuration.clone()));
     }
 
-    /// INACT [PROTO-74]
-    fn inactive(&mut self) {
+    /// INACT: stops participating, because this replica is no member [PROTO-74].
+    fn become_inactive(&mut self) {
         self.role = Role::Inactive;
         self.replies.clear();
         self.answered.clear();
@@ -373,20 +379,16 @@ impl LegacyModel {
             return;
         }
         if self.configuration.number <= number && self.role != Role::Inactive {
-            return self.init();
+            return self.start_status_round();
         }
         self.defunct = number;
-        let after = (self.durable < self.appended).then_some(self.appended);
+        let after = self.has_pending_append().then_some(self.appended);
         self.emit(Effect::PersistDefunct { through: number, after });
-    }
-
-    pub(super) fn defunct_notice(&mut self, number: u32) {
-        self.note_defunct(number);
     }
 
     /// Sends NotAccepted with the accepted decree and the promised ballot.
     pub(super) fn refuse(&mut self, from: rsl_core_protocol::engine::Origin, payload: u64) {
-        let Position { decree, ballot } = self.at_promise();
+        let Position { decree, ballot } = self.promised_position();
         let header = Header { ballot, payload, ..self.header(decree) };
         self.send(Destination::Connection(from.connection), Message::NotAccepted(header));
     }

@@ -9,29 +9,29 @@ use rsl_core_protocol::wire::{Header, Join, LogRange, Message, StatusResponse, V
 
 /// A vote in the vote cache.
 #[derive(Clone, Debug)]
-pub(super) struct Cached {
+pub(super) struct CachedVote {
     pub(super) from: Origin,
-    pub(super) at: Instant,
+    pub(super) received_at: Instant,
     pub(super) vote: Vote,
 }
 
 /// Any other message that waits for a turn.
 #[derive(Debug)]
-pub(super) struct Queued {
+pub(super) struct QueuedMessage {
     pub(super) from: Origin,
     pub(super) message: Message,
 }
 
 impl LegacyModel {
-    pub(super) fn take(&mut self, input: Input) {
+    pub(super) fn handle_input(&mut self, input: Input) {
         match input {
             Input::Message { from, message } => self.receive(from, message),
             Input::Command(command) => self.call(command),
             Input::Appended { through } => self.written(through),
-            Input::Executed { decree, save_state } => self.has_executed(decree, save_state),
-            Input::Saved(outcome) => self.has_saved(outcome),
+            Input::Executed { decree, save_state } => self.on_executed(decree, save_state),
+            Input::Saved(outcome) => self.on_saved(outcome),
             Input::MembersPersisted { members, written } => self.members_persisted(&members, written),
-            Input::Answered { question, answer } => self.has_answered(question, answer),
+            Input::Answered { question, answer } => self.on_answered(question, answer),
             Input::Fetched { fetch, records } => self.fetched(fetch, records),
             Input::FetchEnded { fetch, outcome } => self.fetch_ended(fetch, outcome),
             Input::Links(links) => {
@@ -48,7 +48,7 @@ impl LegacyModel {
         self.durable = self.durable.max(through);
         if self.durable >= self.appended {
             self.out.append(&mut self.held);
-            if let Some(reason) = self.ending.take() {
+            if let Some(reason) = self.deferred_stop.take() {
                 self.shut_down(reason);
             }
         }
@@ -60,7 +60,7 @@ impl LegacyModel {
         if !message.has_legacy_id() {
             return;
         }
-        let answers = matches!(
+        let is_answer = matches!(
             message,
             Message::VoteAccepted(_)
                 | Message::PrepareAccepted(_)
@@ -70,7 +70,7 @@ impl LegacyModel {
                 | Message::Join(_)
                 | Message::JoinRequest(_)
         );
-        if from.direction == Direction::Outbound && !answers {
+        if from.direction == Direction::Outbound && !is_answer {
             return;
         }
         match message {
@@ -82,26 +82,27 @@ impl LegacyModel {
             }
             Message::Vote(vote) => {
                 let last = self.vote_cache.back().map(|cached| cached.vote.position());
-                if last.is_some_and(|last| vote.position().is_lower(&last) || vote.position().is_same(&last))
-                {
+                let position = vote.position();
+                let is_stale = last.is_some_and(|last| position.is_lower(&last) || position.is_same(&last));
+                if is_stale {
                     return;
                 }
                 let size: usize = self.vote_cache.iter().map(|cached| cached.vote.encoded().len()).sum();
                 if size as u64 > self.settings.max_cache_len {
                     self.vote_cache.clear();
                 }
-                self.vote_cache.push_back(Cached { from, at: self.now, vote });
+                self.vote_cache.push_back(CachedVote { from, received_at: self.now, vote });
                 self.wake = true;
             }
             message => {
-                self.messages.push_back(Queued { from, message });
+                self.messages.push_back(QueuedMessage { from, message });
                 self.wake = true;
             }
         }
     }
 
-    /// [PROTO-55]
-    pub(super) fn dispatch(&mut self, Queued { from, message }: Queued) {
+    /// Verifies a queued message, and passes it to its handler [PROTO-55].
+    pub(super) fn dispatch(&mut self, QueuedMessage { from, message }: QueuedMessage) {
         let header = *message.header();
         match message {
             Message::Bootstrap(message) => {
@@ -109,7 +110,7 @@ impl LegacyModel {
                 let _ = self.stage(&message.members);
                 return;
             }
-            Message::DefunctConfiguration(header) => return self.defunct_notice(header.configuration),
+            Message::DefunctConfiguration(header) => return self.note_defunct(header.configuration),
             _ => {}
         }
         if header.configuration <= self.defunct {
@@ -125,7 +126,7 @@ impl LegacyModel {
         }
         match message {
             Message::VoteAccepted(header) => self.vote_accepted(&header),
-            Message::Prepare(prepare) => self.prepare(from, prepare),
+            Message::Prepare(prepare) => self.handle_prepare(from, prepare),
             Message::PrepareAccepted(promise) => self.prepare_accepted(promise),
             Message::NotAccepted(header) => self.not_accepted(&header),
             Message::StatusResponse(status) => self.status_reply(&status),
@@ -152,11 +153,11 @@ impl LegacyModel {
         if self.role == Role::Inactive {
             return false;
         }
-        let known = self.peers.get(&header.member).is_some_and(|peer| peer.ip() == *from.address.ip());
+        let is_peer = self.peers.get(&header.member).is_some_and(|peer| peer.ip() == *from.address.ip());
         if header.member == self.settings.member {
             return false;
         }
-        if !known {
+        if !is_peer {
             if from.direction == Direction::Inbound {
                 self.emit(Effect::Disconnect(from.connection));
             }
@@ -189,7 +190,7 @@ impl LegacyModel {
 
     /// Sends a message once all earlier appends are durable, because legacy writes synchronously.
     pub(super) fn send(&mut self, to: Destination, message: Message) {
-        let after = (self.durable < self.appended).then_some(self.appended);
+        let after = self.has_pending_append().then_some(self.appended);
         self.emit(Effect::Send { to, message, after });
     }
 
@@ -197,12 +198,12 @@ impl LegacyModel {
         self.send(Destination::AllPeers, message);
     }
 
-    /// [XFER-8]
+    /// What this replica can serve to a learner [XFER-8].
     pub(super) fn log_range(&self) -> LogRange {
         LogRange {
             min_decree_in_log: self.logs.min_decree(),
-            checkpointed_decree: self.checkpoint.0,
-            checkpoint_size: self.checkpoint.1,
+            checkpointed_decree: self.checkpoint.decree,
+            checkpoint_size: self.checkpoint.size,
         }
     }
 
@@ -245,7 +246,7 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-153]
+    /// Answers a JoinRequest for this replica's configuration [PROTO-153].
     fn join_request(&mut self, from: Origin, header: &Header) {
         if header.configuration == self.configuration.number {
             let join = self.join_message();

@@ -96,7 +96,7 @@ pub struct Crash {
     pub clauses: &'static str,
 }
 
-fn asserts<T>(clauses: &'static str, why: std::fmt::Arguments<'_>) -> Result<T, Crash> {
+fn assertion_fails<T>(clauses: &'static str, why: std::fmt::Arguments<'_>) -> Result<T, Crash> {
     Err(Crash { why: format!("asserts: {why}"), clauses })
 }
 
@@ -126,7 +126,8 @@ impl<E> From<E> for Stop<E> {
 /// # Errors
 /// A name without a number, which makes the start fail [HARD-57].
 pub fn numbers(names: impl IntoIterator<Item = String>) -> Result<(Vec<u64>, Vec<u64>), String> {
-    let (mut checkpoints, mut logs) = (Vec::new(), Vec::new());
+    let mut checkpoints = Vec::new();
+    let mut logs = Vec::new();
     for name in names {
         match LegacyName::parse(&name) {
             LegacyName::Ignored => {}
@@ -145,8 +146,8 @@ pub fn numbers(names: impl IntoIterator<Item = String>) -> Result<(Vec<u64>, Vec
 pub struct Restart {
     state: State,
     members_passed: bool,
-    /// The members of an accepted reconfiguration vote that is not decided yet.
-    pending: Option<usize>,
+    /// The member count of an accepted reconfiguration vote that is not decided yet.
+    pending_members: Option<usize>,
 }
 
 impl Restart {
@@ -156,7 +157,7 @@ impl Restart {
         Restart {
             state: State { configuration: u32::from(members_passed), ..State::default() },
             members_passed,
-            pending: None,
+            pending_members: None,
         }
     }
 
@@ -183,6 +184,7 @@ impl Restart {
             self.state.logs.push(LogRange::default());
             files.replay(log, self)?;
         }
+
         // Begin a new log if the checkpoint is ahead of all logs, or the directory is new.
         match loaded {
             Some(loaded) if loaded.next.decree > self.state.accepted.decree => {
@@ -191,9 +193,10 @@ impl Restart {
             None if logs.is_empty() => self.begin_log(Position::default(), 0, files)?,
             Some(_) | None => {}
         }
+
         let State { executed, accepted: Position { decree, ballot }, members, .. } = self.state;
         if executed != 0 && executed != decree.0.wrapping_sub(1) {
-            return asserts(
+            return assertion_fails(
                 "[HARD-48]",
                 format_args!("executed through {executed}, accepted decree {decree}"),
             )
@@ -203,7 +206,8 @@ impl Restart {
             return Err(Stop::Dies(Crash { why: "no log to continue".into(), clauses: "[STOR-59]" }));
         }
         let bootstrapped = ballot.id > 0 || decree.0 > 1;
-        if !self.members_passed && members == 0 && bootstrapped {
+        let knows_members = self.members_passed || members > 0;
+        if bootstrapped && !knows_members {
             return Err(Stop::NoMembers);
         }
         Ok(())
@@ -223,7 +227,8 @@ impl Restart {
             }
             let Some(loaded) = files.load(number)? else { continue };
             // Legacy does not compare the decree in the header with the file name [HARD-48].
-            (self.state.checkpoint, self.state.executed) = (Some(number), number);
+            self.state.checkpoint = Some(number);
+            self.state.executed = number;
             self.state.promised = loaded.max_ballot;
             if let Some(configuration) = loaded.configuration {
                 (self.state.configuration, self.state.members) = configuration;
@@ -239,7 +244,8 @@ impl Restart {
 
     /// Starts a new log with a vote that is ahead of all logs. A placeholder is not logged.
     fn begin_log<F: Files>(&mut self, next: Position, len: u64, files: &mut F) -> Result<(), F::Error> {
-        let (decree, has_votes) = (next.decree.0, next.ballot != Ballot::EMPTY);
+        let decree = next.decree.0;
+        let has_votes = next.ballot != Ballot::EMPTY;
         self.state.logs = vec![if has_votes {
             LogRange { min: decree, max: decree, len, has_votes }
         } else {
@@ -249,32 +255,42 @@ impl Restart {
         files.begin_log(decree, has_votes)
     }
 
-    /// Replays a record. `bytes` is its size in the log, and `said` the size that its decoded message
+    /// Replays a record. `bytes` is its size in the log, and `implied` the size that its decoded message
     /// implies. Returns false if it is skipped. If the state's `executed` advances, the caller must execute
     /// the previously accepted vote.
     ///
     /// # Errors
     /// When an assertion of legacy fails.
-    pub fn record(&mut self, kind: Kind, position: Position, bytes: u64, said: u64) -> Result<bool, Crash> {
+    pub fn record(
+        &mut self,
+        kind: Kind,
+        position: Position,
+        bytes: u64,
+        implied: u64,
+    ) -> Result<bool, Crash> {
         let Position { decree, ballot } = position;
         if ballot == Ballot::EMPTY {
-            return asserts("[HARD-375]", format_args!("a record with the empty ballot"));
+            return assertion_fails("[HARD-375]", format_args!("a record with the empty ballot"));
         }
-        self.index(kind, decree.0, said)?;
-        if said != bytes {
-            return asserts(
+        self.index(kind, decree.0, implied)?;
+        if implied != bytes {
+            return assertion_fails(
                 "[HARD-375]",
-                format_args!("a record of {bytes} bytes whose message takes {said}"),
+                format_args!("a record of {bytes} bytes whose message takes {implied}"),
             );
         }
         let State { executed, promised, .. } = self.state;
         if decree.0 <= executed {
             // The state already covers this record. Legacy asserts that the promise covers its ballot too,
             // except for a Prepare at the last executed decree whose ballot id is one higher.
-            let one_above =
+            let is_exempt_prepare =
                 kind == Kind::Prepare && decree.0 == executed && promised.id.wrapping_add(1) == ballot.id;
-            if promised != Ballot::EMPTY && promised < ballot && !one_above {
-                return asserts("[HARD-368]", format_args!("the ballot of {position} is above {promised}"));
+            let exceeds_promise = promised != Ballot::EMPTY && promised < ballot;
+            if exceeds_promise && !is_exempt_prepare {
+                return assertion_fails(
+                    "[HARD-368]",
+                    format_args!("the ballot of {position} is above {promised}"),
+                );
             }
             // Any promise in the record is lost [HARD-368] [HARD-369].
             return Ok(false);
@@ -291,7 +307,7 @@ impl Restart {
         let accepted = self.state.accepted;
         if accepted.ballot != Ballot::EMPTY || accepted.decree != Decree::ZERO {
             if !position.is_next(&accepted) {
-                return asserts(
+                return assertion_fails(
                     "[HARD-374] [HARD-375]",
                     format_args!("{position} does not follow {accepted}"),
                 );
@@ -301,15 +317,16 @@ impl Restart {
             }
         }
         self.state.accepted = position;
-        self.pending = reconfigures;
+        self.pending_members = reconfigures;
         self.state.promised = self.state.promised.max(position.ballot);
         Ok(())
     }
 
     fn decision(&mut self, position: Position) -> Result<(), Crash> {
         let accepted = self.state.accepted;
-        if accepted.decree != position.decree || accepted.ballot < position.ballot || self.pending.is_none() {
-            return asserts(
+        let is_for_accepted_vote = accepted.decree == position.decree && accepted.ballot >= position.ballot;
+        if !is_for_accepted_vote || self.pending_members.is_none() {
+            return assertion_fails(
                 "[HARD-375]",
                 format_args!("a decision {position} without its reconfiguration vote (accepted: {accepted})"),
             );
@@ -317,22 +334,26 @@ impl Restart {
         self.execute()?;
         // This is a placeholder for the first decree of the configuration.
         self.state.accepted = Position::new(position.decree.next(), Ballot::EMPTY);
-        self.pending = None;
+        self.pending_members = None;
         self.state.promised = Ballot::new(self.state.promised.id.wrapping_add(1), MemberId::EMPTY);
         Ok(())
     }
 
     /// Executes the accepted vote.
     fn execute(&mut self) -> Result<(), Crash> {
-        let (decree, executed) = (self.state.accepted.decree.0, self.state.executed);
+        let decree = self.state.accepted.decree.0;
+        let executed = self.state.executed;
         if decree == executed {
             return Ok(());
         }
         if decree != executed.wrapping_add(1) {
-            return asserts("[HARD-36]", format_args!("decree {decree} to be executed after {executed}"));
+            return assertion_fails(
+                "[HARD-36]",
+                format_args!("decree {decree} to be executed after {executed}"),
+            );
         }
         self.state.executed = decree;
-        if let Some(members) = self.pending {
+        if let Some(members) = self.pending_members {
             self.state.configuration = self.state.configuration.wrapping_add(1);
             self.state.members = members;
         }
@@ -346,12 +367,13 @@ impl Restart {
             if !log.has_votes {
                 log.min = decree;
             } else if decree != log.max && decree != log.max.wrapping_add(1) {
-                return asserts(
+                return assertion_fails(
                     "[HARD-374] [HARD-375]",
                     format_args!("decree {decree} in the log after {}", log.max),
                 );
             }
-            (log.has_votes, log.max) = (true, decree);
+            log.has_votes = true;
+            log.max = decree;
         }
         log.len += len;
         Ok(())

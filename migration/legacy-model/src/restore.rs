@@ -270,7 +270,8 @@ impl Replica<'_> {
 
     /// Opens a log, or creates it.
     fn open(&self, log: u64) -> Result<(PathBuf, Arc<dyn DiskFile>), NoStart> {
-        let (path, disk) = (self.directory.file(FileName::Log(Decree(log))), self.directory.disk());
+        let path = self.directory.file(FileName::Log(Decree(log)));
+        let disk = self.directory.disk();
         let file = match disk.open(&path, OpenMode::Write) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => disk.open(&path, OpenMode::Create),
             result => result,
@@ -306,16 +307,13 @@ impl Replica<'_> {
             let name = name.to_string();
             self.entries.iter().find(|entry| entry.name == name).map(|entry| entry.modified)
         };
-        let replayed = self.logs.iter().filter(|log| {
-            let next = self.checkpoint.map_or(Decree(1), |info| info.decree.next());
-            self.logs.iter().rfind(|first| **first <= next).is_some_and(|first| *log >= first)
-        });
-        let (first, newest) = (replayed.clone().next(), replayed.clone().next_back());
+        let next = self.checkpoint.map_or(Decree(1), |info| info.decree.next());
+        let Some(first_replayed) = self.logs.iter().rfind(|log| **log <= next) else { return Duration::ZERO };
         let older = match self.checkpoint {
             Some(info) => modified(FileName::Checkpoint(info.decree)),
-            None => first.and_then(|log| modified(FileName::Log(*log))),
+            None => modified(FileName::Log(*first_replayed)),
         };
-        let newest = newest.and_then(|log| modified(FileName::Log(*log)));
+        let newest = self.logs.last().and_then(|log| modified(FileName::Log(*log)));
         newest.zip(older).map_or(Duration::ZERO, |(newest, older)| newest.saturating_sub(older))
     }
 }

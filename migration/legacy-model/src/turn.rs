@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Asked, LegacyModel, POLL};
+use super::{Asked, LegacyModel, POLL_INTERVAL};
 use rsl_core_protocol::engine::{AbortReason, Answer, Apply, Effect, QuestionId, Role, StopReason};
 use rsl_core_protocol::types::Instant;
 
@@ -24,8 +24,9 @@ impl LegacyModel {
     /// Runs the turn in progress, or a new one, until it ends or has to wait.
     pub(super) fn run(&mut self) {
         if self.step == Step::Idle {
-            let due = self.last_turn.is_none_or(|last| self.now >= last + POLL);
-            if self.is_waiting() || !(self.wake || due) {
+            let is_poll_due = self.last_turn.is_none_or(|last| self.now >= last + POLL_INTERVAL);
+            let wants_turn = self.wake || is_poll_due;
+            if self.is_waiting() || !wants_turn {
                 return;
             }
             self.wake = false;
@@ -33,11 +34,11 @@ impl LegacyModel {
             self.heartbeat();
             self.step = Step::Bootstrap;
         }
-        while !self.must_stop() && self.step != Step::Idle {
+        while !self.must_pause() && self.step != Step::Idle {
             self.step = match self.step {
                 Step::Idle => Step::Idle,
                 Step::Bootstrap => {
-                    self.bootstrapping();
+                    self.advance_bootstrap();
                     if self.role == Role::Inactive {
                         self.check_bootstrap();
                     }
@@ -47,23 +48,23 @@ impl LegacyModel {
                     Step::Votes
                 }
                 Step::Votes => {
-                    self.votes();
-                    let rest = !self.batch.is_empty() || self.accepted_in_batch;
-                    if rest { Step::Votes } else { Step::Messages(self.messages.len()) }
+                    self.handle_batch();
+                    let is_unfinished = !self.batch.is_empty() || self.accepted_in_batch;
+                    if is_unfinished { Step::Votes } else { Step::Messages(self.messages.len()) }
                 }
                 Step::Messages(0) => Step::Roles,
-                Step::Messages(left) => {
+                Step::Messages(remaining) => {
                     if let Some(message) = self.messages.pop_front() {
                         self.dispatch(message);
                     }
-                    Step::Messages(left - 1)
+                    Step::Messages(remaining - 1)
                 }
                 Step::Roles => {
-                    self.roles();
+                    self.notify_role();
                     Step::Timers
                 }
                 Step::Timers => {
-                    self.timers();
+                    self.handle_timers();
                     Step::Joins
                 }
                 Step::Joins => {
@@ -76,11 +77,13 @@ impl LegacyModel {
 
     /// Whether the turn must pause. Appends do not pause it, because the effects that depend on
     /// them are held back.
-    fn must_stop(&self) -> bool {
-        self.stopped || self.deadlocked || self.persisting || self.asked.is_some() || self.transfer.is_some()
+    pub(super) fn must_pause(&self) -> bool {
+        let has_ended = self.stopped || self.deadlocked;
+        let awaits_result = self.persisting || self.asked.is_some() || self.transfer.is_some();
+        has_ended || awaits_result
     }
 
-    pub(super) fn has_answered(&mut self, question: QuestionId, answer: Answer) {
+    pub(super) fn on_answered(&mut self, question: QuestionId, answer: Answer) {
         let Some((expected, _)) = &self.asked else { return };
         if *expected != question {
             return;
@@ -92,13 +95,13 @@ impl LegacyModel {
             (Some(Asked::AcceptPrepare(prepare, from)), Answer::Accept(accept)) => {
                 self.answer_prepare(&prepare, from, accept);
             }
-            _ => self.dies("the answer does not fit the question"),
+            _ => self.crash("the answer does not fit the question"),
         }
     }
 
     /// Notifies the application of a new role. A primary without an outstanding vote proposes the next one
     /// [PROTO-102] [PROTO-127] [PROTO-128].
-    fn roles(&mut self) {
+    fn notify_role(&mut self) {
         if self.role == Role::Primary {
             if self.outstanding.is_some() {
                 return;
@@ -125,7 +128,8 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-131]
+    /// Aborts the requests of a former primary, and tells its application that it has stepped down
+    /// [PROTO-131].
     pub(super) fn demote(&mut self) {
         if self.is_primary {
             self.is_primary = false;
@@ -134,7 +138,7 @@ impl LegacyModel {
         }
     }
 
-    /// [PROTO-168]
+    /// Aborts all requests, and stops the replica [PROTO-168].
     pub(super) fn shut_down(&mut self, reason: StopReason) {
         self.shutting_down = true;
         if self.transitioning && self.executed < self.passed {
@@ -146,29 +150,33 @@ impl LegacyModel {
         self.stop(reason);
     }
 
-    /// [PROTO-115] [PROTO-175] [PROTO-176]
-    fn timers(&mut self) {
-        let reached = self.election_at.is_some_and(|at| self.now >= at);
-        if self.role == Role::Secondary && (reached || self.force) && self.vote_cache.is_empty() {
-            self.init();
+    /// Handles the timers for an election, a resend and a checkpoint query [PROTO-115] [PROTO-175]
+    /// [PROTO-176].
+    fn handle_timers(&mut self) {
+        let is_election_due = self.election_at.is_some_and(|time| self.now >= time);
+        let wants_election = self.role == Role::Secondary && (is_election_due || self.election_forced);
+        if wants_election && self.vote_cache.is_empty() {
+            self.start_status_round();
         }
-        let passed = |at: Option<Instant>| at.is_some_and(|at| self.now > at);
-        if passed(self.action_at) {
+
+        let has_expired = |time: Option<Instant>| time.is_some_and(|time| self.now > time);
+        if has_expired(self.action_at) {
             match self.role {
-                Role::Initializing => self.init(),
-                Role::Preparing if passed(self.give_up_at) => self.init(),
+                Role::Initializing => self.start_status_round(),
+                Role::Preparing if has_expired(self.give_up_at) => self.start_status_round(),
                 Role::Preparing => {
                     self.resend_prepare();
-                    self.action_at = Some(self.now + super::RESEND);
+                    self.action_at = Some(self.now + super::RESEND_INTERVAL);
                 }
                 Role::Primary => {
                     self.resend_vote();
-                    self.action_at = Some(self.now + super::RESEND);
+                    self.action_at = Some(self.now + super::RESEND_INTERVAL);
                 }
                 Role::Inactive | Role::Secondary => {}
             }
         }
-        if self.query_at.is_some_and(|at| self.now > at) {
+
+        if self.query_at.is_some_and(|time| self.now > time) {
             if self.role == Role::Primary && self.wanted_copy.is_some() {
                 self.query_all();
                 self.query_at = Some(self.now + self.settings.checkpoint_query_interval);
@@ -182,23 +190,25 @@ impl LegacyModel {
     /// The next time at which a turn has work to do without any input. Legacy runs a turn every 10
     /// ms, but those before this time do nothing.
     pub(super) fn next_timer(&self) -> Option<Instant> {
-        let unsaid = self.role == Role::Primary && self.outstanding.is_none() && !self.queue.is_empty();
-        if self.wake || unsaid || self.step != Step::Idle || self.staged.is_some() {
+        let is_idle_primary = self.role == Role::Primary && self.outstanding.is_none();
+        let can_propose = is_idle_primary && !self.queue.is_empty();
+        let has_input = self.wake || self.staged.is_some();
+        if has_input || can_propose || self.step != Step::Idle {
             return Some(self.now);
         }
         let election = match self.role {
-            Role::Secondary if self.force => Some(self.now),
+            Role::Secondary if self.election_forced => Some(self.now),
             Role::Secondary => self.election_at,
             _ => None,
         };
-        let heartbeat =
-            (self.role == Role::Primary && self.outstanding.is_none()).then_some(self.heartbeat_poll_at);
+        let heartbeat = is_idle_primary.then_some(self.heartbeat_poll_at);
         let joins = (self.configuration.number > self.defunct.saturating_add(1))
-            .then(|| self.joins_sent_at.map_or(self.now, |at| at + self.settings.join_messages_interval));
-        let bootstrap = self.bootstrap.as_ref().map(|call| call.next.min(call.deadline));
+            .then(|| self.joins_sent_at.map_or(self.now, |time| time + self.settings.join_messages_interval));
+        let bootstrap = self.bootstrap.as_ref().map(|call| call.resend_at.min(call.deadline));
         // These timers fire only after their deadline, not at it.
-        let passed = |at: Option<Instant>| at.map(|at| at + Duration::from_micros(1));
-        let timers = [election, passed(self.action_at), passed(self.query_at), heartbeat, joins, bootstrap];
+        let just_after = |time: Option<Instant>| time.map(|time| time + Duration::from_micros(1));
+        let timers =
+            [election, just_after(self.action_at), just_after(self.query_at), heartbeat, joins, bootstrap];
         timers.into_iter().flatten().min()
     }
 
@@ -207,7 +217,8 @@ impl LegacyModel {
         if self.configuration.number <= self.defunct.saturating_add(1) {
             return;
         }
-        let due = self.joins_sent_at.is_none_or(|at| self.now >= at + self.settings.join_messages_interval);
+        let due =
+            self.joins_sent_at.is_none_or(|time| self.now >= time + self.settings.join_messages_interval);
         if due {
             let join = self.join_message();
             self.send_all(join);
