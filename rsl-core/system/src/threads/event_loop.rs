@@ -47,7 +47,7 @@ pub trait Client: Send {
     /// Runs the client once, so that it handles all its pending events.
     fn turn(&mut self) -> Turn;
 
-    /// Called after this client has panicked. No other call follows.
+    /// Called after this client has panicked, or its loop has failed. No other call follows.
     fn panicked(&mut self, text: String);
 }
 
@@ -80,10 +80,11 @@ impl EventLoops {
     /// When the system cannot create a thread or a `Poll`.
     pub fn place(&self) -> io::Result<Place> {
         let mut loops = self.loops.lock();
+        loops.retain(|event_loop| !event_loop.has_failed.load(Ordering::SeqCst));
         if loops.len() < processors().div_ceil(PROCESSORS).min(MAX_LOOPS)
             && loops.iter().all(|one| one.clients.load(Ordering::Relaxed) > 0)
         {
-            loops.push(EventLoop::new(&self.threads)?);
+            loops.push(EventLoop::new(&self.threads, Poll::poll)?);
         }
         let fewest = loops.iter().min_by_key(|one| one.clients.load(Ordering::Relaxed));
         let event_loop = fewest.ok_or_else(|| io::Error::other("no event loop"))?;
@@ -109,6 +110,9 @@ impl EventLoops {
     }
 }
 
+/// The system call that waits for sockets. A test replaces it with one that fails.
+type PollFunction = fn(&mut Poll, &mut Events, Option<Duration>) -> io::Result<()>;
+
 /// One thread and its clients.
 struct EventLoop {
     threads: Arc<Threads>,
@@ -123,8 +127,11 @@ struct EventLoop {
     next: AtomicUsize,
     /// Whether the thread should end if it has no client.
     dismissed: AtomicBool,
+    /// Whether a poll has failed. [`EventLoops::place`] then replaces this loop.
+    has_failed: AtomicBool,
     /// Holds the loop's `Poll` while the loop has no thread. The next thread takes it from here.
     unattended: Mutex<Option<Poll>>,
+    poll_function: PollFunction,
 }
 
 /// What other threads have posted for the loop's clients, each with the client's number.
@@ -229,7 +236,7 @@ struct Clients {
 
 impl EventLoop {
     /// Creates an event loop without starting its thread.
-    fn new(threads: &Arc<Threads>) -> io::Result<Arc<EventLoop>> {
+    fn new(threads: &Arc<Threads>, poll_function: PollFunction) -> io::Result<Arc<EventLoop>> {
         let poll = Poll::new()?;
         Ok(Arc::new(EventLoop {
             threads: Arc::clone(threads),
@@ -240,7 +247,9 @@ impl EventLoop {
             clients: AtomicUsize::new(0),
             next: AtomicUsize::new(1),
             dismissed: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
             unattended: Mutex::new(Some(poll)),
+            poll_function,
         }))
     }
 
@@ -266,29 +275,25 @@ impl EventLoop {
         let mut clients = Clients::default();
         loop {
             self.signalled.store(false, Ordering::SeqCst);
-            if clients.all.is_empty()
-                && (self.dismissed.swap(false, Ordering::SeqCst) || self.threads.is_closed())
-            {
-                // Check the inbox under this lock. Whoever adds to the inbox later then sees that the loop
-                // has no thread, and starts a new one.
+            if clients.all.is_empty() && self.should_end() {
+                // Clear the signal and check the inbox under this lock. Whoever adds to the inbox later then
+                // sees that the loop has no thread, and starts a new one.
                 let mut unattended = self.unattended.lock();
+                self.signalled.store(false, Ordering::SeqCst);
                 if self.inbox.lock().is_empty() {
                     *unattended = Some(poll);
                     return;
                 }
             }
             let timeout = if self.inbox.lock().is_empty() { clients.timeout() } else { Some(Duration::ZERO) };
-            let polled = poll.poll(&mut events, timeout);
+            let polled = (self.poll_function)(&mut poll, &mut events, timeout);
             self.signalled.store(true, Ordering::SeqCst);
             match polled {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
-                    let text = format!("the event loop cannot wait for sockets: {error}");
-                    for one in clients.all.values_mut() {
-                        one.client.panicked(text.clone());
-                    }
-                    return;
+                    self.fail_clients(std::mem::take(&mut clients), &error);
+                    continue;
                 }
             }
             // Pass the socket events and the inbox to their clients, and then give each of those clients one
@@ -317,6 +322,25 @@ impl EventLoop {
                 let ended = clients.run();
                 self.clients.fetch_sub(ended, Ordering::Relaxed);
             });
+        }
+    }
+
+    /// Whether the thread should end, now that it has no client. This uses up a dismissal.
+    fn should_end(&self) -> bool {
+        let is_dismissed = self.dismissed.swap(false, Ordering::SeqCst);
+        is_dismissed || self.threads.is_closed() || self.has_failed.load(Ordering::SeqCst)
+    }
+
+    /// Ends all clients after a poll error, including those that wait in the inbox. A client that already has
+    /// its place and starts later gets a new thread, which tries the poll again.
+    fn fail_clients(&self, clients: Clients, error: &io::Error) {
+        self.has_failed.store(true, Ordering::SeqCst);
+        let text = format!("the event loop cannot wait for sockets: {error}");
+        let inbox = std::mem::take(&mut *self.inbox.lock());
+        let running = clients.all.into_values().map(|hosted| hosted.client);
+        let waiting = inbox.new.into_iter().map(|(_, client)| client);
+        for mut client in running.chain(waiting) {
+            client.panicked(text.clone());
         }
     }
 }
@@ -419,6 +443,39 @@ mod tests {
             assert!(text.contains("on purpose"), "{text}");
             self.0.send("panicked").unwrap();
         }
+    }
+
+    /// After a poll error, every client of the loop is told, also one that starts late. A new client gets
+    /// another loop.
+    #[test]
+    fn a_loop_whose_poll_fails_is_replaced() {
+        static IS_BROKEN: AtomicBool = AtomicBool::new(false);
+        let breakable: PollFunction = |poll, events, timeout| {
+            poll.poll(events, timeout)?;
+            if IS_BROKEN.load(Ordering::SeqCst) { Err(io::Error::other("on purpose")) } else { Ok(()) }
+        };
+        let loops = EventLoops::new(&Arc::default());
+        loops.loops.lock().push(EventLoop::new(&loops.threads, breakable).unwrap());
+        let start = |place: &Place| {
+            let (says, said) = mpsc::channel();
+            let (tell, told) = mpsc::channel();
+            tell.send(Turn::Within(None)).unwrap();
+            place.start(Box::new(Told(says, told)));
+            said
+        };
+        let next = |said: &Receiver<&'static str>| said.recv_timeout(Duration::from_secs(60));
+
+        let place = loops.place().unwrap();
+        let late_place = place.beside();
+        let said = start(&place);
+        assert_eq!(next(&said), Ok("turn"));
+        IS_BROKEN.store(true, Ordering::SeqCst);
+        place.wake();
+        assert_eq!(next(&said), Ok("panicked"));
+
+        assert_eq!(next(&start(&loops.place().unwrap())), Ok("turn"), "a new client runs");
+        assert_eq!(next(&start(&late_place)), Ok("panicked"), "a late client is told");
+        assert!(loops.loops.lock().iter().all(|kept| !Arc::ptr_eq(kept, &place.event_loop)));
     }
 
     /// Turns that are far away fall together, and are never early.
