@@ -100,7 +100,7 @@ pub fn raise_open_files() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     descriptors::fill_standard_streams();
     let limit = getrlimit(Resource::Nofile);
-    let allowed = limit.maximum.map_or(FILES_WANTED, |most| most.min(FILES_WANTED));
+    let allowed = limit.maximum.map_or(FILES_WANTED, |hard_limit| hard_limit.min(FILES_WANTED));
     if limit.current.is_some_and(|current| current < allowed) {
         let raised = Rlimit { current: Some(allowed), maximum: limit.maximum };
         match setrlimit(Resource::Nofile, raised) {
@@ -112,7 +112,7 @@ pub fn raise_open_files() {
     if let Some(limit) = open_files().filter(|limit| *limit < FEW_FILES) {
         tracing::warn!(
             "this process may open {limit} files only, {FEW_FILES} or more are advised: {}",
-            HOW_FILES
+            OPEN_FILES_ADVICE
         );
     }
 }
@@ -122,7 +122,7 @@ pub fn raise_open_files() {
 pub const fn raise_open_files() {}
 
 #[cfg(unix)]
-const HOW_FILES: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd unit";
+const OPEN_FILES_ADVICE: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd unit";
 
 /// Returns whether the process is running out of file descriptors, judging by the newly opened
 /// `socket` [HARD-103].
@@ -133,7 +133,12 @@ const HOW_FILES: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd unit";
 #[cfg(unix)]
 pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {
     let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);
-    !RESERVE.fill(reserved()) || open_files().is_some_and(|limit| number + (limit / 4).min(256) >= limit)
+    if !RESERVE.fill(reserved()) {
+        return true;
+    }
+    let Some(limit) = open_files() else { return false };
+    let kept_free = (limit / 4).min(256);
+    number + kept_free >= limit
 }
 
 /// Always false, because this platform has no limit of open files.
@@ -148,7 +153,7 @@ pub fn explain(error: io::Error) -> io::Error {
     let why = match error.raw_os_error() {
         Some(libc::EMFILE) => {
             let limit = open_files().map_or_else(|| "no more".to_owned(), |limit| limit.to_string());
-            format!("this process may open {limit} files: {HOW_FILES}")
+            format!("this process may open {limit} files: {OPEN_FILES_ADVICE}")
         }
         Some(libc::ENFILE) => "the machine's limit: raise the sysctl fs.file-max".to_owned(),
         _ => return error,

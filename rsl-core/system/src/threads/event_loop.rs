@@ -22,16 +22,16 @@ const WAKER: Token = Token(0);
 /// The number of low bits in a poll token that the client chooses. The remaining bits identify the client.
 const CLIENT_BITS: u32 = usize::BITS / 8 * 5;
 /// The maximum number of events that one poll call returns.
-const EVENTS: usize = 1024;
+const MAX_EVENTS: usize = 1024;
 /// The (threshold, step) pairs for rounding the wake-up time in [`Turn::About`]. A wake-up further away than
 /// the threshold is delayed to a multiple of the step. Clients with little work, such as sending a heartbeat,
 /// thus run together. Otherwise each client would need its own wake-up and sync.
-const ROUNDED: [(Duration, Duration); 2] = [
+const ROUNDING_STEPS: [(Duration, Duration); 2] = [
     (Duration::from_secs(1), Duration::from_millis(100)),
     (Duration::from_millis(100), Duration::from_millis(20)),
 ];
 /// The number of processors per event loop. There are at most [`MAX_LOOPS`] loops.
-const PROCESSORS: usize = 2;
+const PROCESSORS_PER_LOOP: usize = 2;
 const MAX_LOOPS: usize = 4;
 
 /// Something that runs on an event loop. No method may block, because other clients wait meanwhile.
@@ -81,14 +81,16 @@ impl EventLoops {
     pub fn place(&self) -> io::Result<Place> {
         let mut loops = self.loops.lock();
         loops.retain(|event_loop| !event_loop.has_failed.load(Ordering::SeqCst));
-        if loops.len() < processors().div_ceil(PROCESSORS).min(MAX_LOOPS)
-            && loops.iter().all(|one| one.clients.load(Ordering::Relaxed) > 0)
-        {
+        let max_loops = processors().div_ceil(PROCESSORS_PER_LOOP).min(MAX_LOOPS);
+        let all_have_clients =
+            loops.iter().all(|event_loop| event_loop.client_count.load(Ordering::Relaxed) > 0);
+        if loops.len() < max_loops && all_have_clients {
             loops.push(EventLoop::new(&self.threads, Poll::poll)?);
         }
-        let fewest = loops.iter().min_by_key(|one| one.clients.load(Ordering::Relaxed));
-        let event_loop = fewest.ok_or_else(|| io::Error::other("no event loop"))?;
-        event_loop.attend()?;
+        let least_busy =
+            loops.iter().min_by_key(|event_loop| event_loop.client_count.load(Ordering::Relaxed));
+        let event_loop = least_busy.ok_or_else(|| io::Error::other("no event loop"))?;
+        event_loop.ensure_thread()?;
         Ok(Place::on(event_loop))
     }
 
@@ -97,8 +99,8 @@ impl EventLoops {
     pub fn dismiss(&self) {
         let mut loops = self.loops.lock();
         for event_loop in loops.iter() {
-            let unattended = event_loop.unattended.lock();
-            if unattended.is_none() {
+            let parked_poll = event_loop.parked_poll.lock();
+            if parked_poll.is_none() {
                 event_loop.dismissed.store(true, Ordering::SeqCst);
                 // An error does no harm, because the caller calls `dismiss` again.
                 let _ = event_loop.waker.wake();
@@ -122,15 +124,15 @@ struct EventLoop {
     signalled: AtomicBool,
     waker: mio::Waker,
     registry: Registry,
-    clients: AtomicUsize,
+    client_count: AtomicUsize,
     /// The number for the next client.
-    next: AtomicUsize,
+    next_number: AtomicUsize,
     /// Whether the thread should end if it has no client.
     dismissed: AtomicBool,
     /// Whether a poll has failed. [`EventLoops::place`] then replaces this loop.
     has_failed: AtomicBool,
     /// Holds the loop's `Poll` while the loop has no thread. The next thread takes it from here.
-    unattended: Mutex<Option<Poll>>,
+    parked_poll: Mutex<Option<Poll>>,
     poll_function: PollFunction,
 }
 
@@ -162,8 +164,11 @@ impl Place {
     }
 
     fn on(event_loop: &Arc<EventLoop>) -> Place {
-        event_loop.clients.fetch_add(1, Ordering::Relaxed);
-        Place { event_loop: Arc::clone(event_loop), number: event_loop.next.fetch_add(1, Ordering::Relaxed) }
+        event_loop.client_count.fetch_add(1, Ordering::Relaxed);
+        Place {
+            event_loop: Arc::clone(event_loop),
+            number: event_loop.next_number.fetch_add(1, Ordering::Relaxed),
+        }
     }
 
     /// The registry for the client's sockets.
@@ -203,7 +208,7 @@ impl Inbox {
 }
 
 /// A client, and the time at which it must run next.
-struct Hosted {
+struct ScheduledClient {
     client: Box<dyn Client>,
     wakes_at: Option<Instant>,
     /// The deadline registered for this client in `timers`. It may be earlier than `wakes_at`. A busy client
@@ -211,27 +216,30 @@ struct Hosted {
     timer: Option<Instant>,
 }
 
-impl Hosted {
+impl ScheduledClient {
     /// Ensures that `timers` has an entry for this client at or before `wakes_at`.
     fn set_timer(&mut self, number: usize, timers: &mut BTreeSet<(Instant, usize)>) {
-        let Some(at) = self.wakes_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) else { return };
-        if let Some(later) = self.timer.replace(at) {
+        let Some(time) = self.wakes_at else { return };
+        if self.timer.is_some_and(|timer| timer <= time) {
+            return;
+        }
+        if let Some(later) = self.timer.replace(time) {
             timers.remove(&(later, number));
         }
-        timers.insert((at, number));
+        timers.insert((time, number));
     }
 }
 
 /// The clients of one thread.
 #[derive(Default)]
 struct Clients {
-    all: BTreeMap<usize, Hosted>,
+    all: BTreeMap<usize, ScheduledClient>,
     /// When clients must run next, as (time, client number).
     timers: BTreeSet<(Instant, usize)>,
     /// The clients whose `turn` method is due now. A client may be listed more than once.
-    due: Vec<usize>,
+    runnable: Vec<usize>,
     /// The common origin from which wake-up times are rounded.
-    started: Option<Instant>,
+    rounding_origin: Option<Instant>,
 }
 
 impl EventLoop {
@@ -244,25 +252,25 @@ impl EventLoop {
             signalled: AtomicBool::new(false),
             waker: mio::Waker::new(poll.registry(), WAKER)?,
             registry: poll.registry().try_clone()?,
-            clients: AtomicUsize::new(0),
-            next: AtomicUsize::new(1),
+            client_count: AtomicUsize::new(0),
+            next_number: AtomicUsize::new(1),
             dismissed: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
-            unattended: Mutex::new(Some(poll)),
+            parked_poll: Mutex::new(Some(poll)),
             poll_function,
         }))
     }
 
     /// Starts the thread, unless it is already running.
-    fn attend(self: &Arc<Self>) -> io::Result<()> {
-        if self.unattended.lock().is_none() {
+    fn ensure_thread(self: &Arc<Self>) -> io::Result<()> {
+        if self.parked_poll.lock().is_none() {
             return Ok(());
         }
         // Two callers may each start a thread at once. That is harmless: the second thread finds the `Poll`
         // taken, and ends.
         let event_loop = Arc::clone(self);
         self.threads.start(std::thread::Builder::new().name("rsl loops".to_owned()), move || {
-            let poll = event_loop.unattended.lock().take();
+            let poll = event_loop.parked_poll.lock().take();
             if let Some(poll) = poll {
                 event_loop.run(poll);
             }
@@ -271,17 +279,17 @@ impl EventLoop {
 
     fn run(&self, mut poll: Poll) {
         super::become_loop_thread();
-        let mut events = Events::with_capacity(EVENTS);
+        let mut events = Events::with_capacity(MAX_EVENTS);
         let mut clients = Clients::default();
         loop {
             self.signalled.store(false, Ordering::SeqCst);
             if clients.all.is_empty() && self.should_end() {
                 // Clear the signal and check the inbox under this lock. Whoever adds to the inbox later then
                 // sees that the loop has no thread, and starts a new one.
-                let mut unattended = self.unattended.lock();
+                let mut parked_poll = self.parked_poll.lock();
                 self.signalled.store(false, Ordering::SeqCst);
                 if self.inbox.lock().is_empty() {
-                    *unattended = Some(poll);
+                    *parked_poll = Some(poll);
                     return;
                 }
             }
@@ -296,31 +304,14 @@ impl EventLoop {
                     continue;
                 }
             }
-            // Pass the socket events and the inbox to their clients, and then give each of those clients one
-            // turn.
-            for event in &events {
-                let number = event.token().0 >> CLIENT_BITS;
-                if let Some(hosted) = clients.all.get_mut(&number) {
-                    hosted.client.ready(event);
-                    clients.due.push(number);
-                }
-            }
+
+            clients.deliver_events(&events);
             events.clear();
             let inbox = std::mem::take(&mut *self.inbox.lock());
-            for (number, client) in inbox.new {
-                clients.all.insert(number, Hosted { client, wakes_at: None, timer: None });
-                clients.due.push(number);
-            }
-            clients.due.extend(inbox.woken);
-            for (number, token) in inbox.notified {
-                if let Some(hosted) = clients.all.get_mut(&number) {
-                    hosted.client.notified(token);
-                    clients.due.push(number);
-                }
-            }
+            clients.deliver_inbox(inbox);
             wake_together(|| {
                 let ended = clients.run();
-                self.clients.fetch_sub(ended, Ordering::Relaxed);
+                self.client_count.fetch_sub(ended, Ordering::Relaxed);
             });
         }
     }
@@ -337,7 +328,7 @@ impl EventLoop {
         self.has_failed.store(true, Ordering::SeqCst);
         let text = format!("the event loop cannot wait for sockets: {error}");
         let inbox = std::mem::take(&mut *self.inbox.lock());
-        let running = clients.all.into_values().map(|hosted| hosted.client);
+        let running = clients.all.into_values().map(|scheduled| scheduled.client);
         let waiting = inbox.new.into_iter().map(|(_, client)| client);
         for mut client in running.chain(waiting) {
             client.panicked(text.clone());
@@ -347,9 +338,11 @@ impl EventLoop {
 
 impl Sleeper for EventLoop {
     fn wake_now(self: Arc<Self>) {
-        if !self.signalled.swap(true, Ordering::SeqCst)
-            && let Err(error) = self.waker.wake().and_then(|()| self.attend())
-        {
+        let was_signalled = self.signalled.swap(true, Ordering::SeqCst);
+        if was_signalled {
+            return;
+        }
+        if let Err(error) = self.waker.wake().and_then(|()| self.ensure_thread()) {
             tracing::error!(%error, "cannot wake an event loop");
         }
     }
@@ -358,51 +351,83 @@ impl Sleeper for EventLoop {
 impl Clients {
     /// How long the loop may sleep until a client is due.
     fn timeout(&self) -> Option<Duration> {
-        if !self.due.is_empty() {
+        if !self.runnable.is_empty() {
             return Some(Duration::ZERO);
         }
-        self.timers.first().map(|(at, _)| at.saturating_duration_since(Instant::now()))
+        self.timers.first().map(|(time, _)| time.saturating_duration_since(Instant::now()))
     }
 
-    /// Calls `turn` on every client that is due. Returns how many clients have ended.
-    fn run(&mut self) -> usize {
-        let mut now = Instant::now();
-        let started = *self.started.get_or_insert(now);
-        while let Some(&(at, number)) = self.timers.first()
-            && at <= now
-        {
-            self.timers.pop_first();
-            let Some(hosted) = self.all.get_mut(&number) else { continue };
-            hosted.timer = None;
-            if hosted.wakes_at.is_some_and(|at| at <= now) {
-                self.due.push(number);
-            } else {
-                hosted.set_timer(number, &mut self.timers);
+    /// Passes socket events to their clients, and makes those clients runnable.
+    fn deliver_events(&mut self, events: &Events) {
+        for event in events {
+            let number = event.token().0 >> CLIENT_BITS;
+            if let Some(scheduled) = self.all.get_mut(&number) {
+                scheduled.client.ready(event);
+                self.runnable.push(number);
             }
         }
-        let mut ended = 0;
-        let mut due = std::mem::take(&mut self.due);
-        due.sort_unstable();
-        due.dedup();
-        for number in due {
-            // A client may have been woken after it ended. Skip such a client.
-            let Some(hosted) = self.all.get_mut(&number) else { continue };
-            let mut turn = Turn::End;
-            if let Err(text) = catch_panic("rsl loop", || turn = hosted.client.turn()) {
-                hosted.client.panicked(text);
+    }
+
+    /// Adds the new clients, passes on the notifications, and makes all clients in `inbox` runnable.
+    fn deliver_inbox(&mut self, inbox: Inbox) {
+        for (number, client) in inbox.new {
+            self.all.insert(number, ScheduledClient { client, wakes_at: None, timer: None });
+            self.runnable.push(number);
+        }
+        self.runnable.extend(inbox.woken);
+        for (number, token) in inbox.notified {
+            if let Some(scheduled) = self.all.get_mut(&number) {
+                scheduled.client.notified(token);
+                self.runnable.push(number);
             }
-            hosted.wakes_at = None;
+        }
+    }
+
+    /// Makes the clients runnable whose time has come.
+    fn fire_timers(&mut self, now: Instant) {
+        while let Some(&(time, number)) = self.timers.first()
+            && time <= now
+        {
+            self.timers.pop_first();
+            let Some(scheduled) = self.all.get_mut(&number) else { continue };
+            scheduled.timer = None;
+            if scheduled.wakes_at.is_some_and(|wakes_at| wakes_at <= now) {
+                self.runnable.push(number);
+            } else {
+                scheduled.set_timer(number, &mut self.timers);
+            }
+        }
+    }
+
+    /// Calls `turn` on every client that is runnable. Returns how many clients have ended.
+    fn run(&mut self) -> usize {
+        let now = Instant::now();
+        let rounding_origin = *self.rounding_origin.get_or_insert(now);
+        self.fire_timers(now);
+
+        let mut ended = 0;
+        let mut runnable = std::mem::take(&mut self.runnable);
+        runnable.sort_unstable();
+        runnable.dedup();
+        for number in runnable {
+            // A client may have been woken after it ended. Skip such a client.
+            let Some(scheduled) = self.all.get_mut(&number) else { continue };
+            let mut turn = Turn::End;
+            if let Err(text) = catch_panic("rsl loop", || turn = scheduled.client.turn()) {
+                scheduled.client.panicked(text);
+            }
+            scheduled.wakes_at = None;
             match turn {
                 Turn::Within(Some(Duration::ZERO)) | Turn::About(Some(Duration::ZERO)) => {
-                    self.due.push(number);
+                    self.runnable.push(number);
                 }
-                Turn::Within(timeout) | Turn::About(timeout) => {
-                    now = Instant::now();
-                    let rounds = matches!(turn, Turn::About(_));
-                    let timeout =
-                        timeout.map(|timeout| if rounds { round(now - started, timeout) } else { timeout });
-                    hosted.wakes_at = timeout.and_then(|timeout| now.checked_add(timeout));
-                    hosted.set_timer(number, &mut self.timers);
+                Turn::Within(mut timeout) | Turn::About(mut timeout) => {
+                    let now = Instant::now();
+                    if matches!(turn, Turn::About(_)) {
+                        timeout = timeout.map(|timeout| round_up(now - rounding_origin, timeout));
+                    }
+                    scheduled.wakes_at = timeout.and_then(|timeout| now.checked_add(timeout));
+                    scheduled.set_timer(number, &mut self.timers);
                 }
                 Turn::End => {
                     self.all.remove(&number);
@@ -414,12 +439,14 @@ impl Clients {
     }
 }
 
-/// Rounds a long `timeout` up, as `ROUNDED` specifies. `age` is how long the loop has been running.
-fn round(age: Duration, timeout: Duration) -> Duration {
-    let Some((_, step)) = ROUNDED.iter().find(|(far, _)| timeout >= *far) else { return timeout };
-    let at = (age + timeout).as_micros();
-    let rest = at.next_multiple_of(step.as_micros()) - at;
-    timeout + Duration::from_micros(u64::try_from(rest).unwrap_or_default())
+/// Rounds a long `timeout` up, as `ROUNDING_STEPS` specifies. `age` is how long the loop has been running.
+fn round_up(age: Duration, timeout: Duration) -> Duration {
+    let Some((_, step)) = ROUNDING_STEPS.iter().find(|(threshold, _)| timeout >= *threshold) else {
+        return timeout;
+    };
+    let time = (age + timeout).as_micros();
+    let delay = time.next_multiple_of(step.as_micros()) - time;
+    timeout + Duration::from_micros(u64::try_from(delay).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -482,10 +509,10 @@ mod tests {
     #[test]
     fn far_turns_are_rounded_up() {
         let ms = Duration::from_millis;
-        assert_eq!(round(ms(7), ms(99)), ms(99));
-        assert_eq!((round(ms(7), ms(100)), round(ms(13), ms(100))), (ms(113), ms(107)));
-        assert_eq!(round(ms(20), ms(200)), ms(200));
-        assert_eq!((round(ms(7), ms(2000)), round(ms(93), ms(2000))), (ms(2093), ms(2007)));
+        assert_eq!(round_up(ms(7), ms(99)), ms(99));
+        assert_eq!((round_up(ms(7), ms(100)), round_up(ms(13), ms(100))), (ms(113), ms(107)));
+        assert_eq!(round_up(ms(20), ms(200)), ms(200));
+        assert_eq!((round_up(ms(7), ms(2000)), round_up(ms(93), ms(2000))), (ms(2093), ms(2007)));
     }
 
     /// A turn that was postponed does not come at its first time, and one that was brought forward does not
@@ -496,11 +523,13 @@ mod tests {
         let (tell, told) = mpsc::channel();
         let ms = Duration::from_millis;
         let mut clients = Clients::default();
-        clients.all.insert(1, Hosted { client: Box::new(Told(says, told)), wakes_at: None, timer: None });
+        clients
+            .all
+            .insert(1, ScheduledClient { client: Box::new(Told(says, told)), wakes_at: None, timer: None });
         let mut turn_after = |first: Duration, second: Duration| {
             for timeout in [first, second] {
                 tell.send(Turn::Within(Some(timeout))).unwrap();
-                clients.due.push(1);
+                clients.runnable.push(1);
                 clients.run();
             }
             assert_eq!(said.try_iter().count(), 2);

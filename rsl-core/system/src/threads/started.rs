@@ -31,13 +31,13 @@ impl Threads {
         let finished: Vec<_> = started.extract_if(.., |thread| thread.is_finished()).collect();
         let others =
             started.iter().map(JoinHandle::thread).filter(|other| other.id() != thread::current().id());
-        let left = others.map(|thread| thread.name().unwrap_or_default().to_owned()).collect();
+        let running = others.map(|thread| thread.name().unwrap_or_default().to_owned()).collect();
         drop(started);
         // The results are ignored, because a thread that panicked has already reported its panic.
         for thread in finished {
             drop(thread.join());
         }
-        left
+        running
     }
 
     /// From now on, a thread exits when it runs out of work. The caller must still call `dismiss` once, to

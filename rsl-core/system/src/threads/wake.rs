@@ -11,21 +11,21 @@ pub(super) trait Sleeper {
 
 thread_local! {
     /// The sleepers to wake at the end of [`wake_together`]. `None` outside that function.
-    static LATER: RefCell<Option<Vec<Arc<dyn Sleeper>>>> = const { RefCell::new(None) };
+    static DEFERRED: RefCell<Option<Vec<Arc<dyn Sleeper>>>> = const { RefCell::new(None) };
 }
 
 /// Wakes `sleeper`: at once, or at the end of the enclosing [`wake_together`].
 pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
     // The thread-local list is already destroyed if a destructor of the application calls this while the
     // process exits.
-    let is_later = LATER.try_with(|later| {
-        let Some(later) = &mut *later.borrow_mut() else { return false };
-        if !later.iter().any(|known| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(sleeper))) {
-            later.push(Arc::clone(sleeper) as _);
+    let is_deferred = DEFERRED.try_with(|deferred| {
+        let Some(deferred) = &mut *deferred.borrow_mut() else { return false };
+        if !deferred.iter().any(|known| std::ptr::addr_eq(Arc::as_ptr(known), Arc::as_ptr(sleeper))) {
+            deferred.push(Arc::clone(sleeper) as _);
         }
         true
     });
-    if is_later != Ok(true) {
+    if is_deferred != Ok(true) {
         Arc::clone(sleeper).wake_now();
     }
 }
@@ -34,19 +34,23 @@ pub(super) fn wake(sleeper: &Arc<impl Sleeper + 'static>) {
 /// that is woken for the first job often goes back to sleep before the second job is queued.
 pub fn wake_together(body: impl FnOnce()) {
     /// A guard that performs the postponed wake-ups when it is dropped, even during a panic.
-    struct Woken;
-    impl Drop for Woken {
+    struct WakeOnDrop;
+    impl Drop for WakeOnDrop {
         fn drop(&mut self) {
-            for sleeper in LATER.take().into_iter().flatten() {
+            for sleeper in DEFERRED.take().into_iter().flatten() {
                 sleeper.wake_now();
             }
         }
     }
     // Only the outermost call creates the list, and gets the guard.
-    let is_outermost = |later: &RefCell<Option<Vec<_>>>| {
-        let mut later = later.borrow_mut();
-        later.is_none() && later.replace(Vec::new()).is_none()
-    };
-    let _woken = (LATER.try_with(is_outermost) == Ok(true)).then(|| Woken);
+    let is_outermost = DEFERRED.try_with(|deferred| {
+        let mut deferred = deferred.borrow_mut();
+        if deferred.is_some() {
+            return false;
+        }
+        *deferred = Some(Vec::new());
+        true
+    });
+    let _guard = if is_outermost == Ok(true) { Some(WakeOnDrop) } else { None };
     body();
 }

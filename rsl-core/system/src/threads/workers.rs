@@ -16,13 +16,14 @@ use super::{Sleeper, Threads, catch_panic, wake};
 /// more threads are started.
 const SPAWN_DELAY: Duration = Duration::from_millis(10);
 /// Another thread is started when a job has been queued for this long, because the running callbacks may be
-/// blocked. This does not apply above [`MANY`] threads, where the delay comes from a lack of CPU time.
-const SLOW: Duration = Duration::from_millis(100);
-const MANY: usize = 16;
+/// blocked.
+const MAX_QUEUE_DELAY: Duration = Duration::from_millis(100);
+/// With this many threads, a slow queue starts no more, because the delay comes from a lack of CPU time.
+const MANY_THREADS: usize = 16;
 /// If this many jobs remain in the queue after a thread has taken one, that thread wakes another thread.
-const SHARED_FROM: usize = 4;
+const WAKE_ANOTHER_AT: usize = 4;
 /// A thread without work ends after this time.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of threads in a group whose work waits for disks or the network.
 const MAX_THREADS: usize = 1024;
 
@@ -32,7 +33,7 @@ pub struct Workers {
     threads: Arc<Threads>,
     name: &'static str,
     /// Up to this many threads start as soon as there is work. Further threads start only after a delay.
-    usual: usize,
+    core_threads: usize,
     /// Whether these workers run application callbacks.
     is_for_callbacks: bool,
     state: Mutex<State>,
@@ -53,7 +54,7 @@ struct State {
     timers: BTreeMap<Timer, Weak<Task>>,
     next_timer: u64,
     /// Whether the keeper thread runs.
-    keeps: bool,
+    has_keeper: bool,
     keeper_wakes_at: Option<Instant>,
     /// The number of times that the idle threads were told to end.
     dismissals: u64,
@@ -73,17 +74,15 @@ impl Sleeper for Workers {
         if state.queue.is_empty() {
             return;
         }
-        if state.idle == 0
-            && state.threads < self.usual
-            && let Err(error) = self.start_thread(&mut state)
-        {
+        let needs_thread = state.idle == 0 && state.threads < self.core_threads;
+        if needs_thread && let Err(error) = self.start_thread(&mut state) {
             // The keeper thread, which adds threads when work is waiting, tries again later.
             tracing::warn!(%error, "cannot create a thread for callbacks");
         }
         // Only one thread is woken, and its first job may hang. So the keeper thread, which adds threads when
         // work waits, must watch the rest of the queue.
         if state.idle == 0 || state.queue.len() > 1 {
-            self.call_keeper(&mut state, Instant::now() + SPAWN_DELAY);
+            self.wake_keeper_by(&mut state, Instant::now() + SPAWN_DELAY);
         }
         drop(state);
         self.work.notify_one();
@@ -114,14 +113,14 @@ impl Workers {
     fn create(
         threads: &Arc<Threads>,
         name: &'static str,
-        usual: usize,
+        core_threads: usize,
         is_for_callbacks: bool,
     ) -> Arc<Workers> {
         let threads = Arc::clone(threads);
         let state = Mutex::default();
         let work = Condvar::new();
         let keeper = Condvar::new();
-        Arc::new(Workers { threads, name, usual, is_for_callbacks, state, work, keeper })
+        Arc::new(Workers { threads, name, core_threads, is_for_callbacks, state, work, keeper })
     }
 
     /// Stops the idle threads. New threads are started when more work arrives.
@@ -152,7 +151,7 @@ impl Workers {
 
     fn start_thread(self: &Arc<Self>, state: &mut State) -> io::Result<()> {
         let workers = Arc::clone(self);
-        self.threads.start(Builder::new().name(self.name.to_owned()), move || workers.work())?;
+        self.threads.start(Builder::new().name(self.name.to_owned()), move || workers.run_worker())?;
         state.threads += 1;
         Ok(())
     }
@@ -174,14 +173,12 @@ impl Workers {
 
     /// Makes the keeper thread, which fires timers and adds threads, wake up by `at`. Starts that thread if
     /// it is not running.
-    fn call_keeper(self: &Arc<Self>, state: &mut State, at: Instant) {
-        if !state.keeps {
+    fn wake_keeper_by(self: &Arc<Self>, state: &mut State, at: Instant) {
+        if !state.has_keeper {
             let workers = Arc::clone(self);
-            match self
-                .threads
-                .start(Builder::new().name(format!("{} keeper", self.name)), move || workers.keep())
-            {
-                Ok(()) => state.keeps = true,
+            let builder = Builder::new().name(format!("{} keeper", self.name));
+            match self.threads.start(builder, move || workers.run_keeper()) {
+                Ok(()) => state.has_keeper = true,
                 Err(error) => tracing::error!(%error, "cannot create a thread: timers of replicas are late"),
             }
         } else if state.keeper_wakes_at.is_none_or(|wakes_at| at < wakes_at) {
@@ -191,14 +188,14 @@ impl Workers {
     }
 
     /// The main loop of a worker thread.
-    fn work(self: &Arc<Self>) {
+    fn run_worker(self: &Arc<Self>) {
         let mut state = self.state.lock();
         loop {
             if let Some((_, work)) = state.queue.pop_front() {
                 state.taken_at = Some(Instant::now());
                 // Submitting work wakes only one thread, however much work there is. So this thread wakes
                 // another one.
-                if state.queue.len() >= SHARED_FROM && state.idle > 0 {
+                if state.queue.len() >= WAKE_ANOTHER_AT && state.idle > 0 {
                     self.work.notify_one();
                 }
                 MutexGuard::unlocked(&mut state, || match work {
@@ -209,9 +206,11 @@ impl Workers {
             }
             state.idle += 1;
             let dismissals = state.dismissals;
-            let timed_out = self.threads.is_closed() || self.work.wait_for(&mut state, IDLE).timed_out();
+            let timed_out =
+                self.threads.is_closed() || self.work.wait_for(&mut state, IDLE_TIMEOUT).timed_out();
             state.idle -= 1;
-            if (timed_out || state.dismissals > dismissals) && state.queue.is_empty() {
+            let should_end = timed_out || state.dismissals > dismissals;
+            if should_end && state.queue.is_empty() {
                 state.threads -= 1;
                 return;
             }
@@ -220,45 +219,54 @@ impl Workers {
 
     /// The main loop of the keeper thread. It wakes each task when the task's timer is due, and wakes or
     /// starts worker threads when work waits for too long.
-    fn keep(self: &Arc<Self>) {
+    fn run_keeper(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        let mut dismissals = state.dismissals;
+        let mut seen_dismissals = state.dismissals;
         loop {
             let now = Instant::now();
             // After a call of `dismiss`, fire all timers early. A live task then sets its timer again, and a
             // task that has ended does not.
-            let is_dismissed = std::mem::replace(&mut dismissals, state.dismissals) < dismissals;
-            while let Some(entry) = state.timers.first_entry()
-                && (entry.key().0 <= now || is_dismissed)
+            let is_dismissed = state.dismissals > seen_dismissals;
+            seen_dismissals = state.dismissals;
+            while let Some((&(fires_at, _), _)) = state.timers.first_key_value()
+                && (fires_at <= now || is_dismissed)
             {
-                if let Some(task) = entry.remove().upgrade() {
+                if let Some(task) = state.timers.pop_first().and_then(|(_, task)| task.upgrade()) {
                     *task.timer.lock() = None;
                     MutexGuard::unlocked(&mut state, move || task.wake());
                 }
             }
-            let mut next = state.timers.first_key_value().map(|((at, _), _)| *at);
-            // Add threads if all workers seem blocked, or if they take work but the queue moves too slowly.
-            if let Some((since, _)) = state.queue.front() {
-                let waited = now.duration_since(*since);
-                let is_blocked = state.taken_at.is_none_or(|at| now.duration_since(at) >= SPAWN_DELAY);
-                let is_late = waited >= SPAWN_DELAY && is_blocked
-                    || waited >= SLOW && state.threads < MANY.max(self.usual);
-                if is_late {
-                    let doubles = is_blocked && self.is_for_callbacks;
-                    let wanted = if doubles { state.queue.len().min(state.threads.max(1)) } else { 1 };
-                    self.add_threads(&mut state, wanted);
+
+            let mut wakes_at = state.timers.first_key_value().map(|((fires_at, _), _)| *fires_at);
+            if let Some(&(queued_at, _)) = state.queue.front() {
+                self.add_threads_if_stalled(&mut state, now.duration_since(queued_at), now);
+                let next_check = now + SPAWN_DELAY;
+                wakes_at = Some(wakes_at.map_or(next_check, |timer| timer.min(next_check)));
+            }
+
+            state.keeper_wakes_at = wakes_at;
+            match wakes_at {
+                Some(time) => drop(self.keeper.wait_until(&mut state, time)),
+                None if is_dismissed || self.threads.is_closed() => {
+                    state.has_keeper = false;
+                    return;
                 }
-                next = next.into_iter().chain([now + SPAWN_DELAY]).min();
-            }
-            state.keeper_wakes_at = next;
-            if (is_dismissed || self.threads.is_closed()) && next.is_none() {
-                state.keeps = false;
-                return;
-            }
-            match next {
-                Some(at) => drop(self.keeper.wait_until(&mut state, at)),
                 None => self.keeper.wait(&mut state),
             }
+        }
+    }
+
+    /// Adds threads if all workers seem blocked, or if they take work but the queue moves too slowly.
+    /// `waited` is the age of the oldest job in the queue.
+    fn add_threads_if_stalled(self: &Arc<Self>, state: &mut State, waited: Duration, now: Instant) {
+        let all_are_blocked =
+            state.taken_at.is_none_or(|taken_at| now.duration_since(taken_at) >= SPAWN_DELAY);
+        let is_stuck = all_are_blocked && waited >= SPAWN_DELAY;
+        let is_slow = waited >= MAX_QUEUE_DELAY && state.threads < MANY_THREADS.max(self.core_threads);
+        if is_stuck || is_slow {
+            let doubles = all_are_blocked && self.is_for_callbacks;
+            let wanted = if doubles { state.queue.len().min(state.threads.max(1)) } else { 1 };
+            self.add_threads(state, wanted);
         }
     }
 }
@@ -269,7 +277,7 @@ const IDLE_TASK: u8 = 0;
 const QUEUED: u8 = 1;
 const RUNNING: u8 = 2;
 /// The task was woken while it was running, and has to run again.
-const AGAIN: u8 = 3;
+const RUN_AGAIN: u8 = 3;
 
 /// A job that runs on the workers each time it is woken. Only one thread runs it at a time.
 pub struct Task {
@@ -297,17 +305,19 @@ impl Task {
 
     /// Schedules the task. If the task is already running, returns false and makes it run once more.
     pub fn wake(self: &Arc<Self>) -> bool {
-        let wakes = |state| match state {
+        let state_after_wake = |state| match state {
             IDLE_TASK => Some(QUEUED),
-            RUNNING => Some(AGAIN),
+            RUNNING => Some(RUN_AGAIN),
             _ => None,
         };
-        match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, wakes) {
+        match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, state_after_wake) {
             Ok(IDLE_TASK) => {
                 self.submit();
                 true
             }
-            Ok(_) | Err(AGAIN) => false,
+            // The task is running.
+            Ok(_) | Err(RUN_AGAIN) => false,
+            // The task is already queued.
             Err(_) => true,
         }
     }
@@ -328,7 +338,7 @@ impl Task {
         *timer = Some(new);
         drop(timer);
         state.timers.insert(new, Arc::downgrade(self));
-        workers.call_keeper(&mut state, at);
+        workers.wake_keeper_by(&mut state, at);
     }
 
     fn submit(self: &Arc<Self>) {
@@ -343,7 +353,9 @@ impl Task {
             *body = None;
         }
         drop(body);
-        if self.state.compare_exchange(RUNNING, IDLE_TASK, Ordering::AcqRel, Ordering::Acquire).is_err() {
+        let was_woken_meanwhile =
+            self.state.compare_exchange(RUNNING, IDLE_TASK, Ordering::AcqRel, Ordering::Acquire).is_err();
+        if was_woken_meanwhile {
             self.state.store(QUEUED, Ordering::Release);
             self.submit();
         }
@@ -388,7 +400,7 @@ mod tests {
         }
         all.wait();
         let begun = Instant::now();
-        let has_threads = |state: &State| state.threads > 0 || state.keeps;
+        let has_threads = |state: &State| state.threads > 0 || state.has_keeper;
         while has_threads(&workers.state.lock()) {
             assert!(begun.elapsed() < LONG);
             workers.dismiss();
@@ -414,7 +426,7 @@ mod tests {
             workers.run(Box::new(move || assert!(hangs.recv().is_err()))).unwrap();
             workers.run(Box::new(move || sender.send(()).unwrap())).unwrap();
         });
-        assert_eq!(receiver.recv_timeout(IDLE / 2), Ok(()));
+        assert_eq!(receiver.recv_timeout(IDLE_TIMEOUT / 2), Ok(()));
         drop(release);
     }
 
