@@ -41,7 +41,9 @@ impl Table {
         if let Some(known) = self.stand_ins.get(&address) {
             return *known;
         }
-        self.callers.extend(is_caller.then_some(address));
+        if is_caller {
+            self.callers.push_back(address);
+        }
         if self.callers.len() > MAX_CALLERS
             && let Some(oldest) = self.callers.pop_front().and_then(|oldest| self.stand_ins.remove(&oldest))
         {
@@ -59,7 +61,7 @@ impl Table {
     }
 }
 
-fn internal(ip: IpAddr, is_caller: bool) -> Ipv4Addr {
+fn to_ipv4(ip: IpAddr, is_caller: bool) -> Ipv4Addr {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip,
         IpAddr::V6(ip) => TABLE.lock().stand_in(ip, is_caller),
@@ -70,22 +72,25 @@ fn internal(ip: IpAddr, is_caller: bool) -> Ipv4Addr {
 /// this process.
 #[must_use]
 pub fn stand_in(ip: IpAddr) -> Ipv4Addr {
-    internal(ip, false)
+    to_ipv4(ip, false)
 }
 
 /// Converts the local or remote address of a socket to IPv4. An IPv6 address is mapped to an IPv4
 /// placeholder, as in [`stand_in`]. Any host can connect, so the oldest of these mappings are evicted to
 /// limit their number.
 pub(crate) fn of_socket(address: SocketAddr) -> SocketAddrV4 {
-    SocketAddrV4::new(internal(address.ip(), true), address.port())
+    SocketAddrV4::new(to_ipv4(address.ip(), true), address.port())
 }
 
 /// Maps an IPv4 placeholder back to the IPv6 address that it represents. Any other address is returned
 /// unchanged.
 #[must_use]
 pub fn real_ip(ip: Ipv4Addr) -> IpAddr {
-    let known = (ip.octets()[0] == 0).then(|| TABLE.lock().addresses.get(&ip).copied());
-    known.flatten().map_or(IpAddr::V4(ip), IpAddr::V6)
+    let may_be_stand_in = ip.octets()[0] == 0;
+    if may_be_stand_in && let Some(&address) = TABLE.lock().addresses.get(&ip) {
+        return IpAddr::V6(address);
+    }
+    IpAddr::V4(ip)
 }
 
 /// Like [`real_ip`], with a port.

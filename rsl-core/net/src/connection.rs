@@ -76,7 +76,7 @@ pub(super) struct Connection {
     /// The TLS session, or `None` if the connection is unencrypted.
     tls: Option<Session>,
     /// Whether bytes have arrived.
-    has_heard: bool,
+    has_received: bool,
     decoder: PacketDecoder,
     /// The member that last sent a message on this connection.
     pub(super) member: Option<MemberId>,
@@ -85,9 +85,9 @@ pub(super) struct Connection {
     /// A faster path for the packets.
     pub(super) lane: Option<Attached>,
     /// Whether the start of the first queued packet was written to `lane` instead of the socket.
-    on_lane: bool,
+    is_packet_on_lane: bool,
     /// The packets that may have got lost on a lane that has failed.
-    lost: Vec<Packet>,
+    packets_to_resend: Vec<Packet>,
     /// The earliest time at which another lane (a faster path, such as RDMA) may be offered or accepted on
     /// this connection.
     pub(super) next_lane: Instant,
@@ -127,13 +127,13 @@ impl Connection {
             _not_inherited: NotInherited::new(&socket),
             socket,
             tls,
-            has_heard: false,
+            has_received: false,
             member: None,
             partial_since: None,
             decoder: PacketDecoder::new(settings.packet_limit),
             lane: None,
-            on_lane: false,
-            lost: Vec::new(),
+            is_packet_on_lane: false,
+            packets_to_resend: Vec::new(),
             next_lane: Instant::default(),
             lane_answer: None,
         })
@@ -163,23 +163,31 @@ impl Connection {
 
     /// Returns whether `queue` has packets, and the socket or lane that will carry them is writable.
     pub(super) fn is_writable(&self, queue: &SendQueue) -> bool {
-        let writable =
-            if self.takes_lane(queue) { self.lane.as_ref().map(|lane| lane.writable) } else { None };
-        !queue.is_empty() && writable.unwrap_or(self.writable)
+        let writable = match &self.lane {
+            Some(lane) if self.uses_lane(queue) => lane.writable,
+            _ => self.writable,
+        };
+        writable && !queue.is_empty()
     }
 
     /// Returns whether the next bytes of the queue go over the lane (a faster path, such as RDMA). A packet
     /// is never split between the lane and the socket.
-    fn takes_lane(&self, queue: &SendQueue) -> bool {
-        self.lane.as_ref().is_some_and(Attached::is_open) && (self.on_lane || !queue.is_started())
+    fn uses_lane(&self, queue: &SendQueue) -> bool {
+        let is_packet_on_socket = queue.is_started() && !self.is_packet_on_lane;
+        self.has_open_lane() && !is_packet_on_socket
+    }
+
+    fn has_open_lane(&self) -> bool {
+        self.lane.as_ref().is_some_and(Attached::is_open)
     }
 
     /// Stops writing to the lane. Data that has already arrived on the lane is still read.
     #[cold]
     fn leave_lane(&mut self, error: &io::Error) {
         let Some(lane) = &mut self.lane else { return };
-        self.lost.extend(lane.take_unconfirmed());
-        if lane.fail() && NoLane::of(error).is_none() {
+        self.packets_to_resend.extend(lane.take_unconfirmed());
+        let was_open = lane.fail();
+        if was_open && NoLane::of(error).is_none() {
             tracing::warn!(remote = %self.remote, %error, "a lane has failed: its packets go over TCP");
         } else {
             tracing::debug!(remote = %self.remote, %error, "no lane");
@@ -262,7 +270,7 @@ impl Connection {
     }
 
     /// Whether an accepted connection has not completed its TLS handshake.
-    pub(super) fn is_shaking_hands(&self) -> bool {
+    pub(super) fn is_handshaking(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| !tls.is_ready())
     }
 
@@ -312,11 +320,15 @@ impl Connection {
                     total += count;
                     // A short read shows that nothing is left to read. This is not true with TLS, which may
                     // have buffered more bytes.
-                    if cfg!(unix) && self.tls.is_none() && count < buffer.len() && !self.ending {
+                    let is_plain = self.tls.is_none();
+                    let is_drained = cfg!(unix) && is_plain && count < buffer.len();
+                    if is_drained && !self.ending {
                         self.readable = false;
                     }
                     // The first bytes of a plain connection may show that it carries TLS or a trunk.
-                    if !std::mem::replace(&mut self.has_heard, true) && self.tls.is_none() {
+                    let is_first_read = !self.has_received;
+                    self.has_received = true;
+                    if is_first_read && is_plain {
                         refuse_client_hello(&buffer[..count]).map_err(Closed::Tls)?;
                         if trunk::is_hello(&buffer[..count]) {
                             return Err(Closed::Trunk(buffer[..count].to_vec()));
@@ -340,42 +352,43 @@ impl Connection {
     /// Returns whether data outside the send queue is still pending: buffered TLS bytes, or packets to resend
     /// after a lane has failed.
     pub(super) fn has_unsent(&self) -> bool {
-        self.tls.as_ref().is_some_and(Session::has_unsent) || !self.lost.is_empty()
+        self.tls.as_ref().is_some_and(Session::has_unsent) || !self.packets_to_resend.is_empty()
     }
 
     /// Writes packets until the socket or the lane is full, the queue is empty, or the limit per call is
     /// reached. Completed packets are added to `done`.
     pub(super) fn transmit(&mut self, queue: &mut SendQueue, done: &mut Vec<Packet>) -> Result<(), Closed> {
-        if self.takes_lane(queue)
+        if self.uses_lane(queue)
             && let Some(lane) = &mut self.lane
         {
             match lane.write(queue, done) {
                 Ok(()) => {
-                    self.on_lane = queue.is_started();
+                    self.is_packet_on_lane = queue.is_started();
                     return Ok(());
                 }
                 Err(error) => self.leave_lane(&error),
             }
         }
         // After a lane has failed, the socket resends its unconfirmed packets and the partly written one.
-        if !self.lane.as_ref().is_some_and(Attached::is_open) {
-            if std::mem::take(&mut self.on_lane) {
+        if !self.has_open_lane() {
+            if std::mem::take(&mut self.is_packet_on_lane) {
                 queue.rewind();
             }
-            if !self.lost.is_empty() {
-                queue.put_first(std::mem::take(&mut self.lost));
+            if !self.packets_to_resend.is_empty() {
+                queue.put_first(std::mem::take(&mut self.packets_to_resend));
             }
         }
+        self.transmit_on_socket(queue, done)
+    }
+
+    fn transmit_on_socket(&mut self, queue: &mut SendQueue, done: &mut Vec<Packet>) -> Result<(), Closed> {
         let mut total = 0;
-        while self.writable && (!queue.is_empty() || self.has_unsent()) && total < WRITE_BUDGET {
+        while self.writable && total < WRITE_BUDGET {
+            if queue.is_empty() && !self.has_unsent() {
+                break;
+            }
             let result = match &mut self.tls {
-                None => {
-                    // A single packet is the usual case, and needs no allocation.
-                    let slices: &[_] = if queue.len() == 1 { &queue.first() } else { &queue.slices() };
-                    let offered: usize = slices.iter().map(|slice| slice.len()).sum();
-                    let written = Quiet(&mut self.socket).write_vectored(slices);
-                    written.inspect(|count| self.writable &= !cfg!(unix) || *count == offered)
-                }
+                None => self.write_plain(queue),
                 Some(tls) => encrypt(tls, queue, done, &mut Quiet(&mut self.socket)),
             };
             match result {
@@ -395,6 +408,19 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// Writes the start of the queue with one system call, and returns the number of bytes written.
+    fn write_plain(&mut self, queue: &SendQueue) -> io::Result<usize> {
+        // A single packet is the usual case, and needs no allocation.
+        let slices: &[_] = if queue.len() == 1 { &queue.first() } else { &queue.slices() };
+        let offered: usize = slices.iter().map(|slice| slice.len()).sum();
+        let count = Quiet(&mut self.socket).write_vectored(slices)?;
+        // A short write shows that the socket is full.
+        if cfg!(unix) && count != offered {
+            self.writable = false;
+        }
+        Ok(count)
     }
 }
 

@@ -14,14 +14,14 @@ pub(super) const MAX_NON_MEMBERS: usize = 256;
 pub(super) const MAX_PER_ADDRESS: usize = 64;
 
 /// The shortest interval between two reports to the operator.
-const INTERVAL: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the first report about closed connections is delayed, so that one report covers a whole burst of
 /// them.
-const BURST: Duration = Duration::from_secs(1);
-/// Closed connections are counted for at most `COUNTED` addresses, and a report lists at most `NAMED`
-/// addresses.
-const COUNTED: usize = 256;
-const NAMED: usize = 3;
+const FIRST_REPORT_DELAY: Duration = Duration::from_secs(1);
+/// The number of addresses for which closed connections are counted.
+const MAX_COUNTED_ADDRESSES: usize = 256;
+/// The number of addresses that a report lists.
+const MAX_NAMED_ADDRESSES: usize = 3;
 
 /// Why a connection was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,15 +41,22 @@ pub(super) struct ClosedConnections {
     surplus: u64,
     from: BTreeMap<Ipv4Addr, u64>,
     /// When the next report is due, if there is anything to report.
-    due: Option<Instant>,
+    next_report: Option<Instant>,
     /// When the last report was made.
-    last: Option<Instant>,
+    last_report: Option<Instant>,
 }
 
 impl ClosedConnections {
     /// Creates the counters for one port. `port` is the port's name in reports.
     pub(super) fn new(port: &'static str) -> ClosedConnections {
-        ClosedConnections { port, silent: 0, surplus: 0, from: BTreeMap::new(), due: None, last: None }
+        ClosedConnections {
+            port,
+            silent: 0,
+            surplus: 0,
+            from: BTreeMap::new(),
+            next_report: None,
+            last_report: None,
+        }
     }
 
     pub(super) fn count(&mut self, now: Instant, from: Ipv4Addr, why: CloseReason) {
@@ -57,23 +64,26 @@ impl ClosedConnections {
             CloseReason::Silent => self.silent += 1,
             CloseReason::Surplus => self.surplus += 1,
         }
-        if self.from.len() < COUNTED || self.from.contains_key(&from) {
+        if self.from.len() < MAX_COUNTED_ADDRESSES || self.from.contains_key(&from) {
             *self.from.entry(from).or_default() += 1;
         }
-        let soon = now + BURST;
-        self.due.get_or_insert(self.last.map_or(soon, |last| soon.max(last + INTERVAL)));
+        if self.next_report.is_none() {
+            let earliest = now + FIRST_REPORT_DELAY;
+            let after_interval = self.last_report.map(|last| last + REPORT_INTERVAL);
+            self.next_report = Some(after_interval.map_or(earliest, |time| time.max(earliest)));
+        }
     }
 
     /// When [`report`](Self::report) must be called next.
     pub(super) const fn deadline(&self) -> Option<Instant> {
-        self.due
+        self.next_report
     }
 
     /// Reports to the operator if a report is due.
     pub(super) fn report(&mut self, now: Instant) {
-        if self.due.take_if(|due| *due <= now).is_some() {
+        if self.next_report.is_some_and(|time| time <= now) {
             tracing::warn!("{self}");
-            *self = ClosedConnections { last: Some(now), ..ClosedConnections::new(self.port) };
+            *self = ClosedConnections { last_report: Some(now), ..ClosedConnections::new(self.port) };
         }
     }
 }
@@ -84,7 +94,7 @@ impl fmt::Display for ClosedConnections {
         from.sort_unstable_by(|a, b| b.cmp(a));
         let named: Vec<String> = from
             .iter()
-            .take(NAMED)
+            .take(MAX_NAMED_ADDRESSES)
             .map(|(count, ip)| format!("{} ({count})", crate::address::real_ip(*ip)))
             .collect();
         write!(
@@ -96,7 +106,7 @@ impl fmt::Display for ClosedConnections {
             self.surplus,
             named.join(", ")
         )?;
-        match from.len().saturating_sub(NAMED) {
+        match from.len().saturating_sub(MAX_NAMED_ADDRESSES) {
             0 => Ok(()),
             more => write!(f, " and {more} more addresses"),
         }
@@ -105,15 +115,15 @@ impl fmt::Display for ClosedConnections {
 
 /// An open connection that may be closed to make room for a new connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Held {
+pub(super) struct OpenConnection {
     pub(super) token: usize,
     pub(super) from: Ipv4Addr,
     /// Whether a member has sent a message on this connection.
     pub(super) is_member: bool,
     /// Whether a complete packet or request has arrived on this connection.
-    pub(super) has_spoken: bool,
+    pub(super) has_sent_packet: bool,
     /// When the connection was opened, or when data last arrived on it.
-    pub(super) heard: Instant,
+    pub(super) last_active: Instant,
 }
 
 /// Whether a new connection is accepted.
@@ -125,63 +135,81 @@ pub(super) enum AcceptDecision {
     Refuse,
 }
 
-/// Decides whether to accept a new connection from `ip`. `held` lists the open connections. `full` means that
+/// Decides whether to accept a new connection from `ip`. `open` lists the open connections. `full` means that
 /// the total limit is reached, and `scarce` means that the process is running out of file
 /// descriptors [HARD-103].
-///
-/// At the limit, a connection from a member's address evicts an open connection. Connections that have
-/// carried no member's message are evicted first, starting with non-member addresses. Next come connections
-/// from `ip`, and then those of other members. In a tie, the connection that has been idle longest is
-/// evicted, because a network failure can leave half-open connections.
-///
-/// A non-member can evict a connection of an address that has more connections than `ip`. It can also evict a
-/// connection from `ip` that has sent nothing. Clients send their request at once, so a silent connection is
-/// the least useful.
-pub(super) fn judge(
+pub(super) fn decide_on_accept(
     ip: Ipv4Addr,
-    held: &[Held],
+    open: &[OpenConnection],
     is_peer: impl Fn(Ipv4Addr) -> bool,
     full: bool,
     scarce: bool,
 ) -> AcceptDecision {
-    if is_peer(ip) {
-        if !full && !scarce {
-            return AcceptDecision::Accept;
-        }
-        let weight =
-            |held: &&Held| (held.is_member, is_peer(held.from), held.from != ip, held.heard, held.token);
-        return match held.iter().min_by_key(weight) {
-            Some(weakest) if full || !weakest.is_member => AcceptDecision::Replace(weakest.token),
-            None if full => AcceptDecision::Refuse,
-            // The connection comes from a member's address. Accept it even if file descriptors are scarce,
-            // because the last ones are reserved for members.
-            Some(_) | None => AcceptDecision::Accept,
-        };
+    let has_room = !full && !scarce;
+    if !is_peer(ip) {
+        return decide_for_non_member(ip, open, is_peer, has_room);
     }
-    let mut non_members: BTreeMap<Ipv4Addr, usize> = BTreeMap::from([(ip, 0)]);
-    for held in held.iter().filter(|held| !is_peer(held.from)) {
-        *non_members.entry(held.from).or_default() += 1;
-    }
-    let own = non_members[&ip];
-    let all = non_members.values().sum::<usize>();
-    if !full && !scarce && own < MAX_PER_ADDRESS && all < MAX_NON_MEMBERS {
+    if has_room {
         return AcceptDecision::Accept;
     }
-    // Evict from the address with the most connections if it has at least two more than `ip`, so that the two
-    // do not just swap places. Otherwise only a silent connection of `ip` itself can go.
-    let greediest = non_members.into_iter().max_by_key(|(from, count)| (*count, *from == ip));
-    let greedy = greediest.filter(|(_, count)| *count > own + 1 && own < MAX_PER_ADDRESS);
-    let greedy = greedy.map_or(ip, |(greedy, _)| greedy);
-    let silent = held.iter().filter(|held| held.from == greedy && !(greedy == ip && held.has_spoken));
-    let silent = silent.min_by_key(|held| (held.has_spoken, held.heard));
-    silent.map_or(AcceptDecision::Refuse, |held| AcceptDecision::Replace(held.token))
+
+    // Connections that have carried no member's message are evicted first, starting with non-member
+    // addresses. Next come connections from `ip`, and then those of other members. In a tie, the connection
+    // that has been idle longest is evicted, because a network failure can leave half-open connections.
+    let victim = open.iter().min_by_key(|connection| {
+        let OpenConnection { is_member, from, last_active, token, .. } = **connection;
+        (is_member, is_peer(from), from != ip, last_active, token)
+    });
+    match victim {
+        Some(victim) if full || !victim.is_member => AcceptDecision::Replace(victim.token),
+        None if full => AcceptDecision::Refuse,
+        // Accept even if file descriptors are scarce, because the last ones are reserved for members.
+        Some(_) | None => AcceptDecision::Accept,
+    }
+}
+
+/// A non-member can evict a connection of an address that has more connections than `ip`. It can also evict a
+/// connection from `ip` that has sent nothing.
+fn decide_for_non_member(
+    ip: Ipv4Addr,
+    open: &[OpenConnection],
+    is_peer: impl Fn(Ipv4Addr) -> bool,
+    has_room: bool,
+) -> AcceptDecision {
+    let mut counts: BTreeMap<Ipv4Addr, usize> = BTreeMap::from([(ip, 0)]);
+    for connection in open.iter().filter(|connection| !is_peer(connection.from)) {
+        *counts.entry(connection.from).or_default() += 1;
+    }
+    let own_count = counts[&ip];
+    let is_below_own_limit = own_count < MAX_PER_ADDRESS;
+    let is_below_limits = is_below_own_limit && counts.values().sum::<usize>() < MAX_NON_MEMBERS;
+    if has_room && is_below_limits {
+        return AcceptDecision::Accept;
+    }
+
+    // The address with the most connections loses one only if it has at least two more than `ip`, so that the
+    // two do not just swap places.
+    let victim = match counts.into_iter().max_by_key(|(_, count)| *count) {
+        Some((busiest, count)) if is_below_own_limit && count > own_count + 1 => {
+            first_to_close(open.iter().filter(|connection| connection.from == busiest))
+        }
+        _ => first_to_close(
+            open.iter().filter(|connection| connection.from == ip && !connection.has_sent_packet),
+        ),
+    };
+    victim.map_or(AcceptDecision::Refuse, AcceptDecision::Replace)
 }
 
 /// Selects the connection to close when no file descriptor is left: the non-member connection that was silent
 /// longest.
-pub(super) fn least_useful(held: &[Held]) -> Option<usize> {
-    let non_members = held.iter().filter(|held| !held.is_member);
-    non_members.min_by_key(|held| (held.has_spoken, held.heard)).map(|held| held.token)
+pub(super) fn least_useful(open: &[OpenConnection]) -> Option<usize> {
+    first_to_close(open.iter().filter(|connection| !connection.is_member))
+}
+
+/// Clients send their request at once, so a silent connection is closed first, and then the longest idle one.
+fn first_to_close<'a>(candidates: impl Iterator<Item = &'a OpenConnection>) -> Option<usize> {
+    let victim = candidates.min_by_key(|connection| (connection.has_sent_packet, connection.last_active))?;
+    Some(victim.token)
 }
 
 #[cfg(test)]
@@ -221,12 +249,12 @@ mod tests {
             turned.count(at(103), ip(last), CloseReason::Silent);
             turned.count(at(103), Ipv4Addr::new(10, 0, 1, last), CloseReason::Silent);
         }
-        assert_eq!((turned.silent, turned.from.len()), (513, COUNTED), "memory is bounded");
+        assert_eq!((turned.silent, turned.from.len()), (513, MAX_COUNTED_ADDRESSES), "memory is bounded");
     }
 
-    fn held(token: usize, last: u8) -> Held {
-        let heard = at(100 + token as u64);
-        Held { token, from: ip(last), is_member: false, has_spoken: false, heard }
+    fn held(token: usize, last: u8) -> OpenConnection {
+        let last_active = at(100 + token as u64);
+        OpenConnection { token, from: ip(last), is_member: false, has_sent_packet: false, last_active }
     }
 
     /// Among non-members, the address with the most connections loses one, a silent one first. A new
@@ -234,8 +262,8 @@ mod tests {
     #[test]
     fn the_greediest_address_makes_room() {
         let mut all = [held(1, 1), held(2, 1), held(3, 1), held(4, 2), held(5, 2)];
-        all[0].has_spoken = true;
-        let ask = |last, full, scarce| judge(ip(last), &all, |_| false, full, scarce);
+        all[0].has_sent_packet = true;
+        let ask = |last, full, scarce| decide_on_accept(ip(last), &all, |_| false, full, scarce);
         assert_eq!(ask(3, false, false), AcceptDecision::Accept);
         assert_eq!(
             (ask(3, true, false), ask(3, false, true)),
@@ -245,7 +273,7 @@ mod tests {
             (ask(2, true, false), ask(1, true, false)),
             (AcceptDecision::Replace(4), AcceptDecision::Replace(2))
         );
-        assert_eq!(judge(ip(1), &[], |_| false, true, false), AcceptDecision::Refuse);
+        assert_eq!(decide_on_accept(ip(1), &[], |_| false, true, false), AcceptDecision::Refuse);
         assert_eq!(least_useful(&all), Some(2));
     }
 
@@ -253,16 +281,23 @@ mod tests {
     /// count [HARD-103].
     #[test]
     fn strangers_are_bounded() {
-        let one_address: Vec<Held> = (0..MAX_PER_ADDRESS).map(|token| held(token, 1)).collect();
-        assert_eq!(judge(ip(1), &one_address, |_| false, false, false), AcceptDecision::Replace(0));
-        let spoken: Vec<Held> = one_address.iter().map(|held| Held { has_spoken: true, ..*held }).collect();
-        assert_eq!(judge(ip(1), &spoken, |_| false, false, false), AcceptDecision::Refuse);
-        assert_eq!(judge(ip(1), &one_address, |from| from == ip(1), false, false), AcceptDecision::Accept);
-        assert_eq!(judge(ip(2), &one_address, |_| false, false, false), AcceptDecision::Accept);
-        let many: Vec<Held> =
+        let one_address: Vec<OpenConnection> = (0..MAX_PER_ADDRESS).map(|token| held(token, 1)).collect();
+        assert_eq!(
+            decide_on_accept(ip(1), &one_address, |_| false, false, false),
+            AcceptDecision::Replace(0)
+        );
+        let spoken: Vec<OpenConnection> =
+            one_address.iter().map(|held| OpenConnection { has_sent_packet: true, ..*held }).collect();
+        assert_eq!(decide_on_accept(ip(1), &spoken, |_| false, false, false), AcceptDecision::Refuse);
+        assert_eq!(
+            decide_on_accept(ip(1), &one_address, |from| from == ip(1), false, false),
+            AcceptDecision::Accept
+        );
+        assert_eq!(decide_on_accept(ip(2), &one_address, |_| false, false, false), AcceptDecision::Accept);
+        let many: Vec<OpenConnection> =
             (0..MAX_NON_MEMBERS).map(|token| held(token, u8::try_from(token % 8).unwrap())).collect();
-        assert_eq!(judge(ip(9), &many, |_| false, false, false), AcceptDecision::Replace(7));
-        assert_eq!(judge(ip(1), &many, |_| false, false, false), AcceptDecision::Replace(1));
+        assert_eq!(decide_on_accept(ip(9), &many, |_| false, false, false), AcceptDecision::Replace(7));
+        assert_eq!(decide_on_accept(ip(1), &many, |_| false, false, false), AcceptDecision::Replace(1));
     }
 
     /// The last file descriptors are reserved for members, whose connections stay while there are
@@ -273,11 +308,11 @@ mod tests {
         let mut all = vec![held(1, 1), held(2, 2), held(3, 9)];
         all[0].is_member = true;
         all[1].is_member = true;
-        assert_eq!(judge(ip(1), &all, is_peer, false, true), AcceptDecision::Replace(3));
+        assert_eq!(decide_on_accept(ip(1), &all, is_peer, false, true), AcceptDecision::Replace(3));
         all.pop();
-        assert_eq!(judge(ip(1), &all, is_peer, false, true), AcceptDecision::Accept);
-        assert_eq!(judge(ip(2), &all, is_peer, true, true), AcceptDecision::Replace(2), "its own");
-        assert_eq!(judge(ip(9), &all, is_peer, false, true), AcceptDecision::Refuse);
+        assert_eq!(decide_on_accept(ip(1), &all, is_peer, false, true), AcceptDecision::Accept);
+        assert_eq!(decide_on_accept(ip(2), &all, is_peer, true, true), AcceptDecision::Replace(2), "its own");
+        assert_eq!(decide_on_accept(ip(9), &all, is_peer, false, true), AcceptDecision::Refuse);
         assert_eq!(least_useful(&all), None);
     }
 }

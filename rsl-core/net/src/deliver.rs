@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::NetStats;
 use super::connection::{Closed, Connection};
 use super::peers::Peers;
-use super::queue::LONG;
+use super::queue::SLOW_TRANSFER;
 use super::tls::{Session, Tls};
 use crate::engine::{ConnectionId, Direction, Origin};
 use crate::types::{Instant, MemberId};
@@ -40,13 +40,13 @@ const READ_BUFFER: usize = 64 * 1024;
 pub(super) struct Reception {
     buffer: Vec<u8>,
     /// The members with which the sending or receiving of a slow packet has made progress.
-    pub(super) moving: BTreeSet<MemberId>,
-    notes: Notes,
+    pub(super) progressing: BTreeSet<MemberId>,
+    facts: PeerFacts,
 }
 
 /// The settings for judging received messages, and what those messages have shown about the peers.
 #[derive(Debug, Default)]
-struct Notes {
+struct PeerFacts {
     configuration: u32,
     alert_size: Option<u64>,
     /// Whether a peer with an accepted certificate is recognized at any address.
@@ -59,7 +59,7 @@ struct Notes {
     /// The lane addresses that peers have sent in this pass of the poll loop, each with its connection.
     lanes: Vec<(ConnectionId, LaneAddress)>,
     /// The peers that sent messages from an unexpected address, each with that address.
-    elsewhere: BTreeMap<MemberId, Ipv4Addr>,
+    unexpected_sources: BTreeMap<MemberId, Ipv4Addr>,
 }
 
 /// Summarizes the data that was received while reading a connection.
@@ -77,47 +77,47 @@ impl Reception {
     pub(super) fn new(alert_size: Option<u64>) -> Reception {
         Reception {
             buffer: vec![0; READ_BUFFER],
-            moving: BTreeSet::new(),
-            notes: Notes { alert_size, ..Notes::default() },
+            progressing: BTreeSet::new(),
+            facts: PeerFacts { alert_size, ..PeerFacts::default() },
         }
     }
 
     /// Sets the current configuration number. Only messages of this configuration show that a peer is
     /// healthy.
     pub(super) const fn enter(&mut self, configuration: u32) {
-        self.notes.configuration = configuration;
+        self.facts.configuration = configuration;
     }
 
     pub(super) const fn set_known_by_certificate(&mut self, yes: bool) {
-        self.notes.known_by_certificate = yes;
+        self.facts.known_by_certificate = yes;
     }
 
     pub(super) fn begin_turn(&mut self) {
-        self.notes.announcements.clear();
+        self.facts.announcements.clear();
     }
 
     /// Returns the feature bits of the peer at this address, or `None` if the peer has sent no
     /// `Announcement`.
     pub(super) fn features(&self, address: SocketAddrV4) -> Option<u64> {
-        self.notes.features.get(&address).copied()
+        self.facts.features.get(&address).copied()
     }
 
     /// Forgets the feature bits that were announced from `address`, because no peer uses that address any
     /// more.
     pub(super) fn forget(&mut self, address: SocketAddrV4) {
-        self.notes.features.remove(&address);
+        self.facts.features.remove(&address);
     }
 
     pub(super) fn take_announcements(&mut self) -> Vec<Option<Announcement>> {
-        std::mem::take(&mut self.notes.announcements)
+        std::mem::take(&mut self.facts.announcements)
     }
 
     pub(super) fn take_lanes(&mut self) -> Vec<(ConnectionId, LaneAddress)> {
-        std::mem::take(&mut self.notes.lanes)
+        std::mem::take(&mut self.facts.lanes)
     }
 
     pub(super) fn take_elsewhere(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
-        std::mem::take(&mut self.notes.elsewhere)
+        std::mem::take(&mut self.facts.unexpected_sources)
     }
 
     /// Reads messages from a connection. If an error occurs, the messages that arrived before it are still
@@ -133,36 +133,44 @@ impl Reception {
     ) -> Result<Arrived, Closed> {
         let origin = connection.origin();
         let checks_members = tls.checks_members();
-        let notes = &mut self.notes;
-        let mut sink =
-            Sink { now, origin, events, stats, peers, notes, checks_members, arrived: Arrived::default() };
-        let count = connection.receive(&mut self.buffer, |payload, tls| sink.deliver(payload, tls))?;
-        sink.stats.bytes_received += count as u64;
-        connection.member = sink.arrived.member.or(connection.member);
+        let facts = &mut self.facts;
+        let mut handler = PayloadHandler {
+            now,
+            origin,
+            events,
+            stats,
+            peers,
+            facts,
+            checks_members,
+            arrived: Arrived::default(),
+        };
+        let count = connection.receive(&mut self.buffer, |payload, tls| handler.deliver(payload, tls))?;
+        handler.stats.bytes_received += count as u64;
+        connection.member = handler.arrived.member.or(connection.member);
         // Report progress on a packet that is slow to arrive, because it shows that the sender is alive.
-        let since = if sink.arrived.has_packet { now } else { connection.partial_since.unwrap_or(now) };
-        connection.partial_since = (connection.buffered() > 0).then_some(since);
-        if count > 0 && now.since(since) >= LONG {
-            self.moving.extend(connection.member);
+        let since = if handler.arrived.has_packet { now } else { connection.partial_since.unwrap_or(now) };
+        connection.partial_since = if connection.buffered() > 0 { Some(since) } else { None };
+        if count > 0 && now.since(since) >= SLOW_TRANSFER {
+            self.progressing.extend(connection.member);
         }
-        Ok(Arrived { has_bytes: count > 0, ..sink.arrived })
+        Ok(Arrived { has_bytes: count > 0, ..handler.arrived })
     }
 }
 
 /// Receives the payloads of one connection.
-struct Sink<'a> {
+struct PayloadHandler<'a> {
     now: Instant,
     origin: Origin,
     events: &'a mut Vec<NetEvent>,
     stats: &'a mut NetStats,
     peers: &'a mut Peers,
-    notes: &'a mut Notes,
+    facts: &'a mut PeerFacts,
     /// Whether the certificate of the peer must name the member that sends the message.
     checks_members: bool,
     arrived: Arrived,
 }
 
-impl Sink<'_> {
+impl PayloadHandler<'_> {
     /// Decodes and delivers a payload. Returns an error if a member uses the certificate of another member.
     fn deliver(&mut self, payload: &Bytes, tls: Option<&Session>) -> Result<(), Closed> {
         let from = self.origin;
@@ -170,7 +178,7 @@ impl Sink<'_> {
         stats.packets_received += 1;
         self.arrived.has_packet = true;
         let size = (PACKET_HEADER_SIZE + payload.len()) as u64;
-        if self.notes.alert_size.is_some_and(|alert| size > alert) {
+        if self.facts.alert_size.is_some_and(|alert| size > alert) {
             stats.alerts += 1;
             tracing::warn!(alert = true, from = %from.address, size, "a packet is larger than the alert size");
         }
@@ -179,7 +187,7 @@ impl Sink<'_> {
             Err(error) => {
                 stats.malformed_messages += 1;
                 match self.peers.with_ip(*from.address.ip()) {
-                    Some(place) => self.peers.at(place).tell_undecodable(self.now, &error),
+                    Some(index) => self.peers.get_mut(index).warn_undecodable(self.now, &error),
                     None => tracing::debug!(from = %from.address, %error, "malformed message dropped"),
                 }
                 return Ok(());
@@ -188,7 +196,8 @@ impl Sink<'_> {
         let member = message.header().member;
         let kind = message.kind();
         // Messages without a member id skip the certificate check, because anonymous queries are harmless.
-        if self.checks_members && !member.is_empty() && tls.is_some_and(|tls| !tls.names(member)) {
+        let must_be_named = self.checks_members && !member.is_empty();
+        if must_be_named && tls.is_some_and(|tls| !tls.names(member)) {
             return Err(Closed::Tls(not_named(member)));
         }
         if from.direction == Direction::Outbound && !kind.traits().is_answer {
@@ -198,46 +207,54 @@ impl Sink<'_> {
         }
         stats.messages_received += 1;
         let announcement = Announcement::find(&message, payload);
-        // Identify the sender. `known_at` is the address at which this replica can reach it.
+
+        // Identify the sender. `known_ip` is the address at which this replica can reach it.
         let is_certified =
-            self.notes.known_by_certificate && tls.is_some() && from.direction == Direction::Inbound;
-        let known_at = match self.peers.place(member) {
-            Some(place) => self.recognize(place, &message, is_certified),
+            self.facts.known_by_certificate && tls.is_some() && from.direction == Direction::Inbound;
+        let known_ip = match self.peers.index_of(member) {
+            Some(index) => self.recognize(index, &message, is_certified),
             None if is_certified => claimed_address(&message, announcement.as_ref(), *from.address.ip()),
             None => None,
         };
-        // Record what the sender announces. Only an outbound connection tells whose packet port that is.
         if Announcement::fits(&message) {
-            if from.direction == Direction::Outbound {
-                match announcement {
-                    Some(announcement) => self.notes.features.insert(from.address, announcement.features),
-                    None => self.notes.features.remove(&from.address),
-                };
-            }
-            let lane = announcement.and_then(|announcement| announcement.lane);
-            self.notes.lanes.extend(lane.map(|lane| (from.connection, lane)));
-            self.notes.announcements.push(announcement);
+            self.record_announcement(announcement);
         }
         // Report the member's known address instead of the source address, because the engine uses the
         // reported address to find the member's learn port.
-        let address = known_at.map_or(from.address, |ip| SocketAddrV4::new(ip, from.address.port()));
+        let address = known_ip.map_or(from.address, |ip| SocketAddrV4::new(ip, from.address.port()));
         self.events.push(NetEvent::Message { from: Origin { address, ..from }, message });
         Ok(())
     }
 
-    /// Verifies that `message` really comes from the peer at index `place`, whose id it carries. Returns the
+    /// Records what the sender has announced in a message that can carry an announcement.
+    fn record_announcement(&mut self, announcement: Option<Announcement>) {
+        let from = self.origin;
+        // Only an outbound connection tells whose packet port the sender has.
+        if from.direction == Direction::Outbound {
+            match announcement {
+                Some(announcement) => self.facts.features.insert(from.address, announcement.features),
+                None => self.facts.features.remove(&from.address),
+            };
+        }
+        if let Some(lane) = announcement.and_then(|announcement| announcement.lane) {
+            self.facts.lanes.push((from.connection, lane));
+        }
+        self.facts.announcements.push(announcement);
+    }
+
+    /// Verifies that `message` really comes from the peer at index `index`, whose id it carries. Returns the
     /// peer's current address on success [HARD-104]. If `is_certified`, any source address will do.
-    fn recognize(&mut self, place: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
+    fn recognize(&mut self, index: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
         let header = message.header();
         let source = *self.origin.address.ip();
-        let in_use = self.peers[place].ip();
-        let host = self.peers.host(place);
-        if source == in_use {
+        let current_ip = self.peers[index].ip();
+        let host = self.peers.host_mut(index);
+        if source == current_ip {
             host.has_answered |= self.origin.direction == Direction::Outbound;
         } else if !host.addresses.contains(&source) {
-            if !is_certified || in_use.is_unspecified() {
+            if !is_certified || current_ip.is_unspecified() {
                 if self.origin.direction == Direction::Inbound {
-                    self.notes.elsewhere.insert(header.member, source);
+                    self.facts.unexpected_sources.insert(header.member, source);
                 }
                 return None;
             }
@@ -245,10 +262,10 @@ impl Sink<'_> {
         }
         self.arrived.is_member = true;
         self.arrived.member = Some(header.member);
-        if message.traits().is_from_member && header.configuration == self.notes.configuration {
-            self.peers.at(place).heard();
+        if message.traits().is_from_member && header.configuration == self.facts.configuration {
+            self.peers.get_mut(index).heard();
         }
-        Some(in_use)
+        Some(current_ip)
     }
 }
 
@@ -266,7 +283,9 @@ fn claimed_address(
     };
     // Ignore addresses that are meaningful only to the sender: an IPv4 placeholder for an IPv6 address
     // (0.0.0.0/8), or the loopback address of a remote host.
-    (claimed.octets()[0] != 0 && (source.is_loopback() || !claimed.is_loopback())).then_some(claimed)
+    let is_placeholder = claimed.octets()[0] == 0;
+    let is_remote_loopback = claimed.is_loopback() && !source.is_loopback();
+    if is_placeholder || is_remote_loopback { None } else { Some(claimed) }
 }
 
 /// The error for a member that uses the certificate of another member.

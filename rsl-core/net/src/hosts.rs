@@ -26,11 +26,12 @@ pub fn try_each<T, E>(
         return Some(Ok(found));
     }
     let (first, others) = addresses.split_first()?;
-    let result = attempt(*first, timeout);
-    Some(
-        result
-            .or_else(|error| others.iter().find_map(|address| attempt(*address, timeout).ok()).ok_or(error)),
-    )
+    let first_error = match attempt(*first, timeout) {
+        Ok(found) => return Some(Ok(found)),
+        Err(error) => error,
+    };
+    let found = others.iter().find_map(|address| attempt(*address, timeout).ok());
+    Some(found.ok_or(first_error))
 }
 
 impl PacketService {
@@ -41,21 +42,23 @@ impl PacketService {
     /// election needs it. Transfers use only the working address, because the other addresses may be stale
     /// and belong to another set.
     pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<Ipv4Addr>) {
-        let Some(place) = self.peers.place(member) else { return };
-        let peer = &self.peers[place];
+        let Some(index) = self.peers.index_of(member) else { return };
+        let peer = &self.peers[index];
         let has_several = peer.node.ip.is_unspecified() && addresses.len() > 1;
-        let greeting =
-            if has_several && !peer.connected && peer.unsent == 0 { self.greeting.as_ref() } else { None };
-        if let Some(message) = greeting.map(|greeting| greeting.message.clone()) {
+        let is_idle = !peer.connected && peer.unsent == 0;
+        let should_connect = has_several && is_idle;
+        if should_connect && let Some(greeting) = &self.greeting {
+            let message = greeting.message.clone();
             // This cannot fail, because the same greeting was encoded successfully before.
             let _ = self.send(now, Destination::Peer(member), &message);
         }
-        self.peers.host(place).addresses = addresses;
+        self.peers.host_mut(index).addresses = addresses;
     }
 
     /// Returns whether the peer has replied from its current address since the last call.
     pub fn take_answered(&mut self, member: MemberId) -> bool {
-        self.peers.place(member).is_some_and(|place| std::mem::take(&mut self.peers.host(place).has_answered))
+        let Some(index) = self.peers.index_of(member) else { return false };
+        std::mem::take(&mut self.peers.host_mut(index).has_answered)
     }
 
     /// Sets whether a peer with an accepted certificate is recognized as a member regardless of its source

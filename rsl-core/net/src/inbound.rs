@@ -8,7 +8,7 @@ use std::time::Duration;
 use mio::net::TcpStream;
 
 use super::connection::{Closed, Connection};
-use super::connection_limits::{self, AcceptDecision, CloseReason, ClosedConnections, Held};
+use super::connection_limits::{self, AcceptDecision, CloseReason, ClosedConnections, OpenConnection};
 use super::deliver::NetEvent;
 use super::listener::ACCEPT_BUDGET;
 use super::queue::SendQueue;
@@ -31,12 +31,12 @@ pub(super) struct Inbound {
     pub(super) connection: Connection,
     pub(super) queue: SendQueue,
     /// When the connection was last readable.
-    heard: Instant,
+    last_active: Instant,
     /// When the receive timeout of the current packet started. It starts with the packet's first byte, or
     /// with the connection itself for the first packet.
-    since: Instant,
+    packet_started_at: Instant,
     /// Whether a complete packet has arrived.
-    has_spoken: bool,
+    has_sent_packet: bool,
     /// Whether a member has sent a packet.
     pub(super) is_member: bool,
 }
@@ -46,13 +46,13 @@ impl Inbound {
     /// packet is expected at once, because a peer connects only when it has something to send. Between later
     /// packets, the peer may stay idle forever [WIRE-14] [HARD-102].
     pub(super) fn deadline(&self, send_timeout: Duration) -> Option<Instant> {
-        let held = self.connection.buffered() as u64;
-        let waits = !self.has_spoken || held > 0;
-        if !waits || self.connection.readable {
+        let buffered = self.connection.buffered() as u64;
+        let expects_bytes = !self.has_sent_packet || buffered > 0;
+        if !expects_bytes || self.connection.readable {
             return None;
         }
-        let patience = PACKET_TIMEOUT.max(2 * send_timeout) + Duration::from_secs(held / MIN_RATE);
-        Some(self.since + patience)
+        let timeout = PACKET_TIMEOUT.max(2 * send_timeout) + Duration::from_secs(buffered / MIN_RATE);
+        Some(self.packet_started_at + timeout)
     }
 }
 
@@ -84,7 +84,7 @@ impl Inbounds {
     }
 
     pub(super) fn get_mut(&mut self, token: usize) -> Option<&mut Inbound> {
-        self.find(token).map(|place| &mut *self.open[place].1)
+        self.find(token).map(|index| &mut *self.open[index].1)
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &Inbound> {
@@ -96,8 +96,8 @@ impl Inbounds {
     }
 
     /// The tokens and addresses of the connections that meet a condition.
-    pub(super) fn select(&self, meets: impl Fn(&Inbound) -> bool) -> Vec<(usize, SocketAddrV4)> {
-        let selected = self.iter().filter(|(_, inbound)| meets(inbound));
+    pub(super) fn select(&self, condition: impl Fn(&Inbound) -> bool) -> Vec<(usize, SocketAddrV4)> {
+        let selected = self.iter().filter(|(_, inbound)| condition(inbound));
         selected.map(|(token, inbound)| (*token, inbound.connection.remote)).collect()
     }
 
@@ -110,44 +110,45 @@ impl Inbounds {
 impl PacketService {
     pub(super) fn read_inbound(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         let mut closed = Vec::new();
-        let mut handshakes = HANDSHAKE_BUDGET;
+        let mut handshakes_left = HANDSHAKE_BUDGET;
         for (&token, inbound) in self.inbound.iter_mut() {
             let connection = &mut inbound.connection;
             if !connection.is_readable() {
                 continue;
             }
-            if connection.is_shaking_hands() && self.peers.with_ip(*connection.remote.ip()).is_none() {
-                if handshakes == 0 {
-                    self.agenda.unfinished = true;
+            if connection.is_handshaking() && self.peers.with_ip(*connection.remote.ip()).is_none() {
+                if handshakes_left == 0 {
+                    self.pending_work.is_unfinished = true;
                     continue;
                 }
-                handshakes -= 1;
+                handshakes_left -= 1;
             }
-            inbound.heard = now;
-            let held = connection.buffered();
+            inbound.last_active = now;
+            let was_between_packets = connection.buffered() == 0;
             match self.reception.read(
                 now,
                 connection,
-                self.security.tls(),
+                self.tls_state.tls(),
                 &mut self.peers,
                 &mut self.stats,
                 events,
             ) {
                 Ok(arrived) => {
-                    inbound.has_spoken |= arrived.has_packet;
+                    inbound.has_sent_packet |= arrived.has_packet;
                     inbound.is_member |= arrived.is_member;
                     // Restart the timeout between packets. For the first packet, it runs from the accept.
-                    if held == 0 && inbound.has_spoken || arrived.has_packet {
-                        inbound.since = now;
+                    let begins_later_packet = was_between_packets && inbound.has_sent_packet;
+                    if begins_later_packet || arrived.has_packet {
+                        inbound.packet_started_at = now;
                     }
-                    self.agenda.unfinished |= connection.is_readable();
+                    self.pending_work.is_unfinished |= connection.is_readable();
                 }
                 Err(error) => closed.push((token, connection.remote, error)),
             }
         }
         for (token, remote, error) in closed {
             if let Closed::Tls(error) = &error {
-                self.security.report(now, remote, error);
+                self.tls_state.report(now, remote, error);
             }
             self.close_inbound(token, &error);
         }
@@ -156,16 +157,14 @@ impl PacketService {
     /// Closes inbound connections until the receive buffers fit into the memory limit. It closes non-members
     /// first, and larger buffers before smaller ones [HARD-1]. Outbound connections count towards the limit
     /// but stay open, because there are few and each buffers at most one packet.
-    pub(super) fn bound_memory(&mut self) {
-        while self.held() > self.settings.receive_memory {
-            let weight = |(&token, inbound): (&usize, &Inbound)| {
-                let stranger = !self.is_peer(*inbound.connection.remote.ip());
-                let held = inbound.connection.buffered();
-                (held > 0).then_some((stranger, held, token))
-            };
-            let Some((_, _, token)) = self.inbound.iter().filter_map(weight).max() else {
-                return;
-            };
+    pub(super) fn enforce_memory_limit(&mut self) {
+        while self.buffered_bytes() > self.settings.receive_memory {
+            let buffering = self.inbound.iter().filter(|(_, inbound)| inbound.connection.buffered() > 0);
+            let victim = buffering.max_by_key(|&(&token, inbound)| {
+                let is_non_member = !self.is_peer(*inbound.connection.remote.ip());
+                (is_non_member, inbound.connection.buffered(), token)
+            });
+            let Some((&token, _)) = victim else { return };
             self.stats.refused += 1;
             self.close_inbound(token, &Closed::Evicted);
         }
@@ -179,7 +178,7 @@ impl PacketService {
                 Err(error) => return self.accept_failed(now, error),
             }
         }
-        self.agenda.unfinished = true;
+        self.pending_work.is_unfinished = true;
     }
 
     /// Pauses accepting, for instance until file descriptors are free. Closes a connection of a non-member to
@@ -187,7 +186,7 @@ impl PacketService {
     #[cold]
     pub(super) fn accept_failed(&mut self, now: Instant, error: io::Error) {
         self.listener.pause(now, "connections", error);
-        if let Some(token) = connection_limits::least_useful(&self.held_connections()) {
+        if let Some(token) = connection_limits::least_useful(&self.open_connections()) {
             self.evict(now, token);
         }
     }
@@ -201,8 +200,14 @@ impl PacketService {
         }
         let full = self.inbound.len() >= self.settings.max_inbound;
         let is_peer = |ip| self.is_peer(ip);
-        let held = self.held_connections();
-        match connection_limits::judge(*remote.ip(), &held, is_peer, full, limits::is_scarce(&socket)) {
+        let open = self.open_connections();
+        match connection_limits::decide_on_accept(
+            *remote.ip(),
+            &open,
+            is_peer,
+            full,
+            limits::is_scarce(&socket),
+        ) {
             AcceptDecision::Accept => {}
             AcceptDecision::Replace(token) => self.evict(now, token),
             AcceptDecision::Refuse => {
@@ -221,7 +226,7 @@ impl PacketService {
                 Direction::Inbound,
                 remote,
                 &self.settings,
-                self.security.tls(),
+                self.tls_state.tls(),
             )
         });
         match connection {
@@ -232,9 +237,9 @@ impl PacketService {
                 let inbound = Inbound {
                     connection: connection.watched(self.stall_timeout),
                     queue: SendQueue::default(),
-                    heard: now,
-                    since: now,
-                    has_spoken: false,
+                    last_active: now,
+                    packet_started_at: now,
+                    has_sent_packet: false,
                     is_member: false,
                 };
                 // Tokens only grow, so the list stays sorted.
@@ -244,15 +249,15 @@ impl PacketService {
         }
     }
 
-    fn held_connections(&self) -> Vec<Held> {
-        let held = |(&token, inbound): (&usize, &Inbound)| Held {
+    fn open_connections(&self) -> Vec<OpenConnection> {
+        let describe = |(&token, inbound): (&usize, &Inbound)| OpenConnection {
             token,
             from: *inbound.connection.remote.ip(),
             is_member: inbound.is_member,
-            has_spoken: inbound.has_spoken,
-            heard: inbound.heard,
+            has_sent_packet: inbound.has_sent_packet,
+            last_active: inbound.last_active,
         };
-        self.inbound.iter().map(held).collect()
+        self.inbound.iter().map(describe).collect()
     }
 
     fn evict(&mut self, now: Instant, token: usize) {
@@ -278,8 +283,8 @@ impl PacketService {
 
     #[cold]
     pub(super) fn close_inbound(&mut self, token: usize, reason: &Closed) {
-        let Some(place) = self.inbound.find(token) else { return };
-        let (_, mut inbound) = self.inbound.open.remove(place);
+        let Some(index) = self.inbound.find(token) else { return };
+        let (_, mut inbound) = self.inbound.open.remove(index);
         let remote = inbound.connection.remote;
         self.inbound.addresses.remove(&remote);
         self.ended.push(inbound.connection.id);

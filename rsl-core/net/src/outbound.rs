@@ -19,7 +19,7 @@ use crate::types::{Instant, MemberId};
 /// The shortest time between two attempts to connect to the same address [WIRE-26] [HARD-26].
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between attempts to reconnect to an unreachable member while no packets are queued for it.
-const CALL_PAUSE: Duration = Duration::from_millis(200);
+const IDLE_RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause after failed TLS handshakes.
 const MAX_TLS_PAUSE: Duration = Duration::from_secs(5);
 
@@ -58,11 +58,11 @@ impl Outbounds {
     }
 
     pub(super) fn get(&self, address: SocketAddrV4) -> Option<&Outbound> {
-        self.find(address).ok().map(|place| &self.all[place].1)
+        self.find(address).ok().map(|index| &self.all[index].1)
     }
 
     fn get_mut(&mut self, address: SocketAddrV4) -> Option<&mut Outbound> {
-        self.find(address).ok().map(|place| &mut self.all[place].1)
+        self.find(address).ok().map(|index| &mut self.all[index].1)
     }
 
     pub(super) fn with_token(&mut self, token: usize) -> Option<&mut Outbound> {
@@ -72,14 +72,14 @@ impl Outbounds {
     /// The send queue for an address. If packets are queued, the next write opens a connection to that
     /// address.
     pub(super) fn queue(&mut self, address: SocketAddrV4) -> &mut SendQueue {
-        let place = self.find(address).unwrap_or_else(|place| self.add(place, address));
-        &mut self.all[place].1.queue
+        let index = self.find(address).unwrap_or_else(|index| self.add(index, address));
+        &mut self.all[index].1.queue
     }
 
     #[cold]
-    fn add(&mut self, place: usize, address: SocketAddrV4) -> usize {
-        self.all.insert(place, (address, Outbound::default()));
-        place
+    fn add(&mut self, index: usize, address: SocketAddrV4) -> usize {
+        self.all.insert(index, (address, Outbound::default()));
+        index
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&SocketAddrV4, &Outbound)> {
@@ -91,8 +91,11 @@ impl Outbounds {
     }
 
     /// The addresses of the connections that meet a condition.
-    pub(super) fn addresses(&self, meets: impl Fn(SocketAddrV4, &Outbound) -> bool) -> Vec<SocketAddrV4> {
-        self.iter().filter(|(address, out)| meets(**address, out)).map(|(address, _)| *address).collect()
+    pub(super) fn addresses(&self, condition: impl Fn(SocketAddrV4, &Outbound) -> bool) -> Vec<SocketAddrV4> {
+        self.iter()
+            .filter(|(address, outbound)| condition(**address, outbound))
+            .map(|(address, _)| *address)
+            .collect()
     }
 }
 
@@ -100,15 +103,18 @@ impl PacketService {
     /// Returns when to connect to `address` next, or `None` if no new connection is needed. If the peer has
     /// sent an `Announcement`, the replica reconnects even with nothing to send. A peer that has lost its
     /// disk thus discovers the existing set, instead of creating a new set [HARD-395].
-    pub(super) fn dial_at(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
+    pub(super) fn next_connect_time(&self, address: SocketAddrV4, outbound: &Outbound) -> Option<Instant> {
         if outbound.connection.is_some() {
             return None;
         }
         if !outbound.queue.is_empty() {
             return Some(outbound.next_attempt);
         }
-        let is_called = self.greeting.is_some() && self.reception.features(address).is_some();
-        is_called.then(|| outbound.next_attempt.max(outbound.last_attempt + CALL_PAUSE))
+        let both_announce = self.greeting.is_some() && self.reception.features(address).is_some();
+        if !both_announce {
+            return None;
+        }
+        Some(outbound.next_attempt.max(outbound.last_attempt + IDLE_RECONNECT_PAUSE))
     }
 
     pub(super) fn read_outbound(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
@@ -141,7 +147,7 @@ impl PacketService {
                 match self.reception.read(
                     now,
                     connection,
-                    self.security.tls(),
+                    self.tls_state.tls(),
                     &mut self.peers,
                     &mut self.stats,
                     events,
@@ -150,14 +156,14 @@ impl PacketService {
                         if arrived.has_bytes {
                             outbound.tls_pause = Duration::ZERO;
                         }
-                        self.agenda.unfinished |= connection.is_readable();
+                        self.pending_work.is_unfinished |= connection.is_readable();
                     }
                     Err(error) => broken.push((address, error)),
                 }
             }
         }
         for (address, error) in broken {
-            self.outbound_broke(now, address, &error, events);
+            self.close_outbound(now, address, &error, events);
         }
         for address in connected {
             self.greet(now, address);
@@ -169,14 +175,14 @@ impl PacketService {
     /// connected.
     #[cold]
     fn greet(&mut self, now: Instant, address: SocketAddrV4) {
-        let Some((greeting, outbound)) = self.greeting.as_ref().zip(self.outbound.get_mut(address)) else {
-            return;
-        };
-        let place = self.peers.with_address(address).next();
-        let owner = place.map(|place| self.peers[place].key);
+        let Some(greeting) = &self.greeting else { return };
+        let Some(outbound) = self.outbound.get_mut(address) else { return };
+        let index = self.peers.with_address(address).next();
+        let owner = index.map(|index| self.peers[index].key);
         let packet = Packet::new(greeting.frame.clone(), now + self.settings.send_timeout, owner);
-        if let (true, Some(place)) = (outbound.queue.push_first(packet), place) {
-            self.peers.at(place).submitted(now);
+        let is_queued = outbound.queue.push_first(packet);
+        if is_queued && let Some(index) = index {
+            self.peers.get_mut(index).submitted(now);
         }
     }
 
@@ -190,10 +196,11 @@ impl PacketService {
     /// Closes the connection to a member, unless it is still being opened. The next packet opens a new
     /// connection.
     pub fn redial(&mut self, now: Instant, member: MemberId, events: &mut Vec<NetEvent>) {
-        let address = self.peers.place(member).and_then(|place| self.peers[place].address());
-        let is_open = |out: &Outbound| out.connection.as_ref().is_some_and(|open| !open.connecting);
-        if let Some(address) = address.filter(|address| self.outbound.get(*address).is_some_and(is_open)) {
-            self.outbound_broke(now, address, &Closed::Unanswered, events);
+        let Some(index) = self.peers.index_of(member) else { return };
+        let Some(address) = self.peers[index].address() else { return };
+        let connection = self.outbound.get(address).and_then(|outbound| outbound.connection.as_ref());
+        if connection.is_some_and(|connection| !connection.connecting) {
+            self.close_outbound(now, address, &Closed::Unanswered, events);
         }
     }
 
@@ -207,16 +214,15 @@ impl PacketService {
         events: &mut Vec<NetEvent>,
     ) {
         self.own_addresses = addresses;
-        let is_unlisted = |(remote, outbound): &(&SocketAddrV4, &Outbound)| {
-            let listed = socket::listed_source(&self.own_addresses, **remote).map(crate::address::real_ip);
-            listed.is_some() && outbound.connection.as_ref().is_some_and(|open| open.local_ip() != listed)
+        let has_other_source = |remote: SocketAddrV4, outbound: &Outbound| {
+            let Some(listed) = socket::listed_source(&self.own_addresses, remote) else { return false };
+            let listed = crate::address::real_ip(listed);
+            outbound.connection.as_ref().is_some_and(|connection| connection.local_ip() != Some(listed))
         };
-        let unlisted: Vec<SocketAddrV4> =
-            self.outbound.iter().filter(is_unlisted).map(|(remote, _)| *remote).collect();
-        for remote in unlisted {
+        for remote in self.outbound.addresses(has_other_source) {
             let reason =
                 std::io::Error::other("it does not come from the address of this replica's host name");
-            self.outbound_broke(now, remote, &reason.into(), events);
+            self.close_outbound(now, remote, &reason.into(), events);
         }
     }
 
@@ -224,7 +230,7 @@ impl PacketService {
     /// replica retries unanswered messages anyway. The legacy library keeps such packets for the next
     /// connection [WIRE-25].
     #[cold]
-    pub(super) fn outbound_broke(
+    pub(super) fn close_outbound(
         &mut self,
         now: Instant,
         address: SocketAddrV4,
@@ -232,13 +238,12 @@ impl PacketService {
         events: &mut Vec<NetEvent>,
     ) {
         if let Closed::Tls(error) = reason {
-            self.security.report(now, address, error);
+            self.tls_state.report(now, address, error);
         }
-        let Ok(place) = self.outbound.find(address) else { return };
-        let outbound = &mut self.outbound.all[place].1;
-        // A *call* is an attempt to connect with nothing to send (see `dial_at`). Its failure is not
-        // reported.
-        let mut is_call = false;
+        let Ok(index) = self.outbound.find(address) else { return };
+        let outbound = &mut self.outbound.all[index].1;
+        // The failure of an attempt to connect with nothing to send is not reported.
+        let mut was_idle_attempt = false;
         // `connection` is `None` if the attempt to connect failed before a socket was created.
         if let Some(connection) = outbound.connection.take() {
             self.ended.push(connection.id);
@@ -254,12 +259,12 @@ impl PacketService {
                         peer.finished(now);
                     }
                 }
-                self.outbound
-                    .reset
-                    .extend(self.peers.with_address(address).map(|place| self.peers[place].node.id));
-                self.agenda.unfinished = true;
+                for index in self.peers.with_address(address) {
+                    self.outbound.reset.insert(self.peers[index].node.id);
+                }
+                self.pending_work.is_unfinished = true;
             }
-            is_call = connection.connecting && outbound.queue.is_empty();
+            was_idle_attempt = connection.connecting && outbound.queue.is_empty();
             // Delay the next attempt, to avoid reconnecting rapidly to a peer that refuses or closes
             // connections [WIRE-26] [HARD-26].
             outbound.next_attempt = if connection.connecting {
@@ -276,7 +281,7 @@ impl PacketService {
         if matches!(reason, Closed::Packet(_)) {
             self.stats.malformed_packets += 1;
         }
-        if !is_call {
+        if !was_idle_attempt {
             self.report_unreachable(now, address, reason, events);
         }
         self.forget_if_unused(address);
@@ -289,9 +294,9 @@ impl PacketService {
         reason: &Closed,
         events: &mut Vec<NetEvent>,
     ) {
-        for place in self.peers.with_address(address).collect::<Vec<_>>() {
-            let has_answered = self.peers.host(place).has_answered;
-            let peer = self.peers.at(place);
+        for index in self.peers.with_address(address).collect::<Vec<_>>() {
+            let has_answered = self.peers.host_mut(index).has_answered;
+            let peer = self.peers.get_mut(index);
             if peer.report_unreachable(now, has_answered) {
                 tracing::info!(peer = %peer.node.id, address = %real(address), %reason, "no connection to a peer");
                 events.push(NetEvent::Unreachable(peer.node.id));
@@ -318,85 +323,99 @@ impl PacketService {
         }
         // One late packet ends an outbound connection with its whole queue. Only the late packets count as
         // failures of the peer.
-        let is_due = |_, out: &Outbound| out.queue.deadline().is_some_and(|deadline| deadline <= now);
-        for address in self.outbound.addresses(is_due) {
-            let packets = self.outbound.get_mut(address).map(|out| out.queue.clear()).unwrap_or_default();
+        let has_timed_out =
+            |_, outbound: &Outbound| outbound.queue.deadline().is_some_and(|deadline| deadline <= now);
+        for address in self.outbound.addresses(has_timed_out) {
+            let packets =
+                self.outbound.get_mut(address).map(|outbound| outbound.queue.clear()).unwrap_or_default();
             for packet in packets {
                 let peer = self.peers.owner(packet.owner);
-                let late = packet.deadline <= now;
-                if late {
+                let is_late = packet.deadline <= now;
+                if is_late {
                     self.stats.packets_timed_out += 1;
                 } else {
                     self.stats.packets_aborted += 1;
                 }
                 let Some(peer) = peer else { continue };
-                if !late {
+                if !is_late {
                     peer.finished(now);
                 } else if peer.timed_out(now) {
                     tracing::warn!(peer = %peer.node.id, address = %real(address), "peer marked failed");
                 }
             }
-            self.outbound_broke(now, address, &Closed::Timeout, events);
+            self.close_outbound(now, address, &Closed::Timeout, events);
         }
     }
 
     /// Writes all queues and opens the connections that are needed.
     pub(super) fn write(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         let mut done = std::mem::take(&mut self.outbound.done);
+        self.write_all_outbound(now, &mut done, events);
+        self.write_all_inbound(now, &mut done);
+        self.outbound.done = done;
+        self.update_deadline();
+    }
+
+    /// Writes the requests to the peers. `done` is an empty buffer for the completed packets.
+    fn write_all_outbound(&mut self, now: Instant, done: &mut Vec<Packet>, events: &mut Vec<NetEvent>) {
         let mut broken = Vec::new();
-        for place in 0..self.outbound.all.len() {
-            let (address, ref out) = self.outbound.all[place];
-            let has_work = !out.queue.is_empty()
-                || self.dial_at(address, out).is_some_and(|at| at <= now)
-                || out.connection.as_ref().is_some_and(Connection::has_unsent);
-            if has_work && let Err(error) = self.write_outbound(now, place, &mut done) {
+        for index in 0..self.outbound.all.len() {
+            let (address, ref outbound) = self.outbound.all[index];
+            let has_work = !outbound.queue.is_empty()
+                || self.next_connect_time(address, outbound).is_some_and(|time| time <= now)
+                || outbound.connection.as_ref().is_some_and(Connection::has_unsent);
+            if has_work && let Err(error) = self.write_outbound(now, index, done) {
                 broken.push((address, error));
             }
         }
         for (address, error) in broken {
-            self.outbound_broke(now, address, &error, events);
+            self.close_outbound(now, address, &error, events);
         }
+
         self.stats.packets_sent += done.len() as u64;
-        for packet in &done {
+        for packet in done.iter() {
             if let Some(peer) = self.peers.owner(packet.owner) {
                 peer.sent(now);
             }
         }
         done.clear();
+    }
+
+    /// Writes the answers on the inbound connections. `done` is an empty buffer for the completed packets.
+    fn write_all_inbound(&mut self, now: Instant, done: &mut Vec<Packet>) {
         let mut closed = Vec::new();
         for (&token, inbound) in self.inbound.iter_mut() {
             if inbound.queue.is_empty() && !inbound.connection.has_unsent() {
                 continue;
             }
-            match inbound.connection.transmit(&mut inbound.queue, &mut done) {
+            match inbound.connection.transmit(&mut inbound.queue, done) {
                 Ok(()) => {
-                    self.agenda.unfinished |= inbound.connection.is_writable(&inbound.queue);
+                    self.pending_work.is_unfinished |= inbound.connection.is_writable(&inbound.queue);
                     if inbound.queue.take_progress(now, self.settings.send_timeout) {
-                        self.reception.moving.extend(inbound.connection.member);
+                        self.reception.progressing.extend(inbound.connection.member);
                     }
                 }
                 Err(error) => closed.push((token, error)),
             }
         }
+
         self.stats.packets_sent += done.len() as u64;
         done.clear();
-        self.outbound.done = done;
         for (token, error) in closed {
             self.close_inbound(token, &error);
         }
-        self.written();
     }
 
-    fn write_outbound(&mut self, now: Instant, place: usize, done: &mut Vec<Packet>) -> Result<(), Closed> {
-        let (address, ref mut outbound) = self.outbound.all[place];
+    fn write_outbound(&mut self, now: Instant, index: usize, done: &mut Vec<Packet>) -> Result<(), Closed> {
+        let (address, ref mut outbound) = self.outbound.all[index];
         match &mut outbound.connection {
             Some(connection) if connection.connecting => Ok(()),
             Some(connection) => {
                 connection.transmit(&mut outbound.queue, done)?;
-                self.agenda.unfinished |= connection.is_writable(&outbound.queue);
+                self.pending_work.is_unfinished |= connection.is_writable(&outbound.queue);
                 if outbound.queue.take_progress(now, self.settings.send_timeout) {
-                    let members = self.peers.with_address(address).map(|place| self.peers[place].node.id);
-                    self.reception.moving.extend(members);
+                    let members = self.peers.with_address(address).map(|index| self.peers[index].node.id);
+                    self.reception.progressing.extend(members);
                 }
                 Ok(())
             }
@@ -426,7 +445,7 @@ impl PacketService {
                 Direction::Outbound,
                 address,
                 &self.settings,
-                self.security.tls(),
+                self.tls_state.tls(),
             )
         });
         match connection {

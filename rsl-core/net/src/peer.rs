@@ -75,7 +75,7 @@ pub(super) struct Peer {
 impl Peer {
     /// Reports a message from the peer's address that is damaged or has an unknown version. The message is
     /// ignored [HARD-391].
-    pub(super) fn tell_undecodable(&mut self, now: Instant, error: &DecodeError) {
+    pub(super) fn warn_undecodable(&mut self, now: Instant, error: &DecodeError) {
         if let Some(left_out) = self.undecodable.allows(now, ()) {
             let member = self.node.id.to_string();
             tracing::warn!(

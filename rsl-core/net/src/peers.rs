@@ -47,8 +47,8 @@ impl Peers {
     pub(super) fn replace(&mut self, nodes: &[Node]) {
         let old = std::mem::replace(self, Peers { last_key: self.last_key, ..Peers::default() });
         let mut old: BTreeMap<MemberId, (Peer, Host)> =
-            old.list.into_iter().zip(old.hosts).map(|known| (known.0.node.id, known)).collect();
-        for (place, node) in nodes.iter().enumerate() {
+            old.list.into_iter().zip(old.hosts).map(|(peer, host)| (peer.node.id, (peer, host))).collect();
+        for (index, node) in nodes.iter().enumerate() {
             // The comparison ignores whether the member votes.
             let known = old.remove(&node.id).filter(|(peer, _)| peer.node.voting(true) == node.voting(true));
             let (mut peer, host) =
@@ -56,9 +56,9 @@ impl Peers {
             // Update the node even for a known peer. A non-voting member has a marker in its host name, which
             // a promotion removes.
             peer.node = node.clone();
-            self.by_member.get_or_insert(peer.node.id, place);
-            self.by_key.insert(peer.key, place);
-            self.by_address.insert((peer.ip(), peer.port(), place));
+            self.by_member.get_or_insert(peer.node.id, index);
+            self.by_key.insert(peer.key, index);
+            self.by_address.insert((peer.ip(), peer.port(), index));
             self.list.push(peer);
             self.hosts.push(host);
         }
@@ -69,52 +69,54 @@ impl Peers {
         PeerKey(self.last_key)
     }
 
-    pub(super) fn place(&self, member: MemberId) -> Option<usize> {
+    pub(super) fn index_of(&self, member: MemberId) -> Option<usize> {
         self.by_member.get(&member).copied()
     }
 
-    /// Mutable access to the peer at index `place`. Only [`resolve`](Self::resolve) may change its key or
+    /// Mutable access to the peer at index `index`. Only [`resolve`](Self::resolve) may change its key or
     /// address.
-    pub(super) fn at(&mut self, place: usize) -> &mut Peer {
-        &mut self.list[place]
+    pub(super) fn get_mut(&mut self, index: usize) -> &mut Peer {
+        &mut self.list[index]
     }
 
-    pub(super) fn host(&mut self, place: usize) -> &mut Host {
-        &mut self.hosts[place]
+    pub(super) fn host_mut(&mut self, index: usize) -> &mut Host {
+        &mut self.hosts[index]
     }
 
     /// Returns the peer that a packet's `owner` key refers to, or `None` if that `Peer` was removed or
     /// replaced.
     pub(super) fn owner(&mut self, key: Option<PeerKey>) -> Option<&mut Peer> {
-        let place = *self.by_key.get(&key?)?;
-        Some(self.at(place))
+        let index = *self.by_key.get(&key?)?;
+        Some(self.get_mut(index))
     }
 
     /// The index of a peer that has this IP address, or connects from it.
     pub(super) fn with_ip(&self, ip: Ipv4Addr) -> Option<usize> {
         let in_use = self.by_address.range((ip, 0, 0)..=(ip, u16::MAX, usize::MAX)).next();
-        let is_there = |host: &Host| host.addresses.contains(&ip) || host.calls_from == Some(ip);
-        in_use.map(|(_, _, place)| *place).or_else(|| self.hosts.iter().position(is_there))
+        let has_ip = |host: &Host| host.addresses.contains(&ip) || host.calls_from == Some(ip);
+        in_use.map(|(_, _, index)| *index).or_else(|| self.hosts.iter().position(has_ip))
     }
 
     /// The indexes of the peers whose packets go to this address.
     pub(super) fn with_address(&self, address: SocketAddrV4) -> impl Iterator<Item = usize> {
         let ip = *address.ip();
         let port = address.port();
-        self.by_address.range((ip, port, 0)..=(ip, port, usize::MAX)).map(|(_, _, place)| *place)
+        self.by_address.range((ip, port, 0)..=(ip, port, usize::MAX)).map(|(_, _, index)| *index)
     }
 
-    /// Sets the resolved address of the peer at index `place`, and returns whether it has changed. See
+    /// Sets the resolved address of the peer at index `index`, and returns whether it has changed. See
     /// [`Peer::resolved`].
-    pub(super) fn resolve(&mut self, place: usize, address: SocketAddrV4, learn_port: u16) -> bool {
+    pub(super) fn resolve(&mut self, index: usize, address: SocketAddrV4, learn_port: u16) -> bool {
         let key = self.new_key();
-        let peer = &mut self.list[place];
+        let peer = &mut self.list[index];
         self.by_key.remove(&peer.key);
-        self.by_address.remove(&(peer.ip(), peer.port(), place));
+        self.by_address.remove(&(peer.ip(), peer.port(), index));
         let changed = peer.resolved(key, address, learn_port);
-        self.by_key.insert(peer.key, place);
-        self.by_address.insert((peer.ip(), peer.port(), place));
-        self.hosts[place].has_answered &= !changed;
+        self.by_key.insert(peer.key, index);
+        self.by_address.insert((peer.ip(), peer.port(), index));
+        if changed {
+            self.hosts[index].has_answered = false;
+        }
         changed
     }
 }

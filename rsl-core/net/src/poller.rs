@@ -22,14 +22,14 @@ const BRIEF_POLL: Duration = Duration::from_micros(100);
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 /// The backoff factor for busy-polling. If the thread is preempted for longer than [`SHORT_WAIT`] during a
 /// busy poll, it stops busy-polling for the duration of that poll multiplied by this factor.
-const POLL_PAUSE: u32 = 4;
+const SPIN_BACKOFF: u32 = 4;
 
 /// Ends [`PacketService::wait`](crate::PacketService::wait) early, from any thread.
 #[derive(Clone, Debug)]
-pub struct Waker(Wakes);
+pub struct Waker(WakeTarget);
 
 #[derive(Clone, Debug)]
-enum Wakes {
+enum WakeTarget {
     Poll(Arc<mio::Waker>),
     Client(Place),
 }
@@ -38,8 +38,8 @@ impl Waker {
     /// Makes the current or next `wait` return at once.
     pub fn wake(&self) {
         match &self.0 {
-            Wakes::Client(place) => place.wake(),
-            Wakes::Poll(waker) => {
+            WakeTarget::Client(place) => place.wake(),
+            WakeTarget::Poll(waker) => {
                 if let Err(error) = waker.wake() {
                     tracing::error!(%error, "cannot wake a thread that waits for sockets");
                 }
@@ -62,24 +62,24 @@ pub(crate) struct Poller {
     /// Whether the thread always busy-polls, which occupies a whole processor.
     spins: bool,
     /// Whether a message is likely to come at once.
-    expects: bool,
+    expects_message: bool,
     /// The earliest time at which the thread may busy-poll. `None` until a wait has been short.
-    polls_from: Option<Instant>,
+    may_spin_from: Option<Instant>,
 }
 
 impl Poller {
     pub(crate) fn new(place: Option<&Place>) -> io::Result<Poller> {
-        let (poll, registry, wakes) = match place {
-            Some(place) => (None, place.registry().try_clone()?, Wakes::Client(place.clone())),
+        let (poll, registry, target) = match place {
+            Some(place) => (None, place.registry().try_clone()?, WakeTarget::Client(place.clone())),
             None => {
                 let poll = Poll::new()?;
                 let registry = poll.registry().try_clone()?;
                 let waker = mio::Waker::new(poll.registry(), WAKER)?;
-                (Some(poll), registry, Wakes::Poll(Arc::new(waker)))
+                (Some(poll), registry, WakeTarget::Poll(Arc::new(waker)))
             }
         };
         let first_token = place.map_or(0, Place::first_token);
-        let waker = Waker(wakes);
+        let waker = Waker(target);
         Ok(Poller {
             poll,
             events: None,
@@ -88,8 +88,8 @@ impl Poller {
             first_token,
             next_token: first_token + TOKENS,
             spins: false,
-            expects: false,
-            polls_from: None,
+            expects_message: false,
+            may_spin_from: None,
         })
     }
 
@@ -115,7 +115,7 @@ impl Poller {
     }
 
     pub(crate) const fn expect_message(&mut self) {
-        self.expects = true;
+        self.expects_message = true;
     }
 
     /// Waits for events. The caller gives the returned buffer back with [`handled`](Self::handled). Returns
@@ -125,8 +125,8 @@ impl Poller {
         let mut events = self.events.take().unwrap_or_else(|| Events::with_capacity(256));
         let result = if self.spins {
             spin(poll, &mut events, timeout)
-        } else if std::mem::take(&mut self.expects) {
-            poll_briefly(poll, &mut events, timeout, &mut self.polls_from)
+        } else if std::mem::take(&mut self.expects_message) {
+            poll_briefly(poll, &mut events, timeout, &mut self.may_spin_from)
         } else {
             poll.poll(&mut events, timeout)
         };
@@ -162,14 +162,14 @@ fn poll_briefly(
     poll: &mut Poll,
     ready: &mut Events,
     timeout: Option<Duration>,
-    polls_from: &mut Option<Instant>,
+    may_spin_from: &mut Option<Instant>,
 ) -> io::Result<()> {
     let begun = Instant::now();
-    if polls_from.is_some_and(|from| from <= begun) {
+    if may_spin_from.is_some_and(|from| from <= begun) {
         spin(poll, ready, Some(timeout.map_or(BRIEF_POLL, |timeout| timeout.min(BRIEF_POLL))))?;
-        let polled = begun.elapsed();
-        if polled > SHORT_WAIT {
-            *polls_from = Some(begun + polled * (1 + POLL_PAUSE));
+        let spin_time = begun.elapsed();
+        if spin_time > SHORT_WAIT {
+            *may_spin_from = Some(begun + spin_time * (1 + SPIN_BACKOFF));
         }
         if !ready.is_empty() {
             return Ok(());
@@ -178,8 +178,8 @@ fn poll_briefly(
     poll.poll(ready, timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())))?;
     let now = Instant::now();
     // Unless a backoff is running, busy-poll next time only if this wait was short.
-    if polls_from.is_none_or(|from| from <= now) {
-        *polls_from = (now - begun < SHORT_WAIT).then_some(now);
+    if may_spin_from.is_none_or(|from| from <= now) {
+        *may_spin_from = (now - begun < SHORT_WAIT).then_some(now);
     }
     Ok(())
 }
@@ -192,11 +192,11 @@ mod tests {
     fn a_long_wait_ends_the_polling_and_a_poll_misses_no_event() {
         let mut poller = Poller::new(None).unwrap();
         let mut wait = |is_woken: bool, millis| {
-            poller.polls_from = Some(Instant::now());
+            poller.may_spin_from = Some(Instant::now());
             poller.expect_message();
             is_woken.then(|| poller.waker().wake());
             let events = poller.wait(Some(Duration::from_millis(millis))).unwrap().unwrap();
-            (!events.is_empty(), poller.polls_from.is_some())
+            (!events.is_empty(), poller.may_spin_from.is_some())
         };
         assert_eq!(wait(true, 60_000), (true, true));
         assert_eq!(wait(false, 1_000), (false, false));

@@ -16,7 +16,7 @@ const MAX_SLICES: usize = 64;
 
 /// A packet's transfer counts as long-running after this time. Progress before then says little about the
 /// peer, because the first bytes only fill the socket buffers.
-pub(super) const LONG: Duration = Duration::from_millis(100);
+pub(super) const SLOW_TRANSFER: Duration = Duration::from_millis(100);
 
 /// An encoded packet. Clones share the message bytes, so a broadcast is encoded once [WIRE-22].
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ impl Frame {
     /// Encodes a message with its packet header, and with the announcement if the message can carry one.
     pub(super) fn new(message: &Message, announcement: Option<&Announcement>) -> Result<Frame, EncodeError> {
         let bytes = message.encode_announcing(announcement)?;
-        let tail = match message {
+        let known_checksum = match message {
             // Reuse the vote's checksum. It is correct, because this replica has either created or verified
             // the vote [HARD-15].
             Message::Vote(vote) => {
@@ -38,7 +38,7 @@ impl Frame {
             }
             _ => None,
         };
-        Ok(Frame { header: packet_header(&bytes, tail)?, message: bytes })
+        Ok(Frame { header: packet_header(&bytes, known_checksum)?, message: bytes })
     }
 
     /// Size of the packet in bytes.
@@ -61,14 +61,14 @@ pub(super) struct Packet {
     reported: bool,
     /// The furthest offset in this packet that was written on any connection. Resending bytes below this
     /// offset does not count as progress.
-    reached: usize,
+    furthest_written: usize,
     /// When the first bytes of the packet were written.
     begun_at: Option<Instant>,
 }
 
 impl Packet {
     pub(super) fn new(frame: Frame, deadline: Instant, owner: Option<PeerKey>) -> Packet {
-        Packet { frame, deadline, owner, reported: false, reached: 0, begun_at: None }
+        Packet { frame, deadline, owner, reported: false, furthest_written: 0, begun_at: None }
     }
 
     /// The same packet, to be sent again.
@@ -112,10 +112,10 @@ impl SendQueue {
     /// Inserts `packets` at the front of the queue. If the first packet is partly written, they are inserted
     /// right after it.
     pub(super) fn put_first(&mut self, packets: Vec<Packet>) {
-        let place = usize::from(self.is_started());
+        let index = usize::from(self.is_started());
         for packet in packets.into_iter().rev() {
             self.bytes += packet.frame.len() as u64;
-            self.packets.insert(place, packet);
+            self.packets.insert(index, packet);
         }
     }
 
@@ -141,10 +141,10 @@ impl SendQueue {
                 break;
             }
             for part in [&packet.frame.header[..], &packet.frame.message[..]] {
-                let rest = part.get(skip..).unwrap_or_default();
-                skip -= part.len() - rest.len();
-                if !rest.is_empty() {
-                    slices.push(IoSlice::new(rest));
+                let unwritten = part.get(skip..).unwrap_or_default();
+                skip -= part.len() - unwritten.len();
+                if !unwritten.is_empty() {
+                    slices.push(IoSlice::new(unwritten));
                 }
             }
         }
@@ -175,11 +175,11 @@ impl SendQueue {
         while let Some(first) = self.packets.front_mut() {
             let length = first.frame.len();
             if self.written < length {
-                self.has_advanced |= self.written > first.reached;
-                first.reached = first.reached.max(self.written);
+                self.has_advanced |= self.written > first.furthest_written;
+                first.furthest_written = first.furthest_written.max(self.written);
                 return;
             }
-            self.has_advanced |= first.reached > 0;
+            self.has_advanced |= first.furthest_written > 0;
             self.written -= length;
             self.bytes -= length as u64;
             if let Some(packet) = self.packets.pop_front() {
@@ -190,7 +190,7 @@ impl SendQueue {
     }
 
     /// Restarts the timeout of every queued packet if the last write made progress. Returns true if that
-    /// progress was on a packet that has been in transit for at least `LONG`.
+    /// progress was on a packet that has been in transit for at least `SLOW_TRANSFER`.
     pub(super) fn take_progress(&mut self, now: Instant, timeout: Duration) -> bool {
         if !std::mem::take(&mut self.has_advanced) {
             return false;
@@ -198,8 +198,12 @@ impl SendQueue {
         for packet in &mut self.packets {
             packet.deadline = packet.deadline.max(now + timeout);
         }
-        let first = self.packets.front_mut().filter(|first| first.reached > 0);
-        first.is_some_and(|first| now.since(*first.begun_at.get_or_insert(now)) >= LONG)
+        let Some(first) = self.packets.front_mut() else { return false };
+        if first.furthest_written == 0 {
+            return false;
+        }
+        let begun_at = *first.begun_at.get_or_insert(now);
+        now.since(begun_at) >= SLOW_TRANSFER
     }
 
     /// Whether a part of the first packet was written.
@@ -222,20 +226,21 @@ impl SendQueue {
     /// but stays in the queue, because the receiver expects the rest of it [WIRE-23].
     pub(super) fn expire(&mut self, now: Instant) -> usize {
         let mut expired = 0;
-        let partly = self.written > 0;
-        let mut first = true;
         let mut freed = 0;
+        // Only the first packet can be partly written.
+        let mut is_next_started = self.is_started();
         self.packets.retain_mut(|packet| {
-            let keep_first = std::mem::take(&mut first) && partly;
+            let is_started = is_next_started;
+            is_next_started = false;
             if packet.deadline > now || packet.reported {
                 return true;
             }
             expired += 1;
             packet.reported = true;
-            if !keep_first {
+            if !is_started {
                 freed += packet.frame.len() as u64;
             }
-            keep_first
+            is_started
         });
         self.bytes -= freed;
         expired

@@ -21,20 +21,21 @@ impl PacketService {
     pub fn send(&mut self, now: Instant, to: Destination, message: &Message) -> Result<(), EncodeError> {
         // The message `Chosen` is a status response whose announcement carries the committed decree.
         let is_chosen = matches!(message, Message::StatusResponse(answer) if answer.is_chosen());
-        let passed = is_chosen.then(|| message.header().decree);
+        let chosen_decree = is_chosen.then(|| message.header().decree);
         let lane = self.lane_answer(to, message);
-        let announcement = self.greeting.as_ref().map(|greeting| greeting.announcement.with(passed, lane));
+        let announcement =
+            self.greeting.as_ref().map(|greeting| greeting.announcement.with(chosen_decree, lane));
         let frame = Frame::new(message, announcement.as_ref())?;
         let is_pipelined = matches!(message, Message::Vote(vote) if vote.is_linked())
             || message.kind() == Kind::ForwardPlaced;
-        self.agenda.has_packets = true;
+        self.pending_work.has_packets = true;
         match to {
             Destination::AllPeers => {
                 for index in 0..self.peers.len() {
                     self.send_request(now, index, frame.clone(), is_pipelined);
                 }
             }
-            Destination::Peer(member) => match self.peers.place(member) {
+            Destination::Peer(member) => match self.peers.index_of(member) {
                 Some(index) => self.send_request(now, index, frame, is_pipelined),
                 None => self.stats.requests_skipped += 1,
             },
@@ -46,7 +47,7 @@ impl PacketService {
     /// Writes the submitted messages, as far as the sockets accept them, and opens the connections that are
     /// needed. The next [`turn`](Self::turn) reports broken connections.
     pub fn flush(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        if self.agenda.has_packets {
+        if self.pending_work.has_packets {
             self.write(now, events);
         }
     }
@@ -57,12 +58,13 @@ impl PacketService {
     /// would leave its callers without their answers [WIRE-28].
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_pipelined: bool) {
         let settings = &self.settings;
-        let peer = self.peers.at(index);
-        let is_in_window = is_pipelined
-            && peer.connected
-            && peer.unsent >= settings.max_outstanding
+        let peer = self.peers.get_mut(index);
+        let is_at_limit = peer.connected && peer.unsent >= settings.max_outstanding;
+        let may_exceed_limit = is_pipelined
+            && is_at_limit
             && peer.address().is_some_and(|address| self.outbound.queue(address).has_room_for_linked_vote());
-        match peer.may_send(now, if is_in_window { u32::MAX } else { settings.max_outstanding }) {
+        let limit = if may_exceed_limit { u32::MAX } else { settings.max_outstanding };
+        match peer.may_send(now, limit) {
             Ok(address) => {
                 peer.submitted(now);
                 let packet = Packet::new(frame, now + settings.send_timeout, Some(peer.key));
@@ -85,8 +87,8 @@ impl PacketService {
         };
         let length = frame.len() as u64;
         let fits = |queue: &SendQueue| {
-            queue.is_empty()
-                || queue.len() < MAX_ANSWERS && queue.bytes() + length <= self.settings.packet_limit
+            let has_room = queue.len() < MAX_ANSWERS && queue.bytes() + length <= self.settings.packet_limit;
+            has_room || queue.is_empty()
         };
         match queue {
             Some(queue) if fits(queue) => {

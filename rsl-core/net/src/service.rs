@@ -19,9 +19,9 @@ use super::poller::{Poller, Waker};
 use super::queue::Frame;
 use super::socket::{self, Service};
 use super::tls::Tls;
-use super::tls_peers::Security;
+use super::tls_peers::TlsState;
 use super::trunk::{Access, Trunks};
-use super::waiting::Agenda;
+use super::waiting::PendingWork;
 use super::{NetSettings, NetStats, PeerHealth};
 use crate::engine::{ConnectionId, PeerLink};
 use crate::limits;
@@ -52,9 +52,9 @@ pub struct PacketService {
     /// The first message on each new connection, which describes this replica. `None` if the service imitates
     /// a legacy replica.
     pub(super) greeting: Option<Greeting>,
-    pub(super) security: Security,
+    pub(super) tls_state: TlsState,
     pub(super) lanes: Offers,
-    pub(super) agenda: Agenda,
+    pub(super) pending_work: PendingWork,
     /// `ended` collects the connections that have closed. `turn` moves them to `reported_ends`, which
     /// `take_ended` returns.
     pub(super) ended: Vec<ConnectionId>,
@@ -101,9 +101,9 @@ impl PacketService {
             peers: Peers::default(),
             reception: Reception::new(settings.alert_size),
             greeting: None,
-            security: Security::new(Tls::process()),
+            tls_state: TlsState::new(Tls::process()),
             lanes: Offers::default(),
-            agenda: Agenda::new(),
+            pending_work: PendingWork::new(),
             ended: Vec::new(),
             reported_ends: Vec::new(),
             stats: NetStats::default(),
@@ -113,12 +113,12 @@ impl PacketService {
 
     /// The TLS settings.
     pub const fn tls(&self) -> &Tls {
-        self.security.tls()
+        self.tls_state.tls()
     }
 
     /// Uses `tls` instead of the process-wide TLS settings for all new connections.
     pub fn set_tls(&mut self, tls: Tls) {
-        self.security = Security::new(tls);
+        self.tls_state = TlsState::new(tls);
     }
 
     /// Sets the stall timeout of new connections. A connection, busy or idle, is replaced if the peer sends
@@ -130,7 +130,7 @@ impl PacketService {
     /// Returns the members for which a long-running send or receive of a packet has made progress since the
     /// last call.
     pub fn take_moving(&mut self) -> BTreeSet<MemberId> {
-        std::mem::take(&mut self.reception.moving)
+        std::mem::take(&mut self.reception.progressing)
     }
 
     /// Sets whether [`wait`](Self::wait) busy-polls all the time, and never sleeps.
@@ -183,9 +183,9 @@ impl PacketService {
 
     /// Sets the resolved address and learn port of a peer [WIRE-4] [API-94]. Unknown members are ignored.
     pub fn set_address(&mut self, member: MemberId, address: SocketAddrV4, learn_port: u16) {
-        let Some(place) = self.peers.place(member) else { return };
-        let old = self.peers[place].address();
-        if self.peers.resolve(place, address, learn_port) {
+        let Some(index) = self.peers.index_of(member) else { return };
+        let old = self.peers[index].address();
+        if self.peers.resolve(index, address, learn_port) {
             tracing::info!(peer = %member, address = %crate::address::real(address), "the address of a peer was resolved");
             if let Some(old) = old {
                 self.forget_if_unused(old);
@@ -195,7 +195,7 @@ impl PacketService {
 
     /// The configured entry of a peer.
     pub fn node(&self, member: MemberId) -> Option<&Node> {
-        self.peers.place(member).map(|place| &self.peers[place].node)
+        self.peers.index_of(member).map(|index| &self.peers[index].node)
     }
 
     /// Sets the `Announcement` that is attached to all later messages that can carry one [V7-1]. `greeting`
@@ -212,7 +212,7 @@ impl PacketService {
         announcement.features |= self.lanes.feature();
         let frame = Frame::new(greeting, Some(&announcement))?;
         self.greeting = Some(Greeting { announcement, message: greeting.clone(), frame });
-        self.agenda.has_news = true;
+        self.pending_work.has_events = true;
         Ok(())
     }
 
@@ -258,8 +258,8 @@ impl PacketService {
 
     /// The peer with this learn address.
     pub fn member_at(&self, learn: SocketAddrV4) -> Option<MemberId> {
-        let at = |peer: &&Peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn;
-        self.peers.iter().find(at).map(|peer| peer.node.id)
+        let has_address = |peer: &&Peer| SocketAddrV4::new(peer.ip(), peer.learn_port()) == learn;
+        self.peers.iter().find(has_address).map(|peer| peer.node.id)
     }
 
     /// The health of the peers, in the order of the configuration.
@@ -284,7 +284,7 @@ impl PacketService {
     /// The counters.
     #[must_use]
     pub fn stats(&self) -> NetStats {
-        NetStats { inbound: self.inbound.len() as u64, receiving: self.held(), ..self.stats }
+        NetStats { inbound: self.inbound.len() as u64, receiving: self.buffered_bytes(), ..self.stats }
     }
 
     /// Reads all ready sockets, accepts connections, handles the timers and writes as much as possible. The
@@ -309,14 +309,16 @@ impl PacketService {
     /// [`take_reset`](Self::take_reset) would return anything.
     #[must_use]
     pub fn has_connection_news(&self) -> bool {
-        !self.reception.moving.is_empty() || !self.reported_ends.is_empty() || !self.outbound.reset.is_empty()
+        !self.reception.progressing.is_empty()
+            || !self.reported_ends.is_empty()
+            || !self.outbound.reset.is_empty()
     }
 
     fn serve_connections(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.read_outbound(now, events);
         self.read_inbound(now, events);
         self.exchange_lanes(now);
-        self.bound_memory();
+        self.enforce_memory_limit();
         self.accept(now);
         if self.deadline().is_some_and(|deadline| deadline <= now) {
             self.close_silent(now);
@@ -342,7 +344,7 @@ impl PacketService {
     }
 
     /// Returns the number of bytes that are buffered for partly received packets.
-    pub(super) fn held(&self) -> u64 {
+    pub(super) fn buffered_bytes(&self) -> u64 {
         self.connections().map(|connection| connection.buffered() as u64).sum()
     }
 

@@ -70,14 +70,14 @@ impl Write for Quiet<&TcpStream> {
     }
 }
 
-/// Reads from a blocking socket. See [`in_time`].
+/// Reads from a blocking socket. See [`retry_interrupted`].
 pub(super) fn read_in_time(mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
-    in_time(socket, (Socket::read_timeout, Socket::set_read_timeout), move || socket.read(buffer))
+    retry_interrupted(socket, (Socket::read_timeout, Socket::set_read_timeout), move || socket.read(buffer))
 }
 
-/// Writes to a blocking socket, and raises no signal. See [`in_time`].
+/// Writes to a blocking socket, and raises no signal. See [`retry_interrupted`].
 pub(super) fn write_in_time(socket: &Socket, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-    in_time(socket, (Socket::write_timeout, Socket::set_write_timeout), || {
+    retry_interrupted(socket, (Socket::write_timeout, Socket::set_write_timeout), || {
         socket.send_vectored_with_flags(slices, NO_SIGNAL)
     })
 }
@@ -87,7 +87,7 @@ type Timeout = (fn(&Socket) -> io::Result<Option<Duration>>, fn(&Socket, Option<
 
 /// Repeats `call` when a signal interrupts it, but only for the rest of the socket's timeout. A plain retry
 /// would restart the timeout, which would then never expire while a profiler signals the thread.
-fn in_time(
+fn retry_interrupted(
     socket: &Socket,
     (get, set): Timeout,
     mut call: impl FnMut() -> io::Result<usize>,
@@ -105,8 +105,8 @@ fn in_time(
         result = match timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())) {
             // Report a timeout if almost no time is left, because a socket timeout of zero would mean no time
             // limit.
-            Some(left) if left < Duration::from_millis(1) => Err(io::ErrorKind::WouldBlock.into()),
-            left => set(socket, left).and_then(|()| call()),
+            Some(remaining) if remaining < Duration::from_millis(1) => Err(io::ErrorKind::WouldBlock.into()),
+            remaining => set(socket, remaining).and_then(|()| call()),
         };
     }
     set(socket, timeout).and(result)
@@ -148,7 +148,7 @@ pub(super) fn listen(
 ) -> io::Result<TcpListener> {
     let mut attempt = 1;
     let started = std::time::Instant::now();
-    let mut said = LogLimit::default();
+    let mut log_limit = LogLimit::default();
     loop {
         match try_listen(address, service) {
             Ok(listener) => return Ok(listener),
@@ -157,17 +157,17 @@ pub(super) fn listen(
             Err(error) if limits::is_exhausted(&error) => return Err(limits::explain(error)),
             Err(error) if attempt >= retry.attempts || stop.load(Ordering::Relaxed) => return Err(error),
             Err(error) => {
-                if said.allows(Instant(0) + started.elapsed(), ()).is_some() {
+                if log_limit.allows(Instant(0) + started.elapsed(), ()).is_some() {
                     tracing::warn!(address = %real(address), attempt, of = retry.attempts, %error, "cannot listen, trying again");
                 }
             }
         }
         attempt += 1;
-        let mut left = retry.pause;
-        while !left.is_zero() && !stop.load(Ordering::Relaxed) {
-            let slice = left.min(PAUSE_SLICE);
+        let mut remaining = retry.pause;
+        while !remaining.is_zero() && !stop.load(Ordering::Relaxed) {
+            let slice = remaining.min(PAUSE_SLICE);
             std::thread::sleep(slice);
-            left -= slice;
+            remaining -= slice;
         }
     }
 }
@@ -284,7 +284,8 @@ mod tests {
             std::thread::sleep(Duration::from_millis(10));
             Err(io::ErrorKind::Interrupted.into())
         };
-        let result = in_time(&socket, (Socket::read_timeout, Socket::set_read_timeout), interrupted);
+        let result =
+            retry_interrupted(&socket, (Socket::read_timeout, Socket::set_read_timeout), interrupted);
         assert_eq!(
             (result.unwrap_err().kind(), socket.read_timeout().unwrap()),
             (io::ErrorKind::WouldBlock, whole)

@@ -13,16 +13,16 @@ use crate::types::{Instant, LogLimit};
 
 /// The TLS settings of the packet service.
 #[derive(Debug)]
-pub(super) struct Security {
+pub(super) struct TlsState {
     tls: Tls,
     /// The TLS settings against which the open connections were last checked.
-    compared: Arc<Mode>,
+    checked_mode: Arc<Mode>,
     errors: LogLimit<Ipv4Addr>,
 }
 
-impl Security {
-    pub(super) fn new(tls: Tls) -> Security {
-        Security { compared: tls.mode(), tls, errors: LogLimit::default() }
+impl TlsState {
+    pub(super) fn new(tls: Tls) -> TlsState {
+        TlsState { checked_mode: tls.mode(), tls, errors: LogLimit::default() }
     }
 
     pub(super) const fn tls(&self) -> &Tls {
@@ -41,23 +41,23 @@ impl PacketService {
     /// After the TLS settings change, closes the connections whose peers are no longer accepted. It does
     /// nothing unless `Tls::set_end_refused` is enabled [TLS-24].
     pub(super) fn end_refused(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        if !self.security.tls.ends_refused() {
+        if !self.tls_state.tls.ends_refused() {
             return;
         }
-        let mode = self.security.tls.mode();
-        if Arc::ptr_eq(&mode, &self.security.compared) {
+        let mode = self.tls_state.tls.mode();
+        if Arc::ptr_eq(&mode, &self.tls_state.checked_mode) {
             return;
         }
         let reason = || io::Error::other("the changed settings do not accept the peer");
         let is_refused = |connection: &Connection| !connection.is_accepted(&mode);
         for (token, remote) in self.inbound.select(|inbound| is_refused(&inbound.connection)) {
-            self.security.report(now, remote, &reason());
+            self.tls_state.report(now, remote, &reason());
             self.close_inbound(token, &Closed::Tls(reason()));
         }
         for address in self.outbound.addresses(|_, out| out.connection.as_ref().is_some_and(is_refused)) {
-            self.outbound_broke(now, address, &Closed::Tls(reason()), events);
+            self.close_outbound(now, address, &Closed::Tls(reason()), events);
         }
-        self.security.compared = mode;
-        self.agenda.has_news = true;
+        self.tls_state.checked_mode = mode;
+        self.pending_work.has_events = true;
     }
 }

@@ -13,31 +13,31 @@ use crate::types::Instant;
 
 /// The longest interval between two scans of all connections. Offers of lanes (faster paths to peers) have no
 /// timer of their own, and rely on this periodic scan.
-const LONGEST_SKIP: Duration = Duration::from_millis(100);
+const MAX_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tracks pending network work, so that `PacketService::turn` and `flush` can skip the connections when there
 /// is none. More than half of the calls of `turn` are triggered by the log or the application, not by the
 /// network. With many replicas in a process, scanning the connections in those calls would waste a tenth of
 /// the processor time on cache misses.
 #[derive(Debug, Default)]
-pub(super) struct Agenda {
+pub(super) struct PendingWork {
     /// A socket or lane is ready, or a setting has changed.
-    pub(super) has_news: bool,
+    pub(super) has_events: bool,
     /// A packet was submitted after the last write.
     pub(super) has_packets: bool,
     /// The last `turn` or `write` has left work undone, so `turn` must be called again at once.
-    pub(super) unfinished: bool,
+    pub(super) is_unfinished: bool,
     /// The earliest deadline of all connections, computed after each write. It stays current because only
     /// `turn` and submitted packets add deadlines, and both are followed by a write.
     timer: Option<Instant>,
     /// When `PacketService::turn` last processed the connections.
-    looked_at: Instant,
+    last_scan: Instant,
 }
 
-impl Agenda {
-    /// Creates an `Agenda` with work pending, so that the first call of `PacketService::turn` is due at once.
-    pub(super) fn new() -> Agenda {
-        Agenda { unfinished: true, ..Agenda::default() }
+impl PendingWork {
+    /// Begins with unfinished work, so that the first call of `PacketService::turn` is due at once.
+    pub(super) fn new() -> PendingWork {
+        PendingWork { is_unfinished: true, ..PendingWork::default() }
     }
 }
 
@@ -45,47 +45,47 @@ impl PacketService {
     /// Returns whether the current pass of the poll loop has to process the connections. If so, clears the
     /// flags for pending work.
     pub(super) fn begin_turn(&mut self, now: Instant) -> bool {
-        let is_due = self.agenda.has_news
+        let must_scan = self.pending_work.has_events
             || self.deadline().is_some_and(|deadline| deadline <= now)
-            || now.since(self.agenda.looked_at) >= LONGEST_SKIP;
-        if is_due {
-            self.agenda.unfinished = false;
-            self.agenda.has_news = false;
-            self.agenda.looked_at = now;
+            || now.since(self.pending_work.last_scan) >= MAX_SCAN_INTERVAL;
+        if must_scan {
+            self.pending_work.is_unfinished = false;
+            self.pending_work.has_events = false;
+            self.pending_work.last_scan = now;
         }
-        is_due
+        must_scan
     }
 
     /// Returns when [`turn`](Self::turn) must run next, even if no I/O event arrives. A past time means at
     /// once, and `None` means that no timer is pending.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        if self.agenda.unfinished || self.agenda.has_packets {
+        if self.pending_work.is_unfinished || self.pending_work.has_packets {
             Some(Instant::default())
         } else {
-            self.agenda.timer
+            self.pending_work.timer
         }
     }
 
     /// Recomputes the earliest deadline. It is called after all queues have been written.
-    pub(super) fn written(&mut self) {
+    pub(super) fn update_deadline(&mut self) {
         let mut deadline = self.listener.deadline();
-        let mut note = |at: Option<Instant>| {
-            if let Some(at) = at {
-                deadline = Some(deadline.map_or(at, |first| first.min(at)));
+        let mut include = |time: Option<Instant>| {
+            if let Some(time) = time {
+                deadline = Some(deadline.map_or(time, |first| first.min(time)));
             }
         };
         for (address, outbound) in self.outbound.iter() {
-            note(outbound.queue.deadline());
-            note(self.dial_at(*address, outbound));
+            include(outbound.queue.deadline());
+            include(self.next_connect_time(*address, outbound));
         }
         for inbound in self.inbound.values() {
-            note(inbound.queue.deadline());
-            note(inbound.deadline(self.settings.send_timeout));
+            include(inbound.queue.deadline());
+            include(inbound.deadline(self.settings.send_timeout));
         }
-        note(self.inbound.report_deadline());
-        self.agenda.timer = deadline;
-        self.agenda.has_packets = false;
+        include(self.inbound.report_deadline());
+        self.pending_work.timer = deadline;
+        self.pending_work.has_packets = false;
     }
 
     /// Blocks until a socket is ready, a [`Waker`] is used or `timeout` has passed (`None` means no limit).
@@ -94,7 +94,7 @@ impl PacketService {
     /// # Errors
     /// When the system's poll fails permanently.
     pub fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        let timeout = if self.agenda.unfinished { Some(Duration::ZERO) } else { timeout };
+        let timeout = if self.pending_work.is_unfinished { Some(Duration::ZERO) } else { timeout };
         if let Some(events) = self.poller.wait(timeout)? {
             for event in events.iter() {
                 self.ready(event);
@@ -110,7 +110,7 @@ impl PacketService {
         if token == WAKER {
             return;
         }
-        self.agenda.has_news = true;
+        self.pending_work.has_events = true;
         if token == self.poller.listener_token() {
             return self.listener.ready();
         }
@@ -126,7 +126,7 @@ impl PacketService {
 
     /// Notes that the lane with this token is ready. The next [`turn`](Self::turn) handles it.
     pub fn lane_ready(&mut self, token: Token) {
-        self.agenda.has_news = true;
+        self.pending_work.has_events = true;
         if let Some(lane) = self.connection(token.0 - 1).and_then(|connection| connection.lane.as_mut()) {
             lane.notified();
         }

@@ -73,18 +73,24 @@ fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>, timeout: Durati
             continue;
         }
         let stream = Arc::new(stream);
-        let answers = Arc::clone(source);
-        let watched = Arc::downgrade(&stream);
+        let source_for_thread = Arc::clone(source);
+        let weak_stream = Arc::downgrade(&stream);
         let body = move || {
-            if let Err(error) = answer(&stream, &*answers) {
+            if let Err(error) = answer(&stream, &*source_for_thread) {
                 tracing::debug!(%error, "a request on the local socket has failed");
             }
             let _ = stream.shutdown();
         };
-        open.extend(spawn("rsl admin", Arc::clone(source), body, ()).map(|thread| (watched, thread)));
+        if let Ok(thread) = spawn("rsl admin", Arc::clone(source), body, ()) {
+            open.push((weak_stream, thread));
+        }
     }
+
     for (stream, thread) in open {
-        let _ = (stream.upgrade().map(|stream| stream.shutdown()), thread.join());
+        if let Some(stream) = stream.upgrade() {
+            let _ = stream.shutdown();
+        }
+        let _ = thread.join();
     }
 }
 

@@ -113,17 +113,17 @@ impl Attached {
         Ok(())
     }
 
-    /// Returns whether the packet that has just arrived is the peer's greeting, which is its first packet on
-    /// the lane. If so, advances the handshake.
-    fn is_greeting(&mut self) -> io::Result<bool> {
-        let is_greeting = matches!(self.state, State::Greeted | State::Accepted);
+    /// Advances the handshake after a packet has arrived. Returns whether that packet was the peer's
+    /// greeting, which is its first packet on the lane.
+    fn advance_handshake(&mut self) -> io::Result<bool> {
+        let was_greeting = matches!(self.state, State::Greeted | State::Accepted);
         if self.state == State::Accepted {
             self.greet()?;
             self.state = State::Answered;
         } else if self.state != State::Failed {
             self.state = State::Open;
         }
-        Ok(is_greeting)
+        Ok(was_greeting)
     }
 
     /// Handles a poll event for the lane.
@@ -170,7 +170,8 @@ impl Attached {
                     total += count;
                     self.decoder.feed(&buffer[..count]);
                     while let Some(payload) = self.decoder.poll().map_err(damaged)? {
-                        if !self.is_greeting().map_err(Failed::Lane)? {
+                        let was_greeting = self.advance_handshake().map_err(Failed::Lane)?;
+                        if !was_greeting {
                             deliver(&payload).map_err(Failed::Connection)?;
                         }
                     }
@@ -190,10 +191,11 @@ impl Attached {
                 Ok(count) => {
                     total += count;
                     self.written += count as u64;
-                    let before = done.len();
+                    let first_completed = done.len();
                     queue.advance(count, done);
-                    self.unconfirmed
-                        .extend(done[before..].iter().map(|packet| (self.written, packet.repeated())));
+                    for packet in &done[first_completed..] {
+                        self.unconfirmed.push_back((self.written, packet.repeated()));
+                    }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,
                 Err(error) => return Err(error),

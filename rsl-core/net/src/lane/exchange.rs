@@ -18,7 +18,7 @@ use crate::types::{Instant, LogLimit};
 use crate::wire::{LaneAddress, Message};
 
 /// How long a replica waits before it offers another lane on the same connection.
-const PAUSE: Duration = Duration::from_secs(10);
+const OFFER_PAUSE: Duration = Duration::from_secs(10);
 /// The minimum time between accepting two offers on the same connection.
 const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
@@ -61,23 +61,23 @@ impl PacketService {
         let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
         let mut failed = None;
         for (address, outbound) in self.outbound.iter_mut() {
-            let Some(connection) = outbound.connection.as_mut().filter(|connection| !connection.connecting)
-            else {
+            let Some(connection) = &mut outbound.connection else { continue };
+            if connection.connecting {
                 continue;
-            };
+            }
             if connection.lane.as_ref().is_some_and(|lane| lane.is_late(now)) {
                 connection.end_lane(&io::ErrorKind::TimedOut.into());
             }
-            let accepts =
-                || self.reception.features(*address).is_some_and(|features| features & lanes.feature() != 0);
-            if connection.lane.is_some()
-                || !allows_lane(connection, lanes, now)
-                || !lanes.offers()
-                || !accepts()
-            {
+            let may_add_lane = connection.lane.is_none() && allows_lane(connection, lanes, now);
+            if !may_add_lane || !lanes.offers() {
                 continue;
             }
-            connection.next_lane = now + PAUSE;
+            let peer_features = self.reception.features(*address).unwrap_or(0);
+            if peer_features & lanes.feature() == 0 {
+                continue;
+            }
+
+            connection.next_lane = now + OFFER_PAUSE;
             let limit = self.settings.packet_limit;
             let attach = |lane| {
                 Attached::new(
@@ -103,15 +103,15 @@ impl PacketService {
             }
         }
         if let Some((address, error)) = failed {
-            self.tell_no_lane(now, address, &error);
+            self.warn_no_lane(now, address, &error);
         }
     }
 
     /// Handles the peer's reply to a lane offer, by connecting to the peer's end of the lane.
     fn lane_answered(&mut self, now: Instant, token: usize, peer: &LaneAddress) {
         let Some(connection) = self.connection(token) else { return };
-        let answered = connection.lane.as_mut().map_or(Ok(()), |lane| lane.answered(now, peer));
-        if let Err(error) = answered {
+        let Some(lane) = &mut connection.lane else { return };
+        if let Err(error) = lane.answered(now, peer) {
             if matches!(NoLane::of(&error), Some(NoLane::SameProcess)) {
                 // A later offer would fail too, so make none.
                 connection.next_lane = Instant(u64::MAX);
@@ -143,7 +143,7 @@ impl PacketService {
             }
             Err(error) => {
                 let address = connection.remote;
-                self.tell_no_lane(now, address, &error);
+                self.warn_no_lane(now, address, &error);
             }
         }
     }
@@ -165,7 +165,7 @@ impl PacketService {
     }
 
     /// Logs why the packets to `address` go over the TCP connection instead of a lane.
-    fn tell_no_lane(&mut self, now: Instant, address: SocketAddrV4, error: &io::Error) {
+    fn warn_no_lane(&mut self, now: Instant, address: SocketAddrV4, error: &io::Error) {
         if let Some(left_out) = self.lanes.errors.allows(now, ()) {
             tracing::warn!(%address, %error, left_out, "no lane to a peer: its packets go over TCP");
         }

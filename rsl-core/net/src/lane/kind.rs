@@ -48,8 +48,10 @@ impl LaneKind {
     pub(super) fn open(&self, local: Ipv4Addr, connection: &Connection) -> io::Result<Box<dyn Lane>> {
         match self {
             LaneKind::Given(lanes) => lanes.open(),
-            LaneKind::Trunks(access) => access
-                .open((connection.direction == Direction::Outbound).then_some((local, connection.remote))),
+            LaneKind::Trunks(access) if connection.direction == Direction::Outbound => {
+                access.open(Some((local, connection.remote)))
+            }
+            LaneKind::Trunks(access) => access.open(None),
         }
     }
 }

@@ -19,10 +19,10 @@ pub(crate) struct LaneStream {
     poll: Poll,
     events: Events,
     /// The timeout for an operation that makes no progress.
-    patience: Duration,
+    timeout: Duration,
     written: u64,
     /// The number of unread bytes in the current length-prefixed piece.
-    left: u32,
+    unread_in_piece: u32,
     has_ended: bool,
 }
 
@@ -30,7 +30,7 @@ impl LaneStream {
     pub(crate) fn new(
         lanes: &dyn Lanes,
         peer: Option<&LaneAddress>,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<LaneStream> {
         let mut lane = lanes.open()?;
         if let Some(peer) = peer {
@@ -39,7 +39,7 @@ impl LaneStream {
         let poll = Poll::new()?;
         poll.registry().register(lane.source(), Token(0), Interest::READABLE | Interest::WRITABLE)?;
         let events = Events::with_capacity(8);
-        Ok(LaneStream { lane, poll, events, patience, written: 0, left: 0, has_ended: false })
+        Ok(LaneStream { lane, poll, events, timeout, written: 0, unread_in_piece: 0, has_ended: false })
     }
 
     pub(crate) fn address(&self) -> LaneAddress {
@@ -57,14 +57,14 @@ impl LaneStream {
         check: &dyn Fn() -> io::Result<()>,
         mut call: impl FnMut(&mut dyn Lane) -> io::Result<T>,
     ) -> io::Result<T> {
-        let end = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.timeout;
         loop {
             check()?;
             match call(&mut *self.lane) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 result => return result,
             }
-            if Instant::now() >= end {
+            if Instant::now() >= deadline {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "the lane has made no progress"));
             }
             match self.poll.poll(&mut self.events, Some(CANCEL_POLL_INTERVAL)) {
@@ -83,9 +83,9 @@ impl LaneStream {
         while !length.is_empty() || !bytes.is_empty() {
             let count = self.retry(check, |lane| lane.write(&[IoSlice::new(length), IoSlice::new(bytes)]))?;
             self.written += count as u64;
-            let of_length = count.min(length.len());
-            length = &length[of_length..];
-            bytes = &bytes[count - of_length..];
+            let prefix_count = count.min(length.len());
+            length = &length[prefix_count..];
+            bytes = &bytes[count - prefix_count..];
         }
         Ok(())
     }
@@ -111,21 +111,21 @@ impl LaneStream {
         buffer: &mut [u8],
         check: &dyn Fn() -> io::Result<()>,
     ) -> io::Result<usize> {
-        if self.left == 0 && !self.has_ended {
+        if self.unread_in_piece == 0 && !self.has_ended {
             let mut length = [0; 4];
             let mut filled = 0;
             while filled < length.len() {
                 filled += self.retry(check, |lane| lane.read(&mut length[filled..]))?;
             }
-            self.left = u32::from_le_bytes(length);
-            self.has_ended = self.left == 0;
+            self.unread_in_piece = u32::from_le_bytes(length);
+            self.has_ended = self.unread_in_piece == 0;
         }
         if self.has_ended || buffer.is_empty() {
             return Ok(0);
         }
-        let most = buffer.len().min(usize::try_from(self.left).unwrap_or(usize::MAX));
-        let count = self.retry(check, |lane| lane.read(&mut buffer[..most]))?;
-        self.left -= u32::try_from(count).map_err(io::Error::other)?;
+        let max_count = buffer.len().min(usize::try_from(self.unread_in_piece).unwrap_or(usize::MAX));
+        let count = self.retry(check, |lane| lane.read(&mut buffer[..max_count]))?;
+        self.unread_in_piece -= u32::try_from(count).map_err(io::Error::other)?;
         Ok(count)
     }
 }

@@ -16,7 +16,7 @@ use mio::net::TcpStream;
 use super::answer::{Request, answer};
 use super::server::{LearnSettings, LearnSource, Served, Shared, Slot, run_answer};
 use crate::connection::{Closed, refuse_client_hello};
-use crate::connection_limits::{self, AcceptDecision, CloseReason, ClosedConnections, Held};
+use crate::connection_limits::{self, AcceptDecision, CloseReason, ClosedConnections, OpenConnection};
 use crate::limits;
 use crate::listener::{ACCEPT_BUDGET, Listener};
 use crate::poller::Poller;
@@ -28,7 +28,7 @@ use crate::types::{Instant, LogLimit, MemberId};
 use crate::wire::{LaneAddress, Message, PREFIX_SIZE, admin, learn, offered_lane};
 
 /// How long the acceptor waits after it fails to create a thread [HARD-19].
-const PAUSE: Duration = Duration::from_millis(100);
+const SPAWN_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The maximum number of waiting connections, including those of members.
 const MAX_WAITING: usize = 1024;
 
@@ -72,26 +72,31 @@ impl Client {
                 Err(error) if self.tls.is_some() => return Err(Closed::Tls(error)),
                 Err(error) => return Err(Closed::Socket(error)),
             }
-            // The first bytes tell a tool's request from a replica's message. Either is decoded once it is
-            // complete.
-            let Some(prefix) = self.received.first_chunk::<PREFIX_SIZE>() else { continue };
-            if admin::MAGIC.starts_with(prefix) {
-                let size = self
-                    .received
-                    .first_chunk()
-                    .map(|head| admin::size(head, admin::MAX_REQUEST))
-                    .transpose()?;
-                let request = size.and_then(|size| self.received.get(..size)).map(Bytes::copy_from_slice);
-                self.request = request.as_ref().map(admin::Request::decode).transpose()?.map(Request::Tool);
-                continue;
+            self.decode_request(members)?;
+        }
+        Ok(())
+    }
+
+    /// Sets `request` if the received bytes hold a complete one.
+    fn decode_request(&mut self, members: &[(MemberId, Ipv4Addr)]) -> Result<(), Closed> {
+        // The first bytes tell a tool's request from a replica's message.
+        let Some(prefix) = self.received.first_chunk::<PREFIX_SIZE>() else { return Ok(()) };
+        if admin::MAGIC.starts_with(prefix) {
+            let Some(head) = self.received.first_chunk() else { return Ok(()) };
+            let size = admin::size(head, admin::MAX_REQUEST)?;
+            if let Some(request) = self.received.get(..size) {
+                let request = admin::Request::decode(&Bytes::copy_from_slice(request))?;
+                self.request = Some(Request::Tool(request));
             }
-            let length = learn::message_length(*prefix, learn::MAX_REQUEST)?;
-            if let Some(request) = self.received.get(..length) {
-                let message = Message::decode(&Bytes::copy_from_slice(request))?;
-                self.is_member |= members.iter().any(|(id, _)| *id == message.header().member);
-                self.lane = offered_lane(&message, request);
-                self.request = Some(Request::Member(message));
-            }
+            return Ok(());
+        }
+
+        let length = learn::message_length(*prefix, learn::MAX_REQUEST)?;
+        if let Some(request) = self.received.get(..length) {
+            let message = Message::decode(&Bytes::copy_from_slice(request))?;
+            self.is_member |= members.iter().any(|(id, _)| *id == message.header().member);
+            self.lane = offered_lane(&message, request);
+            self.request = Some(Request::Member(message));
         }
         Ok(())
     }
@@ -165,7 +170,7 @@ impl Acceptor {
             match self.poller.wait(self.deadline().map(|at| at.since(now))) {
                 Ok(Some(events)) => {
                     for event in events.iter() {
-                        self.note(event);
+                        self.note_event(event);
                     }
                     self.poller.handled(events);
                     self.serve_ready();
@@ -176,7 +181,7 @@ impl Acceptor {
         }
     }
 
-    fn note(&mut self, event: &Event) {
+    fn note_event(&mut self, event: &Event) {
         if event.token() == self.poller.listener_token() {
             self.listener.ready();
         } else {
@@ -199,15 +204,13 @@ impl Acceptor {
 
     /// When the acceptor must run next, even if no event arrives.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        let is_ready = |client: &Client| client.request.is_some();
-        let silent =
-            self.clients.values().filter(|client| !is_ready(client)).map(|client| client.since).min();
-        let late = silent.map(|since| since + self.settings.receive_timeout);
+        let incomplete = self.clients.values().filter(|client| client.request.is_none());
+        let request_deadline = incomplete.map(|client| client.since + self.settings.receive_timeout).min();
         // Waiting clients normally need no timer, because each answering thread wakes the acceptor when it
         // ends. If creating a thread has failed, the acceptor must retry at `serve_after`.
-        let retry = self.clients.values().any(is_ready).then_some(self.serve_after);
-        let retry = retry.filter(|at| *at > self.now());
-        [late, retry, self.listener.deadline(), self.closed_connections.deadline()]
+        let has_waiting = self.clients.values().any(|client| client.request.is_some());
+        let retry = if has_waiting && self.serve_after > self.now() { Some(self.serve_after) } else { None };
+        [request_deadline, retry, self.listener.deadline(), self.closed_connections.deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -226,7 +229,7 @@ impl Acceptor {
     /// Pauses accepting. Closes a connection of a non-member to free a file descriptor [HARD-19] [HARD-103].
     pub(super) fn accept_failed(&mut self, now: Instant, error: io::Error) {
         self.listener.pause(now, "learn connections", error);
-        if let Some(token) = connection_limits::least_useful(&self.held()) {
+        if let Some(token) = connection_limits::least_useful(&self.open_connections()) {
             self.close_client(now, token, CloseReason::Surplus);
         }
     }
@@ -244,18 +247,31 @@ impl Acceptor {
         let is_member = is_peer(*remote.ip());
         let tls = match Session::server(&self.source.tls()) {
             Ok(tls) => tls,
-            Err(error) => return self.closed(now, remote, &Closed::Tls(error)),
+            Err(error) => return self.log_closed(now, remote, &Closed::Tls(error)),
         };
-        let received = Vec::new();
-        let request = None;
-        let lane = None;
-        let mut client = Client { stream, tls, remote, since: now, received, request, lane, is_member };
+        let mut client = Client {
+            stream,
+            tls,
+            remote,
+            since: now,
+            received: Vec::new(),
+            request: None,
+            lane: None,
+            is_member,
+        };
         if let Err(error) = client.read(members) {
-            return self.closed(now, remote, &error);
+            return self.log_closed(now, remote, &error);
         }
         let full = self.clients.len() >= MAX_WAITING;
-        if full || !client.is_member || client.request.is_none() {
-            match connection_limits::judge(*remote.ip(), &self.held(), is_peer, full, scarce) {
+        let has_member_request = client.is_member && client.request.is_some();
+        if full || !has_member_request {
+            match connection_limits::decide_on_accept(
+                *remote.ip(),
+                &self.open_connections(),
+                is_peer,
+                full,
+                scarce,
+            ) {
                 AcceptDecision::Accept => {}
                 AcceptDecision::Replace(token) => self.close_client(now, token, CloseReason::Surplus),
                 AcceptDecision::Refuse => {
@@ -270,15 +286,15 @@ impl Acceptor {
         }
     }
 
-    fn held(&self) -> Vec<Held> {
-        let held = |(&token, client): (&usize, &Client)| Held {
+    fn open_connections(&self) -> Vec<OpenConnection> {
+        let describe = |(&token, client): (&usize, &Client)| OpenConnection {
             token,
             from: *client.remote.ip(),
             is_member: client.is_member && client.request.is_some(),
-            has_spoken: client.request.is_some(),
-            heard: client.since,
+            has_sent_packet: client.request.is_some(),
+            last_active: client.since,
         };
-        self.clients.iter().map(held).collect()
+        self.clients.iter().map(describe).collect()
     }
 
     fn read(&mut self, now: Instant, token: usize, members: &[(MemberId, Ipv4Addr)]) {
@@ -286,13 +302,13 @@ impl Acceptor {
         if let Err(error) = client.read(members) {
             let remote = client.remote;
             self.clients.remove(&token);
-            self.closed(now, remote, &error);
+            self.log_closed(now, remote, &error);
         }
     }
 
     /// Logs a connection whose request could not be read. A failed TLS handshake is logged at error
     /// level [TLS-31].
-    fn closed(&mut self, now: Instant, remote: SocketAddrV4, reason: &Closed) {
+    fn log_closed(&mut self, now: Instant, remote: SocketAddrV4, reason: &Closed) {
         if matches!(reason, Closed::Tls(_))
             && let Some(left_out) = self.tls_errors.allows(now, *remote.ip())
         {
@@ -324,40 +340,43 @@ impl Acceptor {
     /// reserved for members. If a member still finds no free thread, a transfer to a non-member is
     /// aborted [HARD-18] [HARD-103].
     fn serve(&mut self, now: Instant) {
-        let most = self.settings.max_connections;
         while now >= self.serve_after {
-            let ready = self.clients.iter().filter(|(_, client)| client.request.is_some());
-            let first = ready.min_by_key(|(token, client)| (!client.is_member, client.since, **token));
-            let Some((&token, &Client { is_member, .. })) = first else { return };
-            let mut served = self.shared.served.lock();
-            let non_members = served.values().filter(|served| !served.is_member).count();
-            // Abort one transfer at a time. Its thread wakes the acceptor when it ends.
-            if served.len() >= most {
-                let displaced = served.values().any(|served| served.displaced);
-                let non_member = served.values_mut().find(|served| !served.is_member);
-                if is_member
-                    && !displaced
-                    && let Some(non_member) = non_member
-                {
-                    non_member.displaced = true;
-                    drop(non_member.stream.shutdown(Shutdown::Both));
-                }
+            let waiting = self.clients.iter().filter(|(_, client)| client.request.is_some());
+            let next = waiting.min_by_key(|(token, client)| (!client.is_member, client.since, **token));
+            let Some((&token, next)) = next else { return };
+            if !self.has_thread_for(next) {
                 return;
             }
-            if !is_member && non_members >= most - most / 4 {
-                return;
-            }
-            drop(served);
             let Some(client) = self.clients.remove(&token) else { return };
             let remote = client.remote;
             if let Err(error) = self.start_answer(token as u64, client) {
-                self.serve_after = now + PAUSE;
+                self.serve_after = now + SPAWN_RETRY_PAUSE;
                 if let Some(left_out) = self.thread_errors.allows(now, ()) {
                     let error = limits::explain_thread(error);
                     tracing::warn!(%remote, %error, left_out, "learn connection not served");
                 }
             }
         }
+    }
+
+    /// Whether another thread may answer `client` now. If a member has to wait, this aborts a transfer to a
+    /// non-member, whose thread wakes the acceptor when it ends.
+    fn has_thread_for(&self, client: &Client) -> bool {
+        let max_threads = self.settings.max_connections;
+        let mut served = self.shared.served.lock();
+        if served.len() < max_threads {
+            let non_members = served.values().filter(|served| !served.is_member).count();
+            return client.is_member || non_members < max_threads - max_threads / 4;
+        }
+
+        // Abort one transfer at a time.
+        let is_aborting = served.values().any(|served| served.displaced);
+        let may_abort = client.is_member && !is_aborting;
+        if may_abort && let Some(victim) = served.values_mut().find(|served| !served.is_member) {
+            victim.displaced = true;
+            drop(victim.stream.shutdown(Shutdown::Both));
+        }
+        false
     }
 
     /// Starts the thread that answers a request.
@@ -372,8 +391,8 @@ impl Acceptor {
         let settings = self.settings.clone();
         let source = Arc::clone(&self.source);
         let work = move || {
-            let request = (&request, if is_member { lane } else { None });
-            if let Err(error) = answer(&stream, tls.as_mut(), remote, request, &settings, &*source) {
+            let lane = if is_member { lane } else { None };
+            if let Err(error) = answer(&stream, tls.as_mut(), remote, &request, lane, &settings, &*source) {
                 tracing::debug!(%remote, %error, "learn request failed");
             }
         };
@@ -383,7 +402,7 @@ impl Acceptor {
 
 impl event_loop::Client for Acceptor {
     fn ready(&mut self, event: &Event) {
-        self.note(event);
+        self.note_event(event);
     }
 
     fn turn(&mut self) -> Turn {

@@ -26,20 +26,20 @@ pub(super) enum Request {
 
 /// The transport for a reply: the client's connection, and optionally a faster lane that the client has
 /// offered.
-struct Way<'a> {
+struct ReplyChannel<'a> {
     stream: &'a TcpStream,
     tls: Option<&'a mut Session>,
     lane: Option<LaneStream>,
 }
 
-impl Way<'_> {
+impl ReplyChannel<'_> {
     /// Accepts the lane (a faster path, such as RDMA) that the client has offered, if this replica supports
     /// that kind of lane.
-    fn accept(&mut self, offered: &LaneAddress, lanes: &dyn Lanes, patience: Duration) -> io::Result<()> {
+    fn accept(&mut self, offered: &LaneAddress, lanes: &dyn Lanes, timeout: Duration) -> io::Result<()> {
         if self.tls.is_some() && !lanes.is_trusted() {
             return Ok(());
         }
-        let mut lane = match LaneStream::new(lanes, Some(offered), patience) {
+        let mut lane = match LaneStream::new(lanes, Some(offered), timeout) {
             Ok(lane) => lane,
             Err(error) => {
                 tracing::debug!(%error, "no lane for a learner");
@@ -49,25 +49,25 @@ impl Way<'_> {
         send(self.stream, self.tls.as_deref_mut(), &lane_trailer(&lane.address()))?;
         // Wait until the client is ready. It signals that by sending an end marker over the lane, and sends
         // nothing else.
-        lane.read(&mut [0], &|| is_open(self.stream))?;
+        lane.read(&mut [0], &|| require_open(self.stream))?;
         self.lane = Some(lane);
         Ok(())
     }
 
     fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.lane {
-            Some(lane) => lane.send(bytes, &|| is_open(self.stream)),
+            Some(lane) => lane.send(bytes, &|| require_open(self.stream)),
             None => send(self.stream, self.tls.as_deref_mut(), bytes),
         }
     }
 
     fn finish(&mut self) -> io::Result<()> {
-        self.lane.as_mut().map_or(Ok(()), |lane| lane.finish(&|| is_open(self.stream)))
+        self.lane.as_mut().map_or(Ok(()), |lane| lane.finish(&|| require_open(self.stream)))
     }
 }
 
 /// Returns an error if either side has closed the connection. The learner sends nothing after its request.
-fn is_open(stream: &TcpStream) -> io::Result<()> {
+fn require_open(stream: &TcpStream) -> io::Result<()> {
     stream.set_nonblocking(true)?;
     let peeked = stream.peek(&mut [0]);
     stream.set_nonblocking(false)?;
@@ -84,7 +84,8 @@ pub(super) fn answer(
     stream: &TcpStream,
     mut tls: Option<&mut Session>,
     remote: SocketAddrV4,
-    (request, lane): (&Request, Option<LaneAddress>),
+    request: &Request,
+    lane: Option<LaneAddress>,
     settings: &LearnSettings,
     source: &dyn LearnSource,
 ) -> io::Result<()> {
@@ -101,7 +102,13 @@ pub(super) fn answer(
             {
                 return Err(not_named(*sender));
             }
-            return answer_tool(Way { stream, tls, lane: None }, remote, request, time_limit, source);
+            return answer_tool(
+                ReplyChannel { stream, tls, lane: None },
+                remote,
+                request,
+                time_limit,
+                source,
+            );
         }
     };
     // A status query is answered here. A fetch is answered below, once its transport is chosen.
@@ -130,16 +137,16 @@ pub(super) fn answer(
         | Message::JoinRequest(_)
         | Message::Bootstrap(_) => false,
     };
-    let mut way = Way { stream, tls, lane: None };
+    let mut channel = ReplyChannel { stream, tls, lane: None };
     if let (Some(offered), Some(lanes)) = (lane, source.lanes()) {
-        way.accept(&offered, &*lanes, settings.send_timeout)?;
+        channel.accept(&offered, &*lanes, settings.send_timeout)?;
     }
-    let mut into = Limited { way: &mut way, time_limit, sent: 0, idle_since: Instant::now() };
+    let mut into = TimedWriter { channel: &mut channel, time_limit, sent: 0, idle_since: Instant::now() };
     if is_fetch {
         source.answer_fetch(message, &mut into)?;
     }
     let sent = into.sent;
-    way.finish()?;
+    channel.finish()?;
     tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size = sent, "learn request served");
     // Mark the end of the reply by shutting down the socket. Send no TLS close_notify, because a legacy
     // client would then drop the last bytes [TLS-26].
@@ -147,39 +154,39 @@ pub(super) fn answer(
 }
 
 fn answer_tool(
-    mut way: Way<'_>,
+    mut channel: ReplyChannel<'_>,
     remote: SocketAddrV4,
     request: &admin::Request,
     time_limit: TransferLimit,
     source: &dyn LearnSource,
 ) -> io::Result<()> {
-    let is_certified = way.tls.as_ref().is_some_and(|tls| tls.names_administrator());
+    let is_certified = channel.tls.as_ref().is_some_and(|tls| tls.names_administrator());
     let caller = if is_certified { Caller::Certified } else { Caller::Other };
-    let certificate = way.tls.as_ref().and_then(|tls| tls.peer_certificate());
-    let shown =
+    let certificate = channel.tls.as_ref().and_then(|tls| tls.peer_certificate());
+    let credentials =
         certificate.map_or_else(|| "without TLS".to_owned(), |certificate| format!("with {certificate}"));
-    let sender = Requester { caller, name: format!("{} {shown}", real_ip(*remote.ip())) };
-    let mut into = Limited { way: &mut way, time_limit, sent: 0, idle_since: Instant::now() };
+    let sender = Requester { caller, name: format!("{} {credentials}", real_ip(*remote.ip())) };
+    let mut into = TimedWriter { channel: &mut channel, time_limit, sent: 0, idle_since: Instant::now() };
     source.administer_for(request, &sender, &mut into)?;
-    way.stream.shutdown(Shutdown::Write)
+    channel.stream.shutdown(Shutdown::Write)
 }
 
 /// A writer that enforces the time limit of a transfer. The time between two writes is not counted.
-struct Limited<'a, 'b> {
-    way: &'a mut Way<'b>,
+struct TimedWriter<'a, 'b> {
+    channel: &'a mut ReplyChannel<'b>,
     time_limit: TransferLimit,
     sent: u64,
     idle_since: Instant,
 }
 
-impl io::Write for Limited<'_, '_> {
+impl io::Write for TimedWriter<'_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = &bytes[..bytes.len().min(CHUNK)];
         self.time_limit.excuse(self.idle_since.elapsed());
         if !self.time_limit.allows(self.sent) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the receiver is too slow"));
         }
-        self.way.send(chunk)?;
+        self.channel.send(chunk)?;
         self.sent += chunk.len() as u64;
         self.idle_since = Instant::now();
         Ok(chunk.len())

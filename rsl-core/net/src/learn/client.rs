@@ -83,10 +83,10 @@ pub enum LearnError {
 /// A handle for cancelling a transfer from another thread. Cancelling makes the transfer's connection or read
 /// fail at once. Clones of the handle cancel the same transfer.
 #[derive(Clone, Debug, Default)]
-pub struct LearnCanceller(Arc<Mutex<Cancel>>);
+pub struct LearnCanceller(Arc<Mutex<CancelState>>);
 
 #[derive(Debug, Default)]
-struct Cancel {
+struct CancelState {
     cancelled: bool,
     stream: Option<Arc<TcpStream>>,
 }
@@ -162,24 +162,24 @@ pub struct LearnStream {
     pub(super) time_limit: TransferLimit,
     received: u64,
     has_timed_out: bool,
-    lane: Offer,
+    lane: LaneState,
 }
 
 /// Whether the answer arrives over a `Lane`, a faster path that the client can offer to the server.
 #[derive(Debug)]
-enum Offer {
+enum LaneState {
     /// The answer arrives over the socket, not over a `Lane`. The field holds the bytes of the answer that
     /// were already read.
-    None(Vec<u8>),
+    Unused(Vec<u8>),
     /// The client has offered a lane (a faster path, such as RDMA), and waits for the server's reply.
     Offered(Box<LaneStream>),
     Accepted(Box<LaneStream>),
 }
 
 impl LearnStream {
-    /// Removes the overall time limit of the stream, and sets the timeout of each read to `look`.
-    pub(crate) fn polled(mut self, look: Duration) -> io::Result<LearnStream> {
-        self.stream.set_read_timeout(Some(look))?;
+    /// Removes the overall time limit of the stream, and sets the timeout of each read to `read_timeout`.
+    pub(crate) fn polled(mut self, read_timeout: Duration) -> io::Result<LearnStream> {
+        self.stream.set_read_timeout(Some(read_timeout))?;
         self.time_limit = TransferLimit::new(Duration::MAX, MIN_RATE);
         Ok(self)
     }
@@ -209,7 +209,7 @@ impl LearnStream {
 
     /// Reads the start of the reply, which shows whether the server has agreed to use the lane (a faster
     /// path, such as RDMA) that the client offered.
-    fn settle(&mut self) -> io::Result<()> {
+    fn read_lane_reply(&mut self) -> io::Result<()> {
         let mut start = [0; LANE_TRAILER];
         let mut filled = 0;
         while filled < start.len() && may_be_lane_trailer(&start[..filled]) {
@@ -219,29 +219,29 @@ impl LearnStream {
             }
         }
         let start = &start[..filled];
-        let offer = std::mem::replace(&mut self.lane, Offer::None(Vec::new()));
+        let offer = std::mem::replace(&mut self.lane, LaneState::Unused(Vec::new()));
         self.lane = match (offer, read_lane_trailer(start)) {
-            (Offer::Offered(mut lane), Some(peer)) => {
+            (LaneState::Offered(mut lane), Some(peer)) => {
                 lane.connect(&peer)?;
                 // The empty piece tells the server that this end is ready.
                 lane.send(&[], &|| self.canceller.check())?;
-                Offer::Accepted(lane)
+                LaneState::Accepted(lane)
             }
-            _ => Offer::None(start.to_vec()),
+            _ => LaneState::Unused(start.to_vec()),
         };
         Ok(())
     }
 
     fn receive(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if matches!(self.lane, Offer::Offered(_)) {
-            self.settle()?;
+        if matches!(self.lane, LaneState::Offered(_)) {
+            self.read_lane_reply()?;
         }
         match &mut self.lane {
-            Offer::Accepted(lane) => lane.read(buffer, &|| self.canceller.check()),
-            Offer::None(early) if !early.is_empty() => {
-                let count = early.len().min(buffer.len());
-                buffer[..count].copy_from_slice(&early[..count]);
-                early.drain(..count);
+            LaneState::Accepted(lane) => lane.read(buffer, &|| self.canceller.check()),
+            LaneState::Unused(read_ahead) if !read_ahead.is_empty() => {
+                let count = read_ahead.len().min(buffer.len());
+                buffer[..count].copy_from_slice(&read_ahead[..count]);
+                read_ahead.drain(..count);
                 Ok(count)
             }
             _ => self.read_socket(buffer),
@@ -328,12 +328,12 @@ pub(crate) fn open_stream(
     let stream = Arc::new(stream);
     canceller.watch(&stream)?;
     let mut tls = Session::client(tls, server)?;
-    let mut lane = Offer::None(Vec::new());
+    let mut lane = LaneState::Unused(Vec::new());
     if let Some(lanes) = lanes.filter(|lanes| tls.is_none() || lanes.is_trusted()) {
         match LaneStream::new(lanes, None, timeouts.receive) {
             Ok(offered) => {
                 request = offer_lane(&request, &offered.address());
-                lane = Offer::Offered(Box::new(offered));
+                lane = LaneState::Offered(Box::new(offered));
             }
             Err(error) => tracing::debug!(%server, %error, "no lane for a transfer"),
         }

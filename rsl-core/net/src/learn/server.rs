@@ -198,23 +198,27 @@ pub struct LearnServer {
 enum Accepting {
     Thread(Option<JoinHandle<()>>),
     /// The acceptor runs on a shared event loop. The channel closes when the acceptor has ended.
-    Hosted(Receiver<()>),
+    EventLoop(Receiver<()>),
 }
 
 /// The acceptor on an event loop.
-struct Hosted(Acceptor, #[expect(dead_code, reason = "dropping it tells the server")] Sender<()>);
+struct HostedAcceptor {
+    acceptor: Acceptor,
+    /// Dropping this tells the server that the acceptor has ended.
+    _ends: Sender<()>,
+}
 
-impl event_loop::Client for Hosted {
+impl event_loop::Client for HostedAcceptor {
     fn ready(&mut self, event: &mio::event::Event) {
-        self.0.ready(event);
+        self.acceptor.ready(event);
     }
 
     fn turn(&mut self) -> Turn {
-        self.0.turn()
+        self.acceptor.turn()
     }
 
     fn panicked(&mut self, text: String) {
-        self.0.panicked(text);
+        self.acceptor.panicked(text);
     }
 }
 
@@ -269,8 +273,8 @@ impl LearnServer {
         let acceptor = match host {
             Some((place, _)) => {
                 let (ends, ended) = mpsc::channel();
-                place.start(Box::new(Hosted(acceptor, ends)));
-                Accepting::Hosted(ended)
+                place.start(Box::new(HostedAcceptor { acceptor, _ends: ends }));
+                Accepting::EventLoop(ended)
             }
             None => Accepting::Thread(Some(spawn("rsl-learn-accept", source, move || acceptor.run(), ())?)),
         };
@@ -302,7 +306,7 @@ impl Drop for LearnServer {
                 }
             }
             // Wait for the acceptor to end. That closes the channel, so an error from `recv` is expected.
-            Accepting::Hosted(ended) => drop(ended.recv()),
+            Accepting::EventLoop(ended) => drop(ended.recv()),
         }
         let mut served = self.shared.served.lock();
         for served in served.values() {
@@ -310,8 +314,12 @@ impl Drop for LearnServer {
             // is already closed.
             drop(served.stream.shutdown(Shutdown::Both));
         }
-        let end = Instant::now() + STOP_TIMEOUT;
-        while !served.is_empty() && !self.shared.idle.wait_until(&mut served, end).timed_out() {}
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while !served.is_empty() {
+            if self.shared.idle.wait_until(&mut served, deadline).timed_out() {
+                break;
+            }
+        }
         let have_ended = served.is_empty();
         drop(served);
         if have_ended {
@@ -357,18 +365,18 @@ impl Drop for Slot {
 }
 
 /// Runs `body` on one of the shared `workers`, or on a new thread if there are none. The thread drops its
-/// references to `source` before it drops `last`.
+/// references to `source` before it drops `guard`.
 pub(super) fn run_answer(
     source: Arc<dyn LearnSource>,
     workers: Option<&Arc<Workers>>,
     body: impl FnOnce() + Send + 'static,
-    last: Slot,
+    guard: Slot,
 ) -> io::Result<()> {
     if let Some(workers) = workers {
-        workers.run(Box::new(reporting("rsl-learn", source, body, last)))
+        workers.run(Box::new(with_panic_report("rsl-learn", source, body, guard)))
     } else {
-        let shared = Arc::clone(&last.shared);
-        let thread = spawn("rsl-learn", source, body, last)?;
+        let shared = Arc::clone(&guard.shared);
+        let thread = spawn("rsl-learn", source, body, guard)?;
         let mut threads = shared.threads.lock();
         for thread in threads.extract_if(.., |thread| thread.is_finished()) {
             drop(thread.join());
@@ -378,29 +386,29 @@ pub(super) fn run_answer(
     }
 }
 
-/// Runs `body` on a new thread. The thread drops `source` first and `last` afterwards. The order matters
+/// Runs `body` on a new thread. The thread drops `source` first and `guard` afterwards. The order matters
 /// because any reference to `source` keeps the member directory locked.
 pub(crate) fn spawn(
     name: &'static str,
     source: Arc<dyn LearnSource>,
     body: impl FnOnce() + Send + 'static,
-    last: impl Send + 'static,
+    guard: impl Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(reporting(name, source, body, last))
+    std::thread::Builder::new().name(name.to_owned()).spawn(with_panic_report(name, source, body, guard))
 }
 
 /// Wraps `body` in a closure that catches a panic and reports it to `source`.
-fn reporting(
+fn with_panic_report(
     name: &'static str,
     source: Arc<dyn LearnSource>,
     body: impl FnOnce() + Send + 'static,
-    last: impl Send + 'static,
+    guard: impl Send + 'static,
 ) -> impl FnOnce() + Send + 'static {
     move || {
         if let Err(text) = source.span().in_scope(|| catch_panic(name, body)) {
             source.panicked(text);
         }
         drop(source);
-        drop(last);
+        drop(guard);
     }
 }

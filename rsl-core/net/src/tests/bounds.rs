@@ -226,7 +226,7 @@ fn quiet_connections_are_looked_at_every_100_ms() {
 fn accepting_is_not_tried_without_pause() {
     let mut host = Host::start(ip(40));
     host.turn();
-    host.net.agenda.has_news = true;
+    host.net.pending_work.has_events = true;
     let failed_at = host.now();
     host.net.accept_failed(failed_at, std::io::Error::other("no descriptors"));
     let mut stream = client(&host);

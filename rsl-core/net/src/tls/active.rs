@@ -18,7 +18,7 @@ use super::{Thumbprint, TlsError};
 /// The interval, in seconds, for reloading and reporting certificates that have a problem. They are reloaded
 /// even if unchanged, because the cause may be external, such as a missing system root or a missing
 /// permission to use a key.
-const RETRY: u64 = 60;
+const RETRY_SECONDS: u64 = 60;
 
 /// Certificates, and the policy that trusts them.
 #[derive(Debug)]
@@ -127,19 +127,20 @@ impl Active {
     /// whether the TLS configuration must be rebuilt.
     pub(super) fn refresh(&mut self, check: SelfCheck<'_>) -> bool {
         let is_reloaded = self.reload(check.now);
-        let has_news = self.select(check) || is_reloaded;
-        if has_news {
+        let has_changed = self.select(check) || is_reloaded;
+        if has_changed {
             self.report();
         }
-        has_news
+        has_changed
     }
 
     /// Reloads the certificates if the source has changed or a retry is due. Returns whether it tried.
     fn reload(&mut self, now: UnixTime) -> bool {
         let content = self.source.read();
         let digest = content.as_ref().map(Content::digest).map_err(ToString::to_string);
-        let is_due = self.is_flawed() && now.as_secs().abs_diff(self.loaded_at.as_secs()) >= RETRY;
-        if digest == self.digest && !is_due {
+        let should_retry =
+            self.is_flawed() && now.as_secs().abs_diff(self.loaded_at.as_secs()) >= RETRY_SECONDS;
+        if digest == self.digest && !should_retry {
             return false;
         }
         self.digest = digest;
@@ -167,13 +168,13 @@ impl Active {
         let mut merged = next.certificates.clone();
         // The earlier ones come first, because a certificate may have lost the issuers that are sent with it.
         merged.own.splice(..0, earlier.own.iter().cloned());
-        for (all, kept) in [
+        for (all, previous) in [
             (&mut merged.roots, &earlier.roots),
             (&mut merged.own_roots, &earlier.own_roots),
             (&mut merged.intermediates, &earlier.intermediates),
         ] {
-            all.retain(|certificate| !kept.contains(certificate));
-            all.extend_from_slice(kept);
+            all.retain(|certificate| !previous.contains(certificate));
+            all.extend_from_slice(previous);
         }
         // An authority must not outlive its revocations.
         merged.lists.keep(self.lists(), |_| true);
@@ -183,16 +184,17 @@ impl Active {
     /// Chooses from the present content, or from the fallback if that does better. Returns whether anything
     /// has changed.
     fn select(&mut self, check: SelfCheck<'_>) -> bool {
-        let kept = self.fallback.as_ref().and_then(|fallback| fallback.choose(check));
-        let (choice, source_flaw) = match (self.present.choose(check), kept) {
+        let previous = self.fallback.as_ref().and_then(|fallback| fallback.choose(check));
+        // A lower rank is better.
+        let (choice, source_flaw) = match (self.present.choose(check), previous) {
             (None, None) => return false,
-            (None, Some(kept)) => (
-                kept,
+            (None, Some(previous)) => (
+                previous,
                 Some(no_certificate(self.rules(), &self.source, &self.present.certificates).to_string()),
             ),
-            (Some(new), Some(kept)) if kept.rank < new.rank => {
+            (Some(new), Some(previous)) if previous.rank < new.rank => {
                 let flaw = new.flaw.as_deref().unwrap_or("it is about to expire");
-                (kept, Some(format!("certificate {}: {flaw}", Thumbprint::sha1(&new.own.cert[0]))))
+                (previous, Some(format!("certificate {}: {flaw}", Thumbprint::sha1(&new.own.cert[0]))))
             }
             (Some(new), _) => {
                 // Drop the fallback, unless an unusable revocation list has spoiled the comparison by failing
@@ -204,15 +206,16 @@ impl Active {
             }
         };
         let source_flaw = self.digest.clone().err().or(source_flaw);
-        let is_other = choice.own.cert[0] != self.choice.own.cert[0];
-        if is_other {
+        let is_other_certificate = choice.own.cert[0] != self.choice.own.cert[0];
+        if is_other_certificate {
             let thumbprint = Thumbprint::sha1(&choice.own.cert[0]);
             tracing::info!(%thumbprint, "new connections show another TLS certificate");
         }
-        let has_news = is_other || choice.flaw != self.choice.flaw || source_flaw != self.source_flaw;
+        let has_changed =
+            is_other_certificate || choice.flaw != self.choice.flaw || source_flaw != self.source_flaw;
         self.choice = choice;
         self.source_flaw = source_flaw;
-        has_news
+        has_changed
     }
 
     fn report(&self) {

@@ -24,7 +24,7 @@ const APPLICATION_POLICIES: &str = "1.3.6.1.4.1.311.21.10";
 /// The extensions that a certificate may mark as critical without being rejected: key identifiers, key usage,
 /// alternative names, basic and name constraints, CRL distribution points, policies, and purposes. No
 /// particular policy is required.
-const UNDERSTOOD: [&str; 13] = [
+const SUPPORTED_EXTENSIONS: [&str; 13] = [
     "2.5.29.14",
     "2.5.29.35",
     "2.5.29.15",
@@ -113,8 +113,8 @@ impl Trust {
     ) -> Result<(), String> {
         let mut search = Search { trust: self, sent, role, now, check_revocation, attempts: 0 };
         let parsed = parsed(certificate)?;
-        search.check_alone(&parsed)?;
-        check_understood(&parsed)?;
+        search.check_validity_and_purpose(&parsed)?;
+        check_critical_extensions(&parsed)?;
         if is_self_issued(&parsed) && self.roots.contains(certificate) {
             return Ok(());
         }
@@ -139,9 +139,13 @@ impl<'a> Search<'a> {
             if path.contains(&issuer) || !is_signed_by(last, issuer) {
                 continue;
             }
-            let longer = [path, &[issuer]].concat();
+            let extended_path = [path, &[issuer]].concat();
             let result = self.check_issuer(issuer, path).and_then(|()| {
-                if self.trust.is_root(issuer) { self.check_whole(&longer) } else { self.extend(&longer) }
+                if self.trust.is_root(issuer) {
+                    self.check_complete_chain(&extended_path)
+                } else {
+                    self.extend(&extended_path)
+                }
             });
             match result {
                 Ok(()) => return Ok(()),
@@ -157,7 +161,7 @@ impl<'a> Search<'a> {
     }
 
     /// Checks the validity period and the purpose. Both checks apply to every certificate of a chain.
-    fn check_alone(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
+    fn check_validity_and_purpose(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         let subject = certificate.subject().to_string();
         if !is_valid_at(certificate, self.now) {
             let validity = certificate.validity();
@@ -174,8 +178,11 @@ impl<'a> Search<'a> {
             let id = extension.oid.to_id_string();
             let limits_purpose =
                 id == EXTENDED_KEY_USAGE || (id == APPLICATION_POLICIES && extension.critical);
-            if limits_purpose && !purposes(extension).iter().any(|purpose| wanted.contains(&purpose.as_str()))
-            {
+            if !limits_purpose {
+                continue;
+            }
+            let allows_role = purposes(extension).iter().any(|purpose| wanted.contains(&purpose.as_str()));
+            if !allows_role {
                 return Err(format!("{subject:?} is not made for the role {:?}", self.role));
             }
         }
@@ -187,20 +194,21 @@ impl<'a> Search<'a> {
     fn check_issuer(&self, der: &CertificateDer<'_>, path: &[&CertificateDer<'_>]) -> Result<(), String> {
         let issuer = parsed(der)?;
         let is_root = self.trust.is_root(der);
-        self.check_alone(&issuer)?;
+        self.check_validity_and_purpose(&issuer)?;
         // Skip the check for unknown critical extensions in a root. Windows supports more extensions than
         // this library, and installing a root implies accepting its extensions.
         if !is_root {
-            check_understood(&issuer)?;
+            check_critical_extensions(&issuer)?;
         }
         // Self-issued certificates, with which an authority changes its key, do not count towards the path
         // length.
-        let below =
-            path[1..].iter().filter(|link| !parse(link).is_some_and(|link| is_self_issued(&link))).count();
+        let is_key_change =
+            |der: &CertificateDer<'_>| parse(der).is_some_and(|parsed| is_self_issued(&parsed));
+        let path_length = path[1..].iter().filter(|der| !is_key_change(der)).count();
         let is_authority = match issuer.basic_constraints() {
             Ok(Some(constraints)) => {
                 constraints.value.ca
-                    && constraints.value.path_len_constraint.is_none_or(|most| below <= most as usize)
+                    && constraints.value.path_len_constraint.is_none_or(|limit| path_length <= limit as usize)
             }
             // This issuer has no basic constraints extension. That is allowed for trusted roots, because old
             // roots lack it. However, many self-signed member certificates lack it too. So if this process
@@ -217,14 +225,15 @@ impl<'a> Search<'a> {
     }
 
     /// Checks revocation and name constraints for a complete chain. `path` ends with a root.
-    fn check_whole(&self, path: &[&CertificateDer<'_>]) -> Result<(), String> {
+    fn check_complete_chain(&self, path: &[&CertificateDer<'_>]) -> Result<(), String> {
         let links = path.iter().map(|der| parsed(der)).collect::<Result<Vec<_>, _>>()?;
         if self.check_revocation {
             for pair in links.windows(2) {
                 self.trust.lists.check(&pair[0], &pair[1], self.trust.issuers_of(&pair[0]))?;
             }
         }
-        if links[1..].iter().any(|issuer| !matches!(issuer.name_constraints(), Ok(None))) {
+        let is_unconstrained = links[1..].iter().all(|issuer| matches!(issuer.name_constraints(), Ok(None)));
+        if !is_unconstrained {
             self.check_names(path).map_err(|error| format!("a chain with name constraints: {error}"))?;
         }
         Ok(())
@@ -250,10 +259,10 @@ fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>
     parse(certificate).ok_or_else(|| "malformed certificate".to_owned())
 }
 
-fn check_understood(certificate: &X509Certificate<'_>) -> Result<(), String> {
+fn check_critical_extensions(certificate: &X509Certificate<'_>) -> Result<(), String> {
     for extension in certificate.extensions().iter().filter(|extension| extension.critical) {
         let id = extension.oid.to_id_string();
-        if !UNDERSTOOD.contains(&id.as_str()) {
+        if !SUPPORTED_EXTENSIONS.contains(&id.as_str()) {
             let subject = certificate.subject().to_string();
             return Err(format!("{subject:?} has the unknown critical extension {id}"));
         }

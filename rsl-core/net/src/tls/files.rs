@@ -168,17 +168,17 @@ impl FromStr for CertificateSource {
     /// a plain path.
     fn from_str(text: &str) -> Result<CertificateSource, TlsError> {
         let path = |path: &str| -> PathBuf { path.into() };
-        let after = |kind: &str| {
-            let (start, rest) = text.trim_start().split_at_checked(kind.len())?;
-            start.eq_ignore_ascii_case(kind).then_some(rest)
+        let strip_scheme = |kind: &str| {
+            let (start, remainder) = text.trim_start().split_at_checked(kind.len())?;
+            start.eq_ignore_ascii_case(kind).then_some(remainder)
         };
-        if let Some(directory) = after("dir:") {
+        if let Some(directory) = strip_scheme("dir:") {
             return Ok(CertificateSource::Directory(path(directory)));
         }
-        if let Some(file) = after("file:") {
+        if let Some(file) = strip_scheme("file:") {
             return Ok(CertificateSource::File(path(file)));
         }
-        if let Some(name) = after(WINDOWS_STORE) {
+        if let Some(name) = strip_scheme(WINDOWS_STORE) {
             return Ok(CertificateSource::WindowsStore(name.to_owned()));
         }
         if text.is_empty() {
@@ -222,11 +222,11 @@ impl Content {
     pub(super) fn decode(&self) -> Certificates {
         match self {
             Content::Files { files, skipped } => {
-                let mut found = Found { useless: skipped.clone(), ..Found::default() };
+                let mut found = DecodedItems { useless: skipped.clone(), ..DecodedItems::default() };
                 for file in files.iter() {
                     found.add(file);
                 }
-                found.sort()
+                found.into_certificates()
             }
             #[cfg(windows)]
             Content::Store(store) => store.decode(),
@@ -259,7 +259,7 @@ pub(super) struct Certificates {
 
 /// The items of all files, before keys are matched with certificates.
 #[derive(Default)]
-struct Found {
+struct DecodedItems {
     certificates: Vec<CertificateDer<'static>>,
     keys: Vec<Arc<dyn SigningKey>>,
     lists: Lists,
@@ -267,7 +267,7 @@ struct Found {
     useless: Vec<PathBuf>,
 }
 
-impl Found {
+impl DecodedItems {
     /// Adds the items of one file. An unusable item is ignored unless it may be a revocation list, in which
     /// case it makes the revocation check fail.
     fn add(&mut self, File { path, bytes, lists_only }: &File) {
@@ -279,16 +279,24 @@ impl Found {
             self.useless.push(path.clone());
         }
         let has_list = items.iter().any(|item| matches!(item, Item::List(_)));
-        if !has_list && (extension(path) == "crl" || (items.is_empty() && has_name_of_list(path))) {
+        let is_empty_list_file = items.is_empty() && has_name_of_list(path);
+        let should_have_list = extension(path) == "crl" || is_empty_list_file;
+        if should_have_list && !has_list {
             items.push(Item::Unusable(Kind::List, "the file has no revocation list".to_owned()));
         }
         // A truncated `.der` file may have held anything, including a revocation list.
-        let is_cut = extension(path) == "der" && bytes.as_deref().is_ok_and(formats::is_cut_short);
-        let is_list = has_list || is_cut || has_name_of_list(path);
+        let is_truncated = extension(path) == "der" && bytes.as_deref().is_ok_and(formats::is_cut_short);
+        let may_be_list = has_list || is_truncated || has_name_of_list(path);
+        let may_hide_list = |kind| match kind {
+            Kind::List => true,
+            Kind::Unknown => may_be_list,
+            Kind::Other => false,
+        };
+
         for item in items {
             match item {
                 Item::List(list) => self.lists.usable.push(list.into()),
-                Item::Unusable(kind, reason) if kind == Kind::List || (kind == Kind::Unknown && is_list) => {
+                Item::Unusable(kind, reason) if may_hide_list(kind) => {
                     self.lists.unusable.push(format!("{}: {reason}", path.display()));
                 }
                 Item::Unusable(..) | Item::Certificate(_) | Item::Key(_) if *lists_only => {}
@@ -304,7 +312,7 @@ impl Found {
     }
 
     /// Matches keys with certificates, and separates roots from intermediates.
-    fn sort(mut self) -> Certificates {
+    fn into_certificates(mut self) -> Certificates {
         // Sort valid and later-expiring certificates first. The order matters because an issuer that was
         // renewed with the same key has two certificates, and the first match is sent to peers.
         let now = UnixTime::now();

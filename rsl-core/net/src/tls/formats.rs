@@ -44,16 +44,19 @@ pub(super) enum Kind {
 pub(super) fn decode(path: &Path, bytes: &[u8]) -> Vec<Item> {
     let text = ascii(bytes);
     if text.contains(BEGIN) {
-        let mut items: Vec<Item> = text.split(BEGIN).skip(1).flat_map(|part| section(path, part)).collect();
+        let mut items: Vec<Item> =
+            text.split(BEGIN).skip(1).flat_map(|part| decode_pem_section(path, part)).collect();
         if text.matches("-----END X509 CRL").count() > text.matches("-----BEGIN X509 CRL").count() {
             items.push(Item::Unusable(Kind::List, "a BEGIN line is missing".to_owned()));
         }
         return items;
     }
     // Also accept bare Base64, because key vaults export it without PEM's BEGIN and END lines.
-    let der =
-        base64(&text).filter(|der| der.first() == Some(&SEQUENCE)).map_or(Cow::Borrowed(bytes), Cow::Owned);
-    objects(path, &der, Kind::Unknown)
+    let der = match base64(&text) {
+        Some(der) if der.first() == Some(&SEQUENCE) => Cow::Owned(der),
+        _ => Cow::Borrowed(bytes),
+    };
+    decode_der_objects(path, &der, Kind::Unknown)
 }
 
 /// Returns whether the file may contain a revocation list. This check avoids the cost of [`decode`] for files
@@ -80,7 +83,7 @@ fn base64(text: &str) -> Option<Vec<u8>> {
 /// Parses one PEM section, starting after `-----BEGIN `. Line ends and indentation are ignored. Other crates'
 /// parsers skip a section that is truncated or starts in the middle of a line, so they could silently lose a
 /// revocation list.
-fn section(path: &Path, text: &str) -> Vec<Item> {
+fn decode_pem_section(path: &Path, text: &str) -> Vec<Item> {
     let (label, rest) = text.split_once(DASHES).unwrap_or((text, ""));
     let kind = match label {
         _ if label.contains("CRL") => Kind::List,
@@ -94,13 +97,13 @@ fn section(path: &Path, text: &str) -> Vec<Item> {
         return unusable("the private key is encrypted; store it without a password");
     }
     match rest.split_once("-----END ").and_then(|(body, _)| base64(body)) {
-        Some(der) => objects(path, &der, kind),
+        Some(der) => decode_der_objects(path, &der, kind),
         None => unusable("malformed PEM"),
     }
 }
 
 /// Decodes a sequence of concatenated DER objects.
-fn objects(path: &Path, mut bytes: &[u8], kind: Kind) -> Vec<Item> {
+fn decode_der_objects(path: &Path, mut bytes: &[u8], kind: Kind) -> Vec<Item> {
     let mut items = Vec::new();
     loop {
         let Some((rest, any)) = Any::from_ber(bytes).ok().filter(|(_, any)| any.tag() == Tag::Sequence)
@@ -110,8 +113,10 @@ fn objects(path: &Path, mut bytes: &[u8], kind: Kind) -> Vec<Item> {
         };
         let der = &bytes[..bytes.len() - rest.len()];
         match pkcs7(&any) {
-            Some(parts) => items.extend(parts.into_iter().flat_map(|part| object(path, part, kind))),
-            None => items.extend(object(path, der, kind)),
+            Some(parts) => {
+                items.extend(parts.into_iter().flat_map(|part| decode_der_object(path, part, kind)))
+            }
+            None => items.extend(decode_der_object(path, der, kind)),
         }
         bytes = rest;
         if bytes.iter().all(|byte| byte.is_ascii_whitespace() || *byte == 0) {
@@ -120,7 +125,7 @@ fn objects(path: &Path, mut bytes: &[u8], kind: Kind) -> Vec<Item> {
     }
 }
 
-fn object(path: &Path, der: &[u8], kind: Kind) -> Vec<Item> {
+fn decode_der_object(path: &Path, der: &[u8], kind: Kind) -> Vec<Item> {
     if let Ok((_, list)) = CertificateRevocationList::from_der(der) {
         let list = List::new(path, &list).map(|list| Item::List(Box::new(list)));
         return vec![list.unwrap_or_else(|reason| Item::Unusable(Kind::List, reason))];
@@ -155,12 +160,20 @@ fn key(key: &PrivateKeyDer<'_>) -> Item {
 /// Extracts the certificates and revocation lists from a PKCS#7 file, the format in which Windows exports
 /// chains. They are in the two tagged fields of the SignedData structure.
 fn pkcs7<'a>(file: &Any<'a>) -> Option<Vec<&'a [u8]>> {
-    let (rest, kind) = Any::from_ber(file.data).ok()?;
-    kind.as_oid().ok().filter(|kind| *kind == OID_PKCS7_ID_SIGNED_DATA)?;
-    let signed = Any::from_ber(Any::from_ber(rest).ok()?.1.data).ok()?.1;
-    let fields = parts(signed.data)?.into_iter().filter(|(_, field)| field.class() == Class::ContextSpecific);
-    let sets = fields.map(|(_, set)| parts(set.data)).collect::<Option<Vec<_>>>()?;
-    Some(sets.into_iter().flatten().map(|(der, _)| der).collect())
+    let (after_type, content_type) = Any::from_ber(file.data).ok()?;
+    if content_type.as_oid().ok()? != OID_PKCS7_ID_SIGNED_DATA {
+        return None;
+    }
+    let (_, content) = Any::from_ber(after_type).ok()?;
+    let (_, signed_data) = Any::from_ber(content.data).ok()?;
+
+    let mut objects = Vec::new();
+    for (_, field) in parts(signed_data.data)? {
+        if field.class() == Class::ContextSpecific {
+            objects.extend(parts(field.data)?.into_iter().map(|(der, _)| der));
+        }
+    }
+    Some(objects)
 }
 
 /// Splits a constructed ASN.1 value into its elements. Returns the raw bytes and the parsed form of each.

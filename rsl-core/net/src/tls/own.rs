@@ -18,7 +18,7 @@ use crate::types::MemberId;
 
 /// This process switches to its next certificate this long before the current one expires. The margin is
 /// longer than the interval between certificate selections, so the switch happens in time.
-const MARGIN: Duration = Duration::from_secs(10);
+const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
 
 /// Returns this process's certificates that match `rules`, in order of preference. Thumbprint matches come
 /// before subject matches, and both follow the order of the rules. Within a subject, the certificate that
@@ -41,10 +41,21 @@ pub(super) fn candidates(rules: &Rules, certificates: &Certificates) -> Vec<Arc<
     found
 }
 
-/// The sort key of a certificate, where less is better. Each pair is (peers refuse it, it is outside its
-/// validity period). The first pair is for now, and the second for the time after the [`MARGIN`]. Refusal
-/// comes first, because peers that validate no chains accept an expired certificate.
-type Rank = [(bool, bool); 2];
+/// What is wrong with a certificate at one time. Refusal weighs more, because peers that validate no chains
+/// accept an expired certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Defects {
+    is_refused: bool,
+    is_outside_validity: bool,
+}
+
+/// The sort key of a certificate, where less is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    now: Defects,
+    /// The defects once the [`EXPIRY_MARGIN`] has passed.
+    after_margin: Defects,
+}
 
 /// The certificate that this process presents to its peers.
 #[derive(Debug)]
@@ -75,7 +86,8 @@ impl SelfCheck<'_> {
         policy: &Arc<Policy>,
     ) -> Option<Choice> {
         let first = Arc::clone(candidates.first()?);
-        let soon = UnixTime::since_unix_epoch(Duration::from_secs(self.now.as_secs()) + MARGIN);
+        let after_margin =
+            UnixTime::since_unix_epoch(Duration::from_secs(self.now.as_secs()) + EXPIRY_MARGIN);
         let is_named = |own: &Arc<CertifiedKey>| {
             policy.rules.thumbprints.iter().flatten().any(|thumbprint| thumbprint.names(&own.cert[0]))
                 && !policy.is_revoked(&own.cert, self.now)
@@ -83,11 +95,18 @@ impl SelfCheck<'_> {
         // A valid certificate that the settings name by thumbprint always wins over a match by subject, as in
         // the legacy library. The self-check must not overrule that, because the peers may have other
         // settings.
-        if candidates.iter().any(|own| is_named(own) && is_valid(own, self.now) && is_valid(own, soon)) {
+        let stays_valid = |own: &CertifiedKey| is_valid(own, self.now) && is_valid(own, after_margin);
+        if candidates.iter().any(|own| is_named(own) && stays_valid(own)) {
             candidates.retain(is_named);
         }
-        let rank = |own: &CertifiedKey| {
-            [self.now, soon].map(|time| (self.refusal(own, policy, time).is_some(), !is_valid(own, time)))
+
+        let defects = |own: &CertifiedKey, time| Defects {
+            is_refused: self.refusal(own, policy, time).is_some(),
+            is_outside_validity: !is_valid(own, time),
+        };
+        let rank = |own: &CertifiedKey| Rank {
+            now: defects(own, self.now),
+            after_margin: defects(own, after_margin),
         };
         let (rank, own) =
             candidates.into_iter().map(|own| (rank(&own), own)).min_by_key(|(rank, _)| *rank)?;

@@ -76,11 +76,14 @@ impl List {
     /// Returns whether this revocation list lifts the temporary revocation (hold) that the list `earlier` has
     /// placed on the certificate with this `serial` number.
     fn releases(&self, earlier: &List, serial: &BigUint) -> bool {
-        self.edition > earlier.edition
-            && match self.reasons.get(serial) {
-                Some(reason) => *reason == ReasonCode::RemoveFromCRL,
-                None => !self.is_delta && self.scope == earlier.scope,
-            }
+        if self.edition <= earlier.edition {
+            return false;
+        }
+        match self.reasons.get(serial) {
+            Some(reason) => *reason == ReasonCode::RemoveFromCRL,
+            // A complete list of the same scope lifts the hold by leaving the certificate out.
+            None => !self.is_delta && self.scope == earlier.scope,
+        }
     }
 }
 
@@ -94,10 +97,10 @@ pub(super) struct Lists {
 }
 
 impl Lists {
-    /// Copies revocation lists from `earlier`, and skips duplicates. The predicate `from` selects the lists
-    /// by their file path.
-    pub(super) fn keep(&mut self, earlier: &Lists, from: impl Fn(&Path) -> bool) {
-        for list in earlier.usable.iter().filter(|list| from(&list.path)) {
+    /// Copies revocation lists from `earlier`, and skips duplicates. Only lists for whose file
+    /// `selects_path` returns true are copied.
+    pub(super) fn keep(&mut self, earlier: &Lists, selects_path: impl Fn(&Path) -> bool) {
+        for list in earlier.usable.iter().filter(|list| selects_path(&list.path)) {
             if !self.usable.iter().any(|known| known.der == list.der) {
                 self.usable.push(Arc::clone(list));
             }
@@ -123,14 +126,14 @@ impl Lists {
         Some(&list.path)
     }
 
-    /// Fails if the certificate is revoked, or if a relevant revocation list is unusable. `namesakes` are the
-    /// local certificates with the same subject as `issuer`. They are needed because an authority that has
-    /// rotated its key signs lists with each key.
+    /// Fails if the certificate is revoked, or if a relevant revocation list is unusable. `same_subject`
+    /// holds the local certificates with the same subject as `issuer`. They are needed because an authority
+    /// that has rotated its key signs lists with each key.
     pub(super) fn check(
         &self,
         certificate: &X509Certificate<'_>,
         issuer: &X509Certificate<'_>,
-        namesakes: &[CertificateDer<'_>],
+        same_subject: &[CertificateDer<'_>],
     ) -> Result<(), String> {
         if let Some(unusable) = self.unusable.first() {
             return Err(format!("a revocation list cannot be used: {unusable}"));
@@ -141,9 +144,9 @@ impl Lists {
         let name = Name::new(certificate.issuer());
         for list in self.usable.iter().filter(|list| list.issuer == name) {
             let path = list.path.display();
-            if !list.is_signed_by(issuer)
-                && !namesakes.iter().filter_map(parse).any(|key| list.is_signed_by(&key))
-            {
+            let is_signed = list.is_signed_by(issuer)
+                || same_subject.iter().filter_map(parse).any(|other| list.is_signed_by(&other));
+            if !is_signed {
                 return Err(format!(
                     "a revocation list cannot be used: {path}: its issuer has not signed it, or lacks cRLSign"
                 ));

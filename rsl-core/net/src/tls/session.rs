@@ -15,7 +15,7 @@ use super::x509::{display_name, named_members, names_administrator, parse};
 use crate::types::MemberId;
 
 /// The maximum number of encrypted bytes that wait for the socket.
-const MOST_UNSENT: usize = 256 * 1024;
+const MAX_UNSENT: usize = 256 * 1024;
 
 /// The TLS layer of one connection. The caller owns the socket.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl Session {
     }
 
     fn new(mut connection: Connection) -> Session {
-        connection.set_buffer_limit(Some(MOST_UNSENT));
+        connection.set_buffer_limit(Some(MAX_UNSENT));
         Session { connection: Box::new(connection), named: OnceCell::new() }
     }
 

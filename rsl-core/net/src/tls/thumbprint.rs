@@ -56,11 +56,11 @@ impl Thumbprint {
     /// Whether this thumbprint matches the certificate.
     #[must_use]
     pub fn names(&self, certificate: &[u8]) -> bool {
-        *self
-            == match self {
-                Thumbprint::Sha1(_) => Thumbprint::sha1(certificate),
-                Thumbprint::Sha256(_) => Thumbprint::sha256(certificate),
-            }
+        let actual = match self {
+            Thumbprint::Sha1(_) => Thumbprint::sha1(certificate),
+            Thumbprint::Sha256(_) => Thumbprint::sha256(certificate),
+        };
+        *self == actual
     }
 
     /// Reads a list with semicolons between the thumbprints [TLS-6].
@@ -79,7 +79,7 @@ impl Thumbprint {
     /// When the text is not 40 or 41 bytes long, and is not a valid thumbprint.
     #[doc(hidden)]
     pub fn from_setting(text: &str) -> Result<Thumbprint, ThumbprintError> {
-        if !is_for_legacy(text) {
+        if !has_legacy_length(text) {
             return text.parse();
         }
         let digit = |byte: u8| if byte.is_ascii_hexdigit() { char::from(byte) } else { '0' };
@@ -93,12 +93,16 @@ impl Thumbprint {
     /// Returns the defect in `text`, if any, that makes [`from_setting`](Self::from_setting) reject it or
     /// possibly misread it.
     pub(super) fn flaw(text: &str) -> Option<ThumbprintError> {
-        if is_for_legacy(text) { read(text, |_, _| false).err() } else { text.parse::<Thumbprint>().err() }
+        if has_legacy_length(text) {
+            read(text, |_, _| false).err()
+        } else {
+            text.parse::<Thumbprint>().err()
+        }
     }
 }
 
 /// Whether the legacy library accepts a thumbprint of this length.
-const fn is_for_legacy(text: &str) -> bool {
+const fn has_legacy_length(text: &str) -> bool {
     matches!(text.len(), 40 | 41)
 }
 
@@ -121,7 +125,9 @@ impl FromStr for Thumbprint {
             .split_once('=')
             .filter(|(label, _)| label.to_lowercase().trim_end().ends_with("fingerprint"));
         let start = label.map_or(0, |(label, _)| label.len() + 1);
-        read(text, |at, found| at < start || found == ':' || found.is_whitespace() || is_invisible(found))
+        let is_separator =
+            |character: char| character == ':' || character.is_whitespace() || is_invisible(character);
+        read(text, |offset, character| offset < start || is_separator(character))
     }
 }
 
@@ -129,9 +135,10 @@ impl FromStr for Thumbprint {
 /// true are ignored.
 fn read(text: &str, is_skipped: impl Fn(usize, char) -> bool) -> Result<Thumbprint, ThumbprintError> {
     let mut digits = Vec::with_capacity(64);
-    for (position, (_, character)) in
-        (1..).zip(text.char_indices()).filter(|(_, (at, found))| !is_skipped(*at, *found))
-    {
+    for (position, (offset, character)) in (1..).zip(text.char_indices()) {
+        if is_skipped(offset, character) {
+            continue;
+        }
         let digit = character.to_digit(16).ok_or_else(|| ThumbprintError::Character {
             text: text.to_owned(),
             what: describe(character),

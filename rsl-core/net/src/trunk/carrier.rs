@@ -10,17 +10,17 @@ use mio::net::TcpStream;
 use mio::{Interest, Token};
 
 use super::Trunks;
-use super::frame::MOST_BYTES;
+use super::frame::MAX_PAYLOAD;
 use super::table::TrunkId;
 use crate::socket::{self, Quiet};
 use crate::threads::event_loop::{Client, Place, Turn};
 
 /// The size of the buffer for reading. It holds several frames of any length.
-const READ_BUFFER: usize = 4 * MOST_BYTES;
+const READ_BUFFER: usize = 4 * MAX_PAYLOAD;
 /// The number of reads before the other clients of the event loop get their turn.
-const READS: usize = 16;
+const MAX_READS_PER_TURN: usize = 16;
 /// The largest buffer capacity that is kept after a write.
-const KEPT_BUFFER: usize = 1024 * 1024;
+const MAX_IDLE_CAPACITY: usize = 1024 * 1024;
 
 /// Moves frames between a trunk's socket and the buffers in the shared `Table`.
 pub(super) struct Carrier {
@@ -94,7 +94,7 @@ impl Carrier {
     }
 
     fn read(&mut self) -> io::Result<()> {
-        for _ in 0..READS {
+        for _ in 0..MAX_READS_PER_TURN {
             if !self.readable {
                 break;
             }
@@ -138,7 +138,7 @@ impl Carrier {
         }
         self.written = 0;
         self.output.clear();
-        self.output.shrink_to(KEPT_BUFFER);
+        self.output.shrink_to(MAX_IDLE_CAPACITY);
         Ok(true)
     }
 }

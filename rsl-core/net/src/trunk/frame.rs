@@ -13,9 +13,9 @@ const MAGIC: &[u8; 8] = b"RSLTRUNK";
 /// The size of a frame without its payload.
 const HEADER: usize = 20;
 /// The maximum size of a frame's payload.
-pub(super) const MOST_BYTES: usize = 64 * 1024;
+pub(super) const MAX_PAYLOAD: usize = 64 * 1024;
 /// A frame with this value in its length field closes its lane (a stream on the trunk).
-const CLOSES: u32 = u32::MAX;
+const CLOSE_MARKER: u32 = u32::MAX;
 
 /// Encodes the hello message that opens a trunk. `lane` is the receiver's number for a lane, which is the
 /// stream of one pair of replicas on the trunk.
@@ -25,8 +25,8 @@ pub(super) fn hello(lane: u64) -> Vec<u8> {
 
 /// Parses a hello message. Returns its lane number and the remaining bytes.
 pub(super) fn read_hello(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let (lane, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
-    Some((u64::from_le_bytes(*lane), rest))
+    let (lane, following) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
+    Some((u64::from_le_bytes(*lane), following))
 }
 
 /// Whether the first bytes of a connection are those of a trunk.
@@ -61,10 +61,10 @@ pub(super) struct Frame<'a> {
 impl<'a> Frame<'a> {
     /// Appends a frame header to `out`. The caller must then append `length` bytes of payload.
     pub(super) fn put_header(out: &mut Vec<u8>, lane: u64, read: u64, length: Option<usize>) {
-        assert!(length.is_none_or(|length| length <= MOST_BYTES), "the receiver refuses longer frames");
+        assert!(length.is_none_or(|length| length <= MAX_PAYLOAD), "the receiver refuses longer frames");
         out.put_u64_le(lane);
         out.put_u64_le(read);
-        out.put_u32_le(length.and_then(|length| u32::try_from(length).ok()).unwrap_or(CLOSES));
+        out.put_u32_le(length.and_then(|length| u32::try_from(length).ok()).unwrap_or(CLOSE_MARKER));
     }
 
     /// Takes the first frame off `input`, if it is complete.
@@ -72,17 +72,21 @@ impl<'a> Frame<'a> {
     /// # Errors
     /// When the frame is too long.
     pub(super) fn take(input: &mut &'a [u8]) -> io::Result<Option<Frame<'a>>> {
-        let Some((mut header, rest)) = input.split_at_checked(HEADER) else { return Ok(None) };
+        let Some((mut header, following)) = input.split_at_checked(HEADER) else { return Ok(None) };
         let lane = header.get_u64_le();
         let read = header.get_u64_le();
         let length = header.get_u32_le();
-        let length = (length != CLOSES).then_some(length as usize);
-        if length.is_some_and(|length| length > MOST_BYTES) {
+        if length == CLOSE_MARKER {
+            *input = following;
+            return Ok(Some(Frame { lane, read, bytes: None }));
+        }
+        let length = length as usize;
+        if length > MAX_PAYLOAD {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame is too long"));
         }
-        let Some((bytes, rest)) = rest.split_at_checked(length.unwrap_or(0)) else { return Ok(None) };
-        *input = rest;
-        Ok(Some(Frame { lane, read, bytes: length.map(|_| bytes) }))
+        let Some((payload, after_frame)) = following.split_at_checked(length) else { return Ok(None) };
+        *input = after_frame;
+        Ok(Some(Frame { lane, read, bytes: Some(payload) }))
     }
 }
 
@@ -117,7 +121,7 @@ mod tests {
     /// Nothing is kept for a frame that is too long.
     #[test]
     fn long_frames_are_refused_by_their_header() {
-        for (length, is_refused) in [(0x1_0000_u32, false), (0x1_0001, true), (CLOSES - 1, true)] {
+        for (length, is_refused) in [(0x1_0000_u32, false), (0x1_0001, true), (CLOSE_MARKER - 1, true)] {
             let header = [&[0; 16][..], &length.to_le_bytes()].concat();
             assert_eq!(Frame::take(&mut &header[..]).is_err(), is_refused, "{length}");
         }

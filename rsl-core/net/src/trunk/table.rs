@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 
 use mio::Token;
 
-use super::frame::{Frame, MOST_BYTES};
+use super::frame::{Frame, MAX_PAYLOAD};
 use crate::threads::event_loop::Place;
 
 /// The flow-control window: the maximum number of bytes that are written to a lane but not yet read. It
@@ -18,10 +18,10 @@ use crate::threads::event_loop::Place;
 pub(super) const WINDOW: u64 = 4 * 1024 * 1024;
 /// The maximum number of bytes that one lane (the stream of one pair of replicas) may add to a single write
 /// on its trunk. This limits how long the lane delays other lanes.
-pub(super) const SHARE: usize = 256 * 1024;
+pub(super) const QUOTA_PER_WRITE: usize = 256 * 1024;
 /// The maximum capacity that a lane's buffer keeps once it is empty. A lane is the stream of one pair of
 /// replicas on a trunk.
-const KEPT_BUFFER: usize = 16 * 1024;
+const MAX_IDLE_CAPACITY: usize = 16 * 1024;
 
 /// Why a lane (the stream of one pair of replicas on a trunk) cannot be used. These errors are not logged as
 /// warnings, because a closed trunk is reported once for all its lanes.
@@ -69,7 +69,7 @@ pub(super) struct TrunkId(u64);
 #[derive(Debug, Default)]
 pub(super) struct Table {
     /// The local ends of the lanes, by lane number.
-    ends: HashMap<u64, End>,
+    ends: HashMap<u64, LaneEnd>,
     trunks: HashMap<TrunkId, Trunk>,
     next_trunk: u64,
 }
@@ -85,15 +85,15 @@ struct Trunk {
     out: Vec<u8>,
     /// The number of times that the `Carrier` has taken the buffer `out` for writing.
     round: u64,
-    /// The lanes (streams on this trunk) that must wait, because each has already added its quota of `SHARE`
-    /// bytes to `out`.
+    /// The lanes (streams on this trunk) that must wait, because each has already added its quota of
+    /// `QUOTA_PER_WRITE` bytes to `out`.
     blocked: Vec<u64>,
     lanes: usize,
 }
 
 /// One end of a lane, which is the stream of one pair of replicas on a trunk.
 #[derive(Debug, Default)]
-struct End {
+struct LaneEnd {
     /// The event-loop client to notify when this end becomes readable or writable.
     owner: Option<(Place, Token)>,
     /// The lane number of the remote end.
@@ -111,19 +111,20 @@ struct End {
     /// `written` counts the bytes written at this end. `confirmed` counts those that the remote end has read.
     written: u64,
     confirmed: u64,
-    /// Tracks this lane's quota as `(round, bytes)`. `round` is the value of `Trunk::round` at the lane's
-    /// last write. `bytes` is how much the lane added to the trunk's output during that round.
-    share: (u64, usize),
+    /// The value of `Trunk::round` at the lane's last write.
+    last_round: u64,
+    /// How many bytes the lane has added to the trunk's output during `last_round`.
+    quota_used: usize,
 }
 
-impl End {
+impl LaneEnd {
     fn notify(&self) {
         if let Some((place, token)) = &self.owner {
             place.notify(*token);
         }
     }
 
-    fn end(&mut self) {
+    fn close(&mut self) {
         self.has_ended = true;
         self.notify();
     }
@@ -141,14 +142,18 @@ impl End {
     /// impossible count, or overruns the window.
     fn receive(&mut self, frame: &Frame<'_>) {
         let was_full = self.written - self.confirmed == WINDOW;
-        let is_possible = (self.confirmed..=self.written).contains(&frame.read);
-        if is_possible {
+        let is_valid_ack = (self.confirmed..=self.written).contains(&frame.read);
+        if is_valid_ack {
             self.confirmed = frame.read;
         }
-        let fits = |bytes: &&[u8]| is_possible && (self.inbox.len() + bytes.len()) as u64 <= WINDOW;
-        let Some(bytes) = frame.bytes.filter(fits) else { return self.end() };
+        let Some(bytes) = frame.bytes else { return self.close() };
+        let overruns_window = (self.inbox.len() + bytes.len()) as u64 > WINDOW;
+        if !is_valid_ack || overruns_window {
+            return self.close();
+        }
         // Wake the owner only if it may be waiting to write or to read.
-        if was_full || self.inbox.is_empty() && !bytes.is_empty() {
+        let becomes_readable = self.inbox.is_empty() && !bytes.is_empty();
+        if was_full || becomes_readable {
             self.notify();
         }
         self.inbox.extend(bytes);
@@ -158,20 +163,22 @@ impl End {
 impl Table {
     /// Creates the unconnected local end of a lane, which is the stream of one pair of replicas on a trunk.
     pub(super) fn add_end(&mut self, lane: u64) {
-        self.ends.insert(lane, End::default());
+        self.ends.insert(lane, LaneEnd::default());
     }
 
     pub(super) fn set_owner(&mut self, lane: u64, owner: Option<(Place, Token)>) {
-        self.ends.entry(lane).and_modify(|end| end.owner = owner);
+        if let Some(end) = self.ends.get_mut(&lane) {
+            end.owner = owner;
+        }
     }
 
     /// Connects `lane` to the remote lane `peer`. If `trunk` is `None`, the lane will use the trunk on which
     /// the peer's first frame arrives.
     pub(super) fn connect(&mut self, lane: u64, peer: u64, trunk: Option<TrunkId>) {
-        self.ends.entry(lane).and_modify(|end| {
+        if let Some(end) = self.ends.get_mut(&lane) {
             end.peer = peer;
             end.is_waiting = true;
-        });
+        }
         if let Some(trunk) = trunk {
             self.bind(lane, trunk);
         }
@@ -208,23 +215,24 @@ impl Table {
     pub(super) fn write(&mut self, lane: u64, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).filter(|end| !end.has_ended).ok_or(NoLane::Ended)?;
         let trunk = end.trunk.and_then(|id| self.trunks.get_mut(&id)).ok_or(NoLane::Ended)?;
-        let used = if end.share.0 == trunk.round { end.share.1 } else { 0 };
+        let used = if end.last_round == trunk.round { end.quota_used } else { 0 };
         let window = usize::try_from(WINDOW - (end.written - end.confirmed)).unwrap_or(usize::MAX);
-        let room = window.min(SHARE - used).min(MOST_BYTES);
-        if room == 0 {
+        let max_length = window.min(QUOTA_PER_WRITE - used).min(MAX_PAYLOAD);
+        if max_length == 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let length = buffers.iter().map(|buffer| buffer.len()).sum::<usize>().min(room);
+        let length = buffers.iter().map(|buffer| buffer.len()).sum::<usize>().min(max_length);
         end.send(trunk, Some(length));
-        let mut left = length;
+        let mut remaining = length;
         for buffer in buffers {
-            let part = &buffer[..left.min(buffer.len())];
+            let part = &buffer[..remaining.min(buffer.len())];
             trunk.out.extend_from_slice(part);
-            left -= part.len();
+            remaining -= part.len();
         }
         end.written += length as u64;
-        end.share = (trunk.round, used + length);
-        if used + length == SHARE {
+        end.last_round = trunk.round;
+        end.quota_used = used + length;
+        if end.quota_used == QUOTA_PER_WRITE {
             trunk.blocked.push(lane);
         }
         Ok(length)
@@ -235,7 +243,7 @@ impl Table {
     pub(super) fn read(&mut self, lane: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).ok_or(NoLane::Ended)?;
         if end.inbox.is_empty() {
-            end.inbox.shrink_to(KEPT_BUFFER);
+            end.inbox.shrink_to(MAX_IDLE_CAPACITY);
             let error = if end.has_ended { NoLane::Ended.into() } else { io::ErrorKind::WouldBlock.into() };
             return Err(error);
         }
@@ -312,15 +320,14 @@ impl Table {
     /// those lanes.
     pub(super) fn remove_trunk(&mut self, id: TrunkId) -> usize {
         for end in self.ends.values_mut().filter(|end| end.trunk == Some(id)) {
-            end.end();
+            end.close();
         }
         self.trunks.remove(&id).map_or(0, |trunk| trunk.lanes)
     }
 
     pub(super) fn cut(&mut self) {
-        for (id, place) in
-            self.trunks.iter().map(|(id, trunk)| (*id, trunk.place.clone())).collect::<Vec<_>>()
-        {
+        let trunks: Vec<_> = self.trunks.iter().map(|(id, trunk)| (*id, trunk.place.clone())).collect();
+        for (id, place) in trunks {
             self.remove_trunk(id);
             place.wake();
         }

@@ -110,7 +110,7 @@ proptest! {
     #[test]
     fn any_frames_keep_the_limits(
         frames in prop::collection::vec(
-            (0..2_u64, prop_oneof![400 => Just(0), 1 => 0..200_u64, 1 => any::<u64>()], prop::option::weighted(0.998, 0..=MOST_BYTES)),
+            (0..2_u64, prop_oneof![400 => Just(0), 1 => 0..200_u64, 1 => any::<u64>()], prop::option::weighted(0.998, 0..=MAX_PAYLOAD)),
             1..400,
         ),
         rest in prop::collection::vec(any::<u8>(), 0..64),
@@ -137,8 +137,8 @@ proptest! {
 #[test]
 fn a_full_lane_blocks_no_other() {
     let (mut one, mut other) = sides();
-    let (long, mut total) = (vec![1; SHARE], 0);
-    for _ in 0..2 * WINDOW / SHARE as u64 {
+    let (long, mut total) = (vec![1; QUOTA_PER_WRITE], 0);
+    for _ in 0..2 * WINDOW / QUOTA_PER_WRITE as u64 {
         total += one.write(0, &long) as u64;
         assert_eq!(one.write(1, b"short"), 5);
         one.send_to(&mut other, usize::MAX);
@@ -150,19 +150,19 @@ fn a_full_lane_blocks_no_other() {
     assert_eq!(other.read(0).0.len() as u64, WINDOW);
     other.send_to(&mut one, usize::MAX);
     assert_eq!(one.notified(), [0]);
-    assert_eq!(one.write(0, &long), SHARE);
+    assert_eq!(one.write(0, &long), QUOTA_PER_WRITE);
 }
 
 /// Short packets wait behind one share of a long one at most.
 #[test]
 fn a_lane_takes_its_share_of_a_write() {
     let (mut one, mut other) = sides();
-    let long = vec![1; 2 * SHARE];
-    assert_eq!((one.write(0, &long), one.write(0, &long), one.write(1, b"short")), (SHARE, 0, 5));
+    let long = vec![1; 2 * QUOTA_PER_WRITE];
+    assert_eq!((one.write(0, &long), one.write(0, &long), one.write(1, b"short")), (QUOTA_PER_WRITE, 0, 5));
     assert_eq!(one.notified(), [0; 0]);
     one.send_to(&mut other, usize::MAX);
     assert_eq!((one.notified(), other.notified()), (vec![0], vec![0, 1]));
-    assert_eq!(one.write(0, &long), SHARE);
+    assert_eq!(one.write(0, &long), QUOTA_PER_WRITE);
 }
 
 /// Bytes count as confirmed when the other end has read them, and has said so with its answer.
@@ -202,8 +202,8 @@ fn a_lane_ends_alone() {
 #[test]
 fn impossible_frames_end_their_lane() {
     let mut side = Side::new(true);
-    for _ in 0..2 * WINDOW / MOST_BYTES as u64 {
-        side.receive(side.trunk, 0, 0, &vec![1; MOST_BYTES]);
+    for _ in 0..2 * WINDOW / MAX_PAYLOAD as u64 {
+        side.receive(side.trunk, 0, 0, &vec![1; MAX_PAYLOAD]);
     }
     let (bytes, has_ended) = side.read(0);
     assert_eq!((bytes.len() as u64, has_ended), (WINDOW, true));
