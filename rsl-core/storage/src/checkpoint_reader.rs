@@ -111,7 +111,7 @@ pub struct CheckpointReader {
     file: Arc<dyn DiskFile>,
     header: CheckpointHeader,
     /// The value of the header's length field.
-    said_length: u64,
+    stated_header_length: u64,
     layout: BodyLayout,
     file_size: u64,
     /// The size of the application's state. Like `position`, it counts neither the header nor checksums.
@@ -148,7 +148,7 @@ impl CheckpointReader {
     /// When the file is not a valid checkpoint.
     pub fn new(file: Arc<dyn DiskFile>) -> Result<CheckpointReader, CheckpointError> {
         let file_size = file.size()?;
-        let (header, said_length) = read_header(&*file, file_size)?;
+        let (header, stated_header_length) = read_header(&*file, file_size)?;
         let layout = header.layout()?;
         // Only files with blocks state their size in the header. A raw body extends to the end of the
         // file [STOR-47].
@@ -159,7 +159,7 @@ impl CheckpointReader {
         Ok(CheckpointReader {
             file,
             header,
-            said_length,
+            stated_header_length,
             layout,
             file_size,
             length,
@@ -178,12 +178,13 @@ impl CheckpointReader {
     pub fn expect_decree(&self, decree: Decree) -> Result<(), CheckpointError> {
         check_decree(&self.header, decree)?;
         let needed = self.header.encoded_len();
-        if self.said_length != needed {
-            let why = format!("it is {}, the fields take {needed}", self.said_length);
+        if self.stated_header_length != needed {
+            let why = format!("it is {}, the fields take {needed}", self.stated_header_length);
             return Err(CheckpointError::Field { field: "header length", why });
         }
         check_fields(&self.header, self.file_size - needed)?;
-        if self.header.version.has_string_ids() && !self.layout.has_blocks() && self.starts_with_a_block()? {
+        let denies_blocks = self.header.version.has_string_ids() && !self.layout.has_blocks();
+        if denies_blocks && self.starts_with_a_block()? {
             let why = "it says that there are no blocks, but the body has them".to_owned();
             return Err(CheckpointError::Field { field: "block size", why });
         }
@@ -283,11 +284,11 @@ impl CheckpointReader {
         }
         let Some(block) = self.layout.block_at(self.position, self.length) else {
             // The body has no blocks, so there is nothing to verify.
-            let rest = usize::try_from(self.length - self.position).unwrap_or(usize::MAX).min(into.len());
+            let count = usize::try_from(self.length - self.position).unwrap_or(usize::MAX).min(into.len());
             let offset = self.layout.start() + self.position;
-            read_exact_at(&*self.file, offset, &mut into[..rest])?;
-            self.position += rest as u64;
-            return Ok(rest);
+            read_exact_at(&*self.file, offset, &mut into[..count])?;
+            self.position += count as u64;
+            return Ok(count);
         };
         if self.block.is_empty() || self.block_at != block.data_offset {
             self.block.clear();
@@ -302,10 +303,10 @@ impl CheckpointReader {
             self.block = bytes;
             self.block_at = block.data_offset;
         }
-        let within = usize::try_from(self.position - self.block_at).map_err(io::Error::other)?;
-        let rest = &self.block[within..];
-        let count = rest.len().min(into.len());
-        into[..count].copy_from_slice(&rest[..count]);
+        let offset_in_block = usize::try_from(self.position - self.block_at).map_err(io::Error::other)?;
+        let unread = &self.block[offset_in_block..];
+        let count = unread.len().min(into.len());
+        into[..count].copy_from_slice(&unread[..count]);
         self.position += count as u64;
         Ok(count)
     }

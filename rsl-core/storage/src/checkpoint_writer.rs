@@ -1,23 +1,24 @@
 //! Writing checkpoints: saving the replica's own state, copying a peer's checkpoint, and publishing the file
 //! under its final name [STOR-49].
 
+mod receive;
+
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use super::checkpoint_reader::{CheckpointError, CheckpointReader, check_decree};
+use super::checkpoint_reader::{CheckpointError, CheckpointReader};
 use super::directory::Directory;
 use super::disk::DiskFile;
 use super::guard::LegacyBarrier;
 use super::rewrite::is_made;
 use crate::engine::{CheckpointInfo, SaveRequest};
 use crate::format::{
-    BodyLayout, CheckpointHeader, FileName, HeaderEncodeError, HeaderError, PAGE, Promise, copy_mark,
+    BodyLayout, CheckpointHeader, FileName, HeaderEncodeError, HeaderError, Promise, copy_mark,
 };
 use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
 use crate::wire::{Checksum, EncodeError, Vote};
+pub(super) use receive::{begin_copy, finish_copy};
 
 /// The contents of a new checkpoint, except the application's state.
 #[derive(Clone, Debug)]
@@ -139,11 +140,11 @@ impl From<HeaderError> for PublishError {
 /// The number of bytes written between two syncs. A single sync at the end would flush the whole checkpoint
 /// at once, and stall every log on the same disk. A smaller value delays requests less, but slows checkpoints
 /// on disks with slow syncs.
-const PORTION: usize = 256 * 1024;
+const SYNC_INTERVAL: usize = 256 * 1024;
 
 /// A temporary checkpoint file in the `Temp` directory. It is deleted on drop, unless it has been given its
 /// final name [HARD-381].
-pub(super) struct Scratch<'a> {
+pub(super) struct TempFile<'a> {
     directory: &'a Directory,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -152,26 +153,30 @@ pub(super) struct Scratch<'a> {
     /// Whether a partly received file is kept, so that an interrupted transfer can be resumed.
     is_resumable: bool,
     /// Whether the file is kept when this value is dropped, because it has its final name or is needed later.
-    stays: bool,
+    is_kept_on_drop: bool,
 }
 
-impl<'a> Scratch<'a> {
-    pub(super) fn resumable(directory: &'a Directory, path: PathBuf, file: Arc<dyn DiskFile>) -> Scratch<'a> {
-        Scratch { directory, path, file, unsynced: 0, is_resumable: true, stays: false }
+impl<'a> TempFile<'a> {
+    pub(super) fn resumable(
+        directory: &'a Directory,
+        path: PathBuf,
+        file: Arc<dyn DiskFile>,
+    ) -> TempFile<'a> {
+        TempFile { directory, path, file, unsynced: 0, is_resumable: true, is_kept_on_drop: false }
     }
 
-    pub(super) fn new(directory: &'a Directory) -> io::Result<Scratch<'a>> {
+    pub(super) fn new(directory: &'a Directory) -> io::Result<TempFile<'a>> {
         let (path, file) = directory.new_temp()?;
-        Ok(Scratch { directory, path, file, unsynced: 0, is_resumable: false, stays: false })
+        Ok(TempFile { directory, path, file, unsynced: 0, is_resumable: false, is_kept_on_drop: false })
     }
 
-    /// Writes the bytes, and syncs the file after every [`PORTION`] bytes.
+    /// Writes the bytes, and syncs the file after every [`SYNC_INTERVAL`] bytes.
     fn write_at(&mut self, mut offset: u64, bytes: &[u8]) -> io::Result<()> {
-        for part in bytes.chunks(PORTION) {
+        for part in bytes.chunks(SYNC_INTERVAL) {
             self.file.write_at(offset, part)?;
             offset += part.len() as u64;
             self.unsynced += part.len();
-            if self.unsynced >= PORTION {
+            if self.unsynced >= SYNC_INTERVAL {
                 self.file.sync()?;
                 self.unsynced = 0;
             }
@@ -202,20 +207,12 @@ impl<'a> Scratch<'a> {
         let bars_legacy = LegacyBarrier::in_checkpoint(&mut reader)?.is_some();
         drop(reader);
         let name = self.directory.file(FileName::Checkpoint(decree));
-        // A checkpoint may already have this name. It is replaced if it is damaged, or if it is *withdrawn*:
-        // it was saved during an upgrade, and the new file does not name the same build.
-        let is_withdrawn = || {
-            let existing =
-                CheckpointReader::open(&*self.directory.disk, &name).map(beginning).unwrap_or_default();
-            existing.starts_with(SAVED_BY)
-                && CheckpointReader::new(Arc::clone(&self.file)).is_ok_and(|new| beginning(new) != existing)
-        };
         let size = match verify(self.directory, decree) {
-            Ok(size) if !is_withdrawn() => size,
+            Ok(existing_size) if !self.replaces_other_build(&name) => existing_size,
             Ok(_) | Err(_) => {
                 let rename = || self.directory.disk.rename(&self.path, &name);
                 if bars_legacy { self.directory.guarded(rename) } else { rename() }?;
-                self.stays = true;
+                self.is_kept_on_drop = true;
                 size
             }
         };
@@ -227,6 +224,14 @@ impl<'a> Scratch<'a> {
         }
         Ok(CheckpointInfo { decree, size })
     }
+
+    /// Whether the checkpoint at `path` was saved during an upgrade, by another build than this file names.
+    fn replaces_other_build(&self, path: &Path) -> bool {
+        let existing =
+            CheckpointReader::open(&*self.directory.disk, path).map(state_prefix).unwrap_or_default();
+        existing.starts_with(SAVED_BY)
+            && CheckpointReader::new(Arc::clone(&self.file)).is_ok_and(|new| state_prefix(new) != existing)
+    }
 }
 
 /// Marks an application state that was saved during an upgrade, while the service's build was newer than the
@@ -234,7 +239,7 @@ impl<'a> Scratch<'a> {
 pub const SAVED_BY: &[u8; 8] = b"RSLAPP06";
 
 /// Reads the first bytes of a state: enough for [`SAVED_BY`] and the version number.
-pub(super) fn beginning(state: CheckpointReader) -> Vec<u8> {
+pub(super) fn state_prefix(state: CheckpointReader) -> Vec<u8> {
     let mut bytes = Vec::new();
     // Ignore read errors: an unreadable state counts as a state without the `SAVED_BY` prefix.
     let _ = state.take(SAVED_BY.len() as u64 + 4).read_to_end(&mut bytes);
@@ -250,9 +255,9 @@ fn verify(directory: &Directory, decree: Decree) -> Result<u64, CheckpointError>
     Ok(reader.file_size())
 }
 
-impl Drop for Scratch<'_> {
+impl Drop for TempFile<'_> {
     fn drop(&mut self) {
-        if !self.stays {
+        if !self.is_kept_on_drop {
             // A file that cannot be deleted here is deleted at the next start [STOR-3].
             let _ = self.directory.disk.try_remove(&self.path);
         }
@@ -263,20 +268,20 @@ impl Drop for Scratch<'_> {
 pub struct TemporaryCheckpoint<'a> {
     /// The reader for the checkpoint's contents.
     pub reader: CheckpointReader,
-    scratch: Scratch<'a>,
+    temp_file: TempFile<'a>,
 }
 
 impl TemporaryCheckpoint<'_> {
     /// The path of the file.
     #[must_use]
     pub fn path(&self) -> &std::path::Path {
-        &self.scratch.path
+        &self.temp_file.path
     }
 
     /// The open file.
     #[must_use]
     pub fn file(&self) -> Arc<dyn DiskFile> {
-        Arc::clone(&self.scratch.file)
+        Arc::clone(&self.temp_file.file)
     }
 }
 
@@ -305,22 +310,22 @@ impl UnpublishedCheckpoint {
     pub fn publish(self, directory: &Directory) -> Result<CheckpointInfo, PublishError> {
         let decree = self.decree;
         let promised = self.promised;
-        self.into_scratch(directory).publish(decree, promised)
+        self.into_temp_file(directory).publish(decree, promised)
     }
 
     /// Deletes the checkpoint.
     pub fn discard(self, directory: &Directory) {
-        drop(self.into_scratch(directory));
+        drop(self.into_temp_file(directory));
     }
 
-    fn into_scratch(self, directory: &Directory) -> Scratch<'_> {
-        Scratch {
+    fn into_temp_file(self, directory: &Directory) -> TempFile<'_> {
+        TempFile {
             directory,
             path: self.path,
             file: self.file,
             unsynced: 0,
             is_resumable: false,
-            stays: false,
+            is_kept_on_drop: false,
         }
     }
 }
@@ -331,7 +336,7 @@ const RAW_BUFFER: u64 = 1024 * 1024;
 /// Writes the application's state to a new checkpoint. If the writer is dropped without
 /// [`finish`](Self::finish), no file remains [STOR-50].
 pub struct CheckpointWriter<'a> {
-    scratch: Scratch<'a>,
+    temp_file: TempFile<'a>,
     header: CheckpointHeader,
     layout: BodyLayout,
     promised: Ballot,
@@ -363,10 +368,10 @@ impl<'a> CheckpointWriter<'a> {
         // Encode the header now, so that an invalid header fails before the whole state is written.
         header.encode()?;
         let layout = header.layout().map_err(CheckpointError::from)?;
-        let scratch = Scratch::new(directory)?;
-        scratch.file.set_len(layout.start())?;
+        let temp_file = TempFile::new(directory)?;
+        temp_file.file.set_len(layout.start())?;
         Ok(CheckpointWriter {
-            scratch,
+            temp_file,
             offset: layout.start(),
             header,
             layout,
@@ -390,7 +395,7 @@ impl<'a> CheckpointWriter<'a> {
     /// When one of these steps or an earlier write fails. Then no checkpoint is published.
     pub fn finish(mut self) -> Result<CheckpointInfo, PublishError> {
         self.complete()?;
-        self.scratch.publish(self.header.executed, self.promised)
+        self.temp_file.publish(self.header.executed, self.promised)
     }
 
     /// Completes the file like [`finish`](Self::finish), but leaves the final sync, the verification and the
@@ -400,10 +405,10 @@ impl<'a> CheckpointWriter<'a> {
     /// When completing the file fails, or an earlier write has failed.
     pub fn finish_later(mut self) -> Result<UnpublishedCheckpoint, PublishError> {
         self.complete()?;
-        self.scratch.stays = true;
+        self.temp_file.is_kept_on_drop = true;
         Ok(UnpublishedCheckpoint {
-            path: self.scratch.path.clone(),
-            file: Arc::clone(&self.scratch.file),
+            path: self.temp_file.path.clone(),
+            file: Arc::clone(&self.temp_file.file),
             decree: self.header.executed,
             promised: self.promised,
         })
@@ -416,8 +421,8 @@ impl<'a> CheckpointWriter<'a> {
     pub fn finish_temporary(mut self) -> Result<TemporaryCheckpoint<'a>, PublishError> {
         self.complete()?;
         Ok(TemporaryCheckpoint {
-            reader: CheckpointReader::new(Arc::clone(&self.scratch.file))?,
-            scratch: self.scratch,
+            reader: CheckpointReader::new(Arc::clone(&self.temp_file.file))?,
+            temp_file: self.temp_file,
         })
     }
 
@@ -425,13 +430,13 @@ impl<'a> CheckpointWriter<'a> {
         if let Some(kind) = self.error {
             return Err(io::Error::from(kind).into());
         }
-        self.put_block()?;
+        self.write_block()?;
         // The header has a field for the file size from version 4 on.
         if self.header.version.has_string_ids() {
             self.header.size = self.offset;
         }
-        self.scratch.file.set_len(self.offset)?;
-        Ok(self.scratch.file.write_at(0, &self.header.encode()?)?)
+        self.temp_file.file.set_len(self.offset)?;
+        Ok(self.temp_file.file.write_at(0, &self.header.encode()?)?)
     }
 
     /// The number of bytes to buffer before a write: the data of one block.
@@ -439,14 +444,14 @@ impl<'a> CheckpointWriter<'a> {
         usize::try_from(self.layout.block_data().unwrap_or(RAW_BUFFER)).unwrap_or(usize::MAX)
     }
 
-    fn put_block(&mut self) -> io::Result<()> {
+    fn write_block(&mut self) -> io::Result<()> {
         if self.block.is_empty() {
             return Ok(());
         }
         if self.layout.has_blocks() {
             self.block.extend_from_slice(&self.sum.value().to_le_bytes());
         }
-        self.scratch.write_at(self.offset, &self.block)?;
+        self.temp_file.write_at(self.offset, &self.block)?;
         self.offset += self.block.len() as u64;
         self.block.clear();
         self.sum = Checksum::new();
@@ -458,7 +463,7 @@ impl<'a> CheckpointWriter<'a> {
         self.block.extend_from_slice(&bytes[..count]);
         self.sum.update(&bytes[..count]);
         if self.block.len() == self.block_data() {
-            self.put_block()?;
+            self.write_block()?;
         }
         Ok(count)
     }
@@ -505,89 +510,5 @@ pub fn copy_checkpoint(
     source: &mut dyn Read,
 ) -> Result<CheckpointInfo, PublishError> {
     let (header, expected) = begin_copy(source, request)?;
-    finish_copy(Scratch::new(directory)?, &header, (header.encoded_len(), expected), request, source)
-}
-
-/// Receives the header. Also returns the size of the file, if that is known.
-pub(super) fn begin_copy(
-    source: &mut dyn Read,
-    request: CopyRequest,
-) -> Result<(CheckpointHeader, Option<u64>), PublishError> {
-    let mut header = receive_header(source, request.max_header)?;
-    check_decree(&header, request.decree)?;
-    let expected = expected_size(&header, request.size)?;
-    header.raise_promised(request.promised);
-    Ok((header, expected))
-}
-
-/// Receives the rest of a checkpoint file, starting at the offset `received`, and gives the file its final
-/// name.
-pub(super) fn finish_copy(
-    mut scratch: Scratch<'_>,
-    header: &CheckpointHeader,
-    (mut received, expected): (u64, Option<u64>),
-    request: CopyRequest,
-    source: &mut dyn Read,
-) -> Result<CheckpointInfo, PublishError> {
-    scratch.file.write_at(0, &header.encode()?)?;
-    let mut buffer = vec![0; 256 * 1024];
-    while expected.is_none_or(|expected| received < expected) {
-        let left = expected.map_or(u64::MAX, |expected| expected - received);
-        let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
-        let count = match source.read(&mut buffer[..wanted]) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            read => read.inspect_err(|_| scratch.stays = scratch.is_resumable)?,
-        };
-        if count == 0 {
-            break;
-        }
-        scratch.write_at(received, &buffer[..count])?;
-        received += count as u64;
-    }
-    if let Some(expected) = expected.filter(|&expected| received != expected) {
-        scratch.stays = scratch.is_resumable;
-        return Err(PublishError::Short { expected, received });
-    }
-    if header.block_size == 0 && expected.is_some() && source.read(&mut [0]).is_ok_and(|more| more > 0) {
-        // The sender has sent more bytes than it announced. A checkpoint without blocks does not record its
-        // own size, so the true size is unknown [HARD-391].
-        return Err(PublishError::Long { announced: received });
-    }
-    scratch.publish(request.decree, request.promised)
-}
-
-/// The exact size of the expected file, if it is known [HARD-47].
-fn expected_size(header: &CheckpointHeader, announced: u64) -> Result<Option<u64>, PublishError> {
-    let own = (header.block_size > 0).then_some(header.size);
-    match own {
-        Some(header) if announced != 0 && announced != header => {
-            Err(PublishError::Announced { announced, header })
-        }
-        Some(header) => Ok(Some(header)),
-        // An announced size of 0 means unknown. That is allowed only for checkpoint 0, which a bootstrap
-        // writes, because the process that wrote that file may not know its size [HARD-47].
-        None if announced == 0 && header.executed != Decree::ZERO => Err(PublishError::UnknownSize),
-        None => Ok((announced != 0).then_some(announced)),
-    }
-}
-
-fn receive_header(source: &mut dyn Read, cap: u64) -> Result<CheckpointHeader, PublishError> {
-    let mut bytes = Vec::new();
-    source.take(PAGE).read_to_end(&mut bytes)?;
-    let page = Bytes::from(bytes);
-    let length = CheckpointHeader::length_from(&page, cap)?;
-    let mut bytes = Vec::from(page);
-    // The buffer grows only with bytes that actually arrive.
-    source.take(length - PAGE).read_to_end(&mut bytes)?;
-    let received = bytes.len() as u64;
-    if received < length {
-        return Err(PublishError::Short { expected: length, received });
-    }
-    let header = CheckpointHeader::decode(&bytes.into())?;
-    if header.encoded_len() != length {
-        // The header's length field is wrong, so a reader would look for the body at the wrong
-        // offset [STOR-32].
-        return Err(HeaderError::Length(length).into());
-    }
-    Ok(header)
+    finish_copy(TempFile::new(directory)?, &header, header.encoded_len(), expected, request, source)
 }

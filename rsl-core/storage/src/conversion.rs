@@ -61,7 +61,7 @@ enum Change {
     /// Writes a first record to the log that follows the checkpoint.
     FirstRecord(Decree),
     /// Removes a file that applies only to the old set.
-    OldSet(&'static str),
+    RemoveOldSetFile(&'static str),
     /// Replaces the identity of the old set with that of the new set.
     NewSet(Lineage),
     /// Removes the guard file, which keeps a legacy program from starting.
@@ -90,7 +90,7 @@ impl fmt::Display for Change {
             Change::NewSet(lineage) => {
                 write!(f, "{IDENTITY_FILE}: replaced, the directory begins the new set {}", lineage.set)
             }
-            Change::OldSet(name) => write!(f, "{name}: removed, the directory begins a new set"),
+            Change::RemoveOldSetFile(name) => write!(f, "{name}: removed, the directory begins a new set"),
         }
     }
 }
@@ -167,15 +167,7 @@ impl<'a> Conversion<'a> {
             for log in &listing.logs {
                 self.plan_cut(*log, &mut plan);
             }
-            let held = history.start.accepted.decree();
-            let proved = read_progress(&**self.disk, self.dir)?.chosen;
-            if self.members.is_none() && held < proved {
-                // Refuse the conversion, because log entries are missing. Once the logs are truncated, a
-                // legacy replica would not notice the loss and would vote.
-                plan.problems.push(format!(
-                    "the logs end at decree {held}, but have reached beyond {proved} ({PROGRESS_FILE}): let this library learn the rest"
-                ));
-            }
+            self.check_for_lost_votes(&history, &mut plan)?;
         }
         if self.members.is_some() || !self.log_members.is_empty() {
             let is_read = |log: Decree| history.start.logs.iter().any(|file| file.name == log);
@@ -187,24 +179,57 @@ impl<'a> Conversion<'a> {
             }
         }
         if let Some(members) = &self.members {
-            // If the log has no record after the checkpoint, plan to write one. Otherwise a starting replica
-            // would conclude that its logs are lost, and wait for the other members.
-            plan.changes
-                .extend(history.lacks_record().then(|| Change::FirstRecord(history.start.accepted.decree())));
-            // Give the new set an identity, or remove the identity file if the old set had none. A member
-            // that has diverged from the majority cannot begin a new set.
-            let lineage = self.new_lineage(members, history.start.accepted.decree());
-            plan.problems.extend(difference(&**self.disk, self.dir));
-            let unnamed = lineage.is_none().then_some(IDENTITY_FILE);
-            plan.changes.extend(lineage.map(Change::NewSet));
-            let old = unnamed.into_iter().chain([DEFUNCT_FILE]).chain(LOSS_FILES);
-            plan.changes.extend(old.filter(|name| listing.has(name)).map(Change::OldSet));
-            if plan.problems.is_empty() {
-                plan.problems.extend(history.unreached());
-            }
+            self.plan_new_set(members, &history, &listing, &mut plan);
         }
         plan.before = Some(history);
         Ok(plan)
+    }
+
+    /// Refuses a truncation if log entries are missing. Afterwards, a legacy replica would not notice the
+    /// loss and would vote.
+    fn check_for_lost_votes(&self, history: &History, plan: &mut ConversionPlan) -> io::Result<()> {
+        let last_decree = history.start.accepted.decree();
+        let reached = read_progress(&**self.disk, self.dir)?.chosen;
+        if self.members.is_none() && last_decree < reached {
+            plan.problems.push(format!(
+                "the logs end at decree {last_decree}, but have reached beyond {reached} ({PROGRESS_FILE}): let this library learn the rest"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Plans the changes with which the directory begins a new set of `members`.
+    fn plan_new_set(
+        &self,
+        members: &[Node],
+        history: &History,
+        listing: &Listing,
+        plan: &mut ConversionPlan,
+    ) {
+        let last_decree = history.start.accepted.decree();
+        // Without a record after the checkpoint, a starting replica would conclude that its logs are lost,
+        // and wait for the other members.
+        if history.lacks_record() {
+            plan.changes.push(Change::FirstRecord(last_decree));
+        }
+
+        // Give the new set an identity, or remove the identity file if the old set had none.
+        match self.new_lineage(members, last_decree) {
+            Some(lineage) => plan.changes.push(Change::NewSet(lineage)),
+            None if listing.has(IDENTITY_FILE) => plan.changes.push(Change::RemoveOldSetFile(IDENTITY_FILE)),
+            None => {}
+        }
+        for name in [DEFUNCT_FILE].into_iter().chain(LOSS_FILES) {
+            if listing.has(name) {
+                plan.changes.push(Change::RemoveOldSetFile(name));
+            }
+        }
+
+        // A member that has diverged from the majority cannot begin a new set.
+        plan.problems.extend(difference(&**self.disk, self.dir));
+        if plan.problems.is_empty() {
+            plan.problems.extend(history.unreached());
+        }
     }
 
     /// Returns the lineage of the new set: its identity, and the sets that it was derived from. All member
@@ -215,11 +240,12 @@ impl<'a> Conversion<'a> {
         let is_unused = read_identity(&**self.disk, self.dir).is_ok_and(|identity| identity.is_none());
         // If no replica has started since the last conversion, go back to the set's previous identity first.
         // Repeating a conversion then derives the same new identity.
-        if let Some(last) = old.forks.pop_if(|_| is_unused) {
+        if is_unused && let Some(last) = old.forks.pop() {
             old.set = last.parent;
         }
         let parent = old.set.to_bytes();
-        Some(old.fork(SetId::derived(checksum(&parent), checksum_of_ids(&parent, members)), fork))
+        let set = SetId::derived(checksum(&parent), checksum_of_ids(&parent, members));
+        Some(old.fork(set, fork))
     }
 
     /// Whether the conversion does more than detach the directory from its journal.
@@ -266,7 +292,7 @@ impl<'a> Conversion<'a> {
         plan: &mut ConversionPlan,
     ) -> io::Result<()> {
         // The replacements that the operator has named, and whose decree has not been found yet.
-        let mut missing: Vec<_> = self.log_members.iter().collect();
+        let mut missing: Vec<Decree> = self.log_members.iter().map(|(decree, _)| *decree).collect();
         for log in logs {
             let path = self.path(FileName::Log(*log));
             let file = self.disk.open(&path, OpenMode::Read)?;
@@ -288,9 +314,10 @@ impl<'a> Conversion<'a> {
                 let Record::Vote(vote) = record else { continue };
                 let Some(old) = vote.reconfiguration() else { continue };
                 let decree = vote.decree();
-                let named = self.log_members.iter().find(|named| named.0 == decree).map(|named| &named.1);
+                let named =
+                    self.log_members.iter().find(|(named, _)| *named == decree).map(|(_, nodes)| nodes);
                 let Some(nodes) = named.or(self.members.as_ref()) else { continue };
-                missing.retain(|missing| missing.0 != decree);
+                missing.retain(|&missing| missing != decree);
                 if named.is_none() && old.succeeded_by(nodes.clone()) == **old {
                     continue;
                 }
@@ -310,9 +337,9 @@ impl<'a> Conversion<'a> {
                 }
             }
         }
-        let missing =
-            missing.iter().map(|missing| format!("no log has a reconfiguration at decree {}", missing.0));
-        plan.problems.extend(missing);
+        for decree in missing {
+            plan.problems.push(format!("no log has a reconfiguration at decree {decree}"));
+        }
         Ok(())
     }
 
@@ -334,17 +361,21 @@ impl<'a> Conversion<'a> {
             Some(list) => old.succeeded_by(list.clone()),
             None => old,
         };
-        let to = self.checkpoint_version;
-        // Versions 4, 5 and 6 share one layout.
-        let to =
-            to.filter(|to| to.has_string_ids() != header.version.has_string_ids() || header.version < *to);
+        // Versions 4, 5 and 6 share one layout, so a file is lowered only to a version with another layout.
+        let to = self.checkpoint_version.filter(|target| {
+            let changes_layout = target.has_string_ids() != header.version.has_string_ids();
+            changes_layout || header.version < *target
+        });
         // The vote in the header may be a reconfiguration, whose members must be replaced too.
-        let proposed = header.next_vote.reconfiguration().zip(self.members.as_ref());
-        let proposes_others = proposed.is_some_and(|(set, list)| set.succeeded_by(list.clone()) != **set);
-        let changes = to.is_some() || proposes_others || known.is_none_or(|known| **known != members);
+        let changes_next_vote = match (header.next_vote.reconfiguration(), &self.members) {
+            (Some(proposed), Some(list)) => proposed.succeeded_by(list.clone()) != **proposed,
+            _ => false,
+        };
+        let changes_members = known.is_none_or(|known| **known != members);
+        let needs_rewrite = to.is_some() || changes_next_vote || changes_members;
         match changed_header(header, to, members.clone()) {
             Err(error) => plan.problems.push(format!("{}: {error}", FileName::Checkpoint(decree))),
-            Ok(_) if changes => {
+            Ok(_) if needs_rewrite => {
                 plan.changes.push(Change::Checkpoint { decree, from: header.version, to, members })
             }
             Ok(_) => {}
@@ -361,9 +392,10 @@ impl<'a> Conversion<'a> {
         let directory =
             Directory::locked_by_caller(Arc::clone(self.disk), self.dir).map_err(io::Error::other)?;
         let member = owner(disk, self.dir);
-        let start = plan.before.as_ref().map(|before| &before.start);
-        if let Some(start) = start.filter(|start| self.members.is_some() && start.relearn.is_some())
-            && let Some(checkpoint) = start.checkpoint
+        if self.members.is_some()
+            && let Some(before) = &plan.before
+            && before.start.relearn.is_some()
+            && let Some(checkpoint) = before.start.checkpoint
         {
             // Mark the checkpoint as copied from elsewhere, because it may be ahead of the logs. A replica
             // accepts such a checkpoint only if it has this mark or if a data loss is recorded, and the code
@@ -386,8 +418,8 @@ impl<'a> Conversion<'a> {
                 // The legacy guard file and the files that record a data loss are handled after all other
                 // changes.
                 Change::Guard => {}
-                Change::OldSet(name) if LOSS_FILES.contains(name) => {}
-                Change::OldSet(name) => disk.remove(&self.dir.join(name))?,
+                Change::RemoveOldSetFile(name) if LOSS_FILES.contains(name) => {}
+                Change::RemoveOldSetFile(name) => disk.remove(&self.dir.join(name))?,
                 Change::NewSet(lineage) => write_lineage(self.disk, self.dir, lineage)?,
                 Change::Checkpoint { decree, to, members, .. } => {
                     let path = self.path(FileName::Checkpoint(*decree));
@@ -418,7 +450,8 @@ impl<'a> Conversion<'a> {
         version: Option<ProtocolVersion>,
     ) -> io::Result<()> {
         let (found, mut log) = open_log(directory, member, version)?;
-        if let Some((version, node)) = version.zip(self.members.iter().flatten().next())
+        if let Some(version) = version
+            && let Some(node) = self.members.iter().flatten().next()
             && found.accepted.ballot() == Ballot::EMPTY
         {
             let ballot = Ballot::new(found.promised.id.saturating_add(1), node.id);
@@ -458,11 +491,15 @@ impl<'a> Conversion<'a> {
         for node in members {
             let after = History::of_new_member(self.disk, self.dir, node.id)?;
             after.require_same_as(before)?;
+            if !self.log_members.is_empty() {
+                // The operator has given single reconfigurations other members.
+                continue;
+            }
             let proposed = after.tail.iter().filter_map(|vote| vote.reconfiguration());
             let sets = proposed.chain([&after.start.voting_configuration.members]);
             // Skip empty member lists. A directory without a checkpoint or a logged reconfiguration gets its
             // members from the caller at startup.
-            for set in sets.filter(|set| !set.nodes.is_empty() && self.log_members.is_empty()) {
+            for set in sets.filter(|set| !set.nodes.is_empty()) {
                 require_members(set, members)?;
             }
         }

@@ -239,10 +239,8 @@ impl Directory {
         for entry in disk.list(&temp).map_err(failed(&temp))? {
             // Keep a partly copied checkpoint, whose transfer can be resumed. Also keep `SIGN_FILE`, without
             // which an earlier release would conclude that a legacy program has run here.
-            if entry.is_file
-                && entry.name != SIGN_FILE
-                && super::partial_copy::source_in(&entry.name).is_none()
-            {
+            let is_kept = entry.name == SIGN_FILE || super::partial_copy::source_in(&entry.name).is_some();
+            if entry.is_file && !is_kept {
                 let file = temp.join(&entry.name);
                 match disk.try_remove(&file) {
                     // New files get other names, and the next start deletes this one.
@@ -299,8 +297,8 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn forget_history(&self) -> io::Result<()> {
-        let doubt = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(0)) };
-        self.guarded(|| self.replace(PROMISE_FILE, &doubt.encode()))?;
+        let all_lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(0)) };
+        self.guarded(|| self.replace(PROMISE_FILE, &all_lost.encode()))?;
         self.forget(&[PROGRESS_FILE, VOUCH_FILE, REPAIRS_FILE, EXECUTION_FILE])
     }
 
@@ -343,15 +341,15 @@ impl Directory {
 
     /// Creates a file in `Temp` and opens it for writing.
     pub(super) fn new_temp(&self) -> io::Result<(PathBuf, Arc<dyn DiskFile>)> {
-        let mut has_temp = false;
+        let mut has_created_temp = false;
         loop {
             let number = self.next_temp.fetch_add(1, Ordering::Relaxed);
             let path = self.temp.join(format!("Cod{number:X}.tmp"));
             match self.disk.open(&path, OpenMode::Create) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) if error.kind() == io::ErrorKind::NotFound && !has_temp => {
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !has_created_temp => {
                     self.disk.create_dir(&self.temp)?;
-                    has_temp = true;
+                    has_created_temp = true;
                 }
                 result => return result.map(|file| (path, file)),
             }
@@ -373,12 +371,12 @@ impl Directory {
     /// When the disk fails or the file is damaged. Then the file stays unchanged.
     pub fn remember(&self, promise: Promise) -> io::Result<()> {
         let _changing = self.changing();
-        let known = read_promise(&*self.disk, &self.path)?;
-        let merged = known.merge(promise);
+        let stored = read_promise(&*self.disk, &self.path)?;
+        let merged = stored.merge(promise);
         if merged.relearn.is_some() {
             guard::raise(&*self.disk, &self.path)?;
         }
-        if merged == known {
+        if merged == stored {
             // An earlier process may have renamed the file without a sync [HARD-63].
             return self.disk.sync_dir(&self.path);
         }
@@ -407,20 +405,20 @@ impl Directory {
         self.remove_mark_if(|mark| Promise::lost_in(mark).is_none())
     }
 
-    /// Clears `relearn` in the promise file if `is_over` accepts its value. That value is either the position
-    /// of the last missing vote, or a marker that anything may be lost (`Promise::all_lost`).
-    fn remove_mark_if(&self, is_over: impl FnOnce(Position) -> bool) -> io::Result<()> {
+    /// Clears `relearn` in the promise file if `should_clear` accepts its value. That value is either the
+    /// position of the last missing vote, or a marker that anything may be lost (`Promise::all_lost`).
+    fn remove_mark_if(&self, should_clear: impl FnOnce(Position) -> bool) -> io::Result<()> {
         let _changing = self.changing();
-        let known = read_promise(&*self.disk, &self.path)?;
-        if !known.relearn.is_some_and(is_over) {
+        let stored = read_promise(&*self.disk, &self.path)?;
+        if !stored.relearn.is_some_and(should_clear) {
             return Ok(());
         }
-        let rest = Promise { relearn: None, ..known };
-        if rest == Promise::default() {
+        let cleared = Promise { relearn: None, ..stored };
+        if cleared == Promise::default() {
             self.disk.remove(&self.path.join(PROMISE_FILE))?;
             self.disk.sync_dir(&self.path)?;
         } else {
-            self.replace(PROMISE_FILE, &rest.encode())?;
+            self.replace(PROMISE_FILE, &cleared.encode())?;
         }
         guard::update(&*self.disk, &self.path)
     }

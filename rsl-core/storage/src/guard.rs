@@ -17,7 +17,7 @@ use super::plan::PlannedStart;
 use super::right_to_vote::identity::read_record;
 use super::stored_state::StoredPosition;
 use crate::format::{DirectoryRecord, FileName, JOURNAL_FILE, LEGACY_GUARD_FILE};
-use crate::types::Decree;
+use crate::types::{Decree, MemberSet};
 
 /// The text of the guard file, for an operator who wonders why the legacy program fails. Only the name of the
 /// file has an effect.
@@ -70,15 +70,21 @@ impl LegacyBarrier {
     /// that configuration.
     #[must_use]
     pub fn in_history(start: &PlannedStart) -> Option<LegacyBarrier> {
-        let mut sets =
-            start.accepted.reconfiguration().into_iter().chain([&start.voting_configuration.members]);
-        sets.any(|set| set.nodes.iter().any(|node| !node.is_voting())).then_some(LegacyBarrier::NonVoting)
+        let has_non_voting = |set: &MemberSet| set.nodes.iter().any(|node| !node.is_voting());
+        let is_proposed = start.accepted.reconfiguration().is_some_and(|set| has_non_voting(set));
+        let is_in_force = has_non_voting(&start.voting_configuration.members);
+        if is_proposed || is_in_force { Some(LegacyBarrier::NonVoting) } else { None }
     }
 
     /// Returns the barrier that the contents of the identity file show.
     pub(super) fn in_record(record: &DirectoryRecord) -> Option<LegacyBarrier> {
-        let differs = record.differs.map(|_| LegacyBarrier::Differs);
-        differs.or(record.has_non_voting.then_some(LegacyBarrier::NonVoting))
+        if record.differs.is_some() {
+            Some(LegacyBarrier::Differs)
+        } else if record.has_non_voting {
+            Some(LegacyBarrier::NonVoting)
+        } else {
+            None
+        }
     }
 
     pub(super) fn in_checkpoint(checkpoint: &mut CheckpointReader) -> io::Result<Option<LegacyBarrier>> {
@@ -96,15 +102,21 @@ impl LegacyBarrier {
         if listing.has(JOURNAL_FILE) {
             return Ok(Some(LegacyBarrier::Journal));
         }
-        match read_promise(disk, dir) {
-            Ok(promise) if promise.relearn.is_none() => {}
-            Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-            Ok(_) | Err(_) => return Ok(Some(LegacyBarrier::Learning)),
+        let is_damage = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
+        let must_learn = match read_promise(disk, dir) {
+            Ok(promise) => promise.relearn.is_some(),
+            Err(error) if is_damage(&error) => true,
+            Err(error) => return Err(error),
+        };
+        if must_learn {
+            return Ok(Some(LegacyBarrier::Learning));
         }
-        match read_record(disk, dir).map(|record| LegacyBarrier::in_record(&record?)) {
-            Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-            Ok(Some(barrier)) => return Ok(Some(barrier)),
-            Ok(None) | Err(_) => {}
+        let record = match read_record(disk, dir) {
+            Err(error) if is_damage(&error) => None,
+            read => read?,
+        };
+        if let Some(barrier) = record.as_ref().and_then(LegacyBarrier::in_record) {
+            return Ok(Some(barrier));
         }
         for &decree in listing.checkpoints.iter().rev() {
             match CheckpointReader::open(disk, &dir.join(FileName::Checkpoint(decree).to_string())) {

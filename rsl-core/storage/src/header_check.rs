@@ -9,7 +9,7 @@
 //! | checksum | - | none: the field is unused [STOR-32] |
 //! | member id | - | promises in older logs may be read or ignored; the highest ballot covers them |
 //! | last executed decree | the file name and the next vote | always detected |
-//! | highest ballot | the next vote, [`FURTHEST_BALLOT`] | too high: one more election. Too low, but at least the ballot of the next vote: the logs contain the promise, unless the file was copied from a peer and no vote followed |
+//! | highest ballot | the next vote, [`MAX_BALLOT_DISTANCE`] | too high: one more election. Too low, but at least the ballot of the next vote: the logs contain the promise, unless the file was copied from a peer and no vote followed |
 //! | configuration number | the next vote; after a reconfiguration, the logs | none, unless logs are missing too |
 //! | first decree of the configuration | the last executed decree, older checkpoints | only Join messages contain it, and no receiver uses it |
 //! | members | duplicate ids; other checkpoints of the same configuration | in the only checkpoint: this replica cannot reach one member, or does not count it |
@@ -30,7 +30,7 @@ use crate::wire::{CookieLimit, checksum, encode_member_set};
 /// How far a promised ballot may plausibly exceed the ballot of the log entry in a checkpoint's header. The
 /// value allows one election per second for half a year without a commit. Larger values would exhaust the 32
 /// bits of a ballot.
-const FURTHEST_BALLOT: u32 = 1 << 24;
+const MAX_BALLOT_DISTANCE: u32 = 1 << 24;
 
 /// Checks the header fields against each other. `body` is the size of the body in bytes.
 pub(super) fn check_fields(header: &CheckpointHeader, body: u64) -> Result<(), CheckpointError> {
@@ -39,11 +39,12 @@ pub(super) fn check_fields(header: &CheckpointHeader, body: u64) -> Result<(), C
     let vote = &header.next_vote;
     // Only the first checkpoint of a new set, which a bootstrap writes, may lack the application's
     // state [STOR-52].
-    if !header.state_saved && (executed != Decree::ZERO || body != 0) {
+    let is_bootstrap = executed == Decree::ZERO && body == 0;
+    if !header.state_saved && !is_bootstrap {
         return wrong("state flag", format!("it says that there is no state after decree {executed}"));
     }
     let Some(configuration) = &header.configuration else { return Ok(()) };
-    if header.promised.id.saturating_sub(vote.ballot().id) > furthest(vote.ballot()) {
+    if !has_plausible_promise(header) {
         let promised = header.promised;
         let next = vote.ballot();
         return wrong("highest ballot", format!("it is {promised}, the next vote has {next}"));
@@ -59,25 +60,26 @@ pub(super) fn check_fields(header: &CheckpointHeader, body: u64) -> Result<(), C
         return wrong("first decree of the configuration", why);
     }
     let nodes = &configuration.members.nodes;
-    let twice = nodes.iter().enumerate().find(|(at, node)| nodes[..*at].iter().any(|one| one.id == node.id));
-    if let Some((_, node)) = twice {
-        return wrong("member set", format!("member {} occurs twice", node.id));
+    for (index, node) in nodes.iter().enumerate() {
+        if nodes[..index].iter().any(|earlier| earlier.id == node.id) {
+            return wrong("member set", format!("member {} occurs twice", node.id));
+        }
     }
     Ok(())
 }
 
 /// Returns the promised ballot in a damaged checkpoint header. If that ballot is implausibly high, returns
 /// the ballot of the log entry in the header instead.
-pub(super) fn believable_promise(header: &CheckpointHeader) -> Ballot {
-    let next = header.next_vote.ballot();
-    if header.promised.id.saturating_sub(next.id) > furthest(next) { next } else { header.promised }
+pub(super) fn plausible_promise(header: &CheckpointHeader) -> Ballot {
+    if has_plausible_promise(header) { header.promised } else { header.next_vote.ballot() }
 }
 
-/// Returns how far a promised ballot may plausibly exceed `next`, the ballot of the log entry in the
-/// checkpoint's header. The limit is higher if `next` is empty, as at the start of a configuration, because
-/// the number of earlier elections is then unknown.
-fn furthest(next: Ballot) -> u32 {
-    if next == Ballot::EMPTY { 1 << 31 } else { FURTHEST_BALLOT }
+/// Whether the promised ballot is near enough to the ballot of the next vote. The limit is higher if that
+/// ballot is empty, as at the start of a configuration, because the number of earlier elections is unknown.
+fn has_plausible_promise(header: &CheckpointHeader) -> bool {
+    let vote_ballot = header.next_vote.ballot();
+    let max_distance = if vote_ballot == Ballot::EMPTY { 1 << 31 } else { MAX_BALLOT_DISTANCE };
+    header.promised.id.saturating_sub(vote_ballot.id) <= max_distance
 }
 
 /// Returns whether the log entry in the checkpoint's header (`next_vote`) is a placeholder. A placeholder
@@ -94,7 +96,7 @@ pub(super) fn is_placeholder(header: &CheckpointHeader) -> bool {
 /// An operator may have changed the members in one file on purpose, so two member lists indicate damage only
 /// if they differ in exactly one bit. Even a one-bit difference is accepted if `is_intended` finds the marker
 /// file; see [`intent_mark`].
-pub(super) fn check_beside(
+pub(super) fn check_against_others(
     header: &CheckpointHeader,
     others: &[CheckpointHeader],
     given: Option<&MemberSet>,
@@ -102,43 +104,50 @@ pub(super) fn check_beside(
 ) -> Result<(), CheckpointError> {
     let Some(own) = &header.configuration else { return Ok(()) };
     let wrong = |field, why| Err(CheckpointError::Field { field, why });
-    // `agree` counts the other checkpoints of this configuration that have the same members. `differ`
-    // describes those that differ in one bit: (decree of the first, their count, members of the first).
-    let mut agree = 0;
-    let mut differ = None;
+    // Among the checkpoints of this configuration, count those with the same members, including this one,
+    // and those whose members differ in one bit.
+    let mut same_count = 1;
+    let mut different_count = 0;
+    let mut first_different = None;
     for other in others {
-        let Some(found) = &other.configuration else { continue };
-        let at = other.executed;
+        let Some(theirs) = &other.configuration else { continue };
+        let other_decree = other.executed;
         // Configuration numbers never fall as decrees rise. If the next vote is a real one, it has already
         // confirmed this header's number.
-        let backwards =
-            if at < header.executed { found.number > own.number } else { found.number < own.number };
-        if backwards && is_placeholder(header) {
-            let why = format!("it is {}, in the checkpoint of decree {at} {}", own.number, found.number);
+        let number_falls = if other_decree < header.executed {
+            theirs.number > own.number
+        } else {
+            theirs.number < own.number
+        };
+        if number_falls && is_placeholder(header) {
+            let why =
+                format!("it is {}, in the checkpoint of decree {other_decree} {}", own.number, theirs.number);
             return wrong("configuration number", why);
         }
-        if found.number != own.number {
+        if theirs.number != own.number {
             continue;
         }
-        if own.initial_decree > at.next() {
+        if own.initial_decree > other_decree.next() {
             let why = format!(
-                "it is {}, the checkpoint of decree {at} has the same configuration",
+                "it is {}, the checkpoint of decree {other_decree} has the same configuration",
                 own.initial_decree
             );
             return wrong("first decree of the configuration", why);
         }
         match different_bits(header, other) {
-            0 => agree += 1,
+            0 => same_count += 1,
             1 => {
-                differ = differ
-                    .map_or(Some((at, 1, &found.members)), |(at, count, set)| Some((at, count + 1, set)))
+                different_count += 1;
+                first_different.get_or_insert((other_decree, &theirs.members));
             }
             _ => {}
         }
     }
-    let Some((at, count, theirs)) = differ else { return Ok(()) };
-    // The list that more checkpoints hold is taken to be right. This checkpoint counts too.
-    if agree + 1 > count || (agree + 1 == count && is_likelier(&own.members, theirs, header, given)) {
+
+    let Some((other_decree, other_members)) = first_different else { return Ok(()) };
+    // The list that more checkpoints hold is taken to be right.
+    let wins_tie = same_count == different_count && is_likelier(&own.members, other_members, header, given);
+    if same_count > different_count || wins_tie {
         return Ok(());
     }
     if intent_mark(header).is_some_and(|name| is_intended(&name)) {
@@ -146,7 +155,9 @@ pub(super) fn check_beside(
     }
     wrong(
         "member set",
-        format!("it differs in one bit from the checkpoint of decree {at}, which has the same configuration"),
+        format!(
+            "it differs in one bit from the checkpoint of decree {other_decree}, which has the same configuration"
+        ),
     )
 }
 
@@ -170,15 +181,15 @@ pub(super) fn intent_mark(header: &CheckpointHeader) -> Option<String> {
 /// the winner is the list that equals `given`, the list supplied at startup.
 fn is_likelier(
     own: &MemberSet,
-    theirs: &MemberSet,
+    other_members: &MemberSet,
     header: &CheckpointHeader,
     given: Option<&MemberSet>,
 ) -> bool {
     let vote = header.next_vote.header();
-    let heard = [header.member, vote.member, vote.ballot.member, header.promised.member];
-    let known = |set: &MemberSet| heard.iter().filter(|id| set.contains(**id)).count();
+    let mentioned_ids = [header.member, vote.member, vote.ballot.member, header.promised.member];
+    let count_mentioned = |set: &MemberSet| mentioned_ids.iter().filter(|id| set.contains(**id)).count();
     let is_given = |set: &MemberSet| given.is_some_and(|given| given.nodes == set.nodes);
-    (known(own), is_given(own)) > (known(theirs), is_given(theirs))
+    (count_mentioned(own), is_given(own)) > (count_mentioned(other_members), is_given(other_members))
 }
 
 /// Counts the bits that differ between the encoded member lists of two headers. Ports that only one of the

@@ -29,17 +29,17 @@ impl Held {
 
     /// Splits a path for calls such as `openat`: returns a directory descriptor, and the path relative to
     /// that directory.
-    fn find<'a>(&self, path: &'a Path) -> (BorrowedFd<'_>, &'a Path) {
+    fn resolve<'a>(&self, path: &'a Path) -> (BorrowedFd<'_>, &'a Path) {
         match path.strip_prefix(&self.path) {
-            Ok(rest) if rest.as_os_str().is_empty() => (self.directory.as_fd(), Path::new(".")),
-            Ok(rest) => (self.directory.as_fd(), rest),
+            Ok(relative) if relative.as_os_str().is_empty() => (self.directory.as_fd(), Path::new(".")),
+            Ok(relative) => (self.directory.as_fd(), relative),
             Err(_) => (fs::CWD, path),
         }
     }
 
     fn open_with(&self, path: &Path, flags: OFlags) -> io::Result<File> {
-        let (from, rest) = self.find(path);
-        let open = || fs::openat(from, rest, flags | OFlags::CLOEXEC, Mode::from_raw_mode(0o666));
+        let (from, relative) = self.resolve(path);
+        let open = || fs::openat(from, relative, flags | OFlags::CLOEXEC, Mode::from_raw_mode(0o666));
         limits::open_reserved(|| Ok(rustix::io::retry_on_intr(open)?.into()))
     }
 }
@@ -57,19 +57,20 @@ impl Disk for Held {
     /// Resolves `path` through `/proc/thread-self`. `/proc/self` would refer to the main thread, which may
     /// have exited.
     fn real_path(&self, path: &Path) -> PathBuf {
-        let through = PathBuf::from(format!("/proc/thread-self/fd/{}", self.directory.as_raw_fd()));
-        path.strip_prefix(&self.path).map_or_else(|_| path.to_owned(), |rest| through.join(rest))
+        let by_descriptor = PathBuf::from(format!("/proc/thread-self/fd/{}", self.directory.as_raw_fd()));
+        path.strip_prefix(&self.path)
+            .map_or_else(|_| path.to_owned(), |relative| by_descriptor.join(relative))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let from = self.find(from);
-        let to = self.find(to);
-        Ok(fs::renameat(from.0, from.1, to.0, to.1)?)
+        let (from_directory, from) = self.resolve(from);
+        let (to_directory, to) = self.resolve(to);
+        Ok(fs::renameat(from_directory, from, to_directory, to)?)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let (from, rest) = self.find(path);
-        Ok(fs::unlinkat(from, rest, AtFlags::empty())?)
+        let (from, relative) = self.resolve(path);
+        Ok(fs::unlinkat(from, relative, AtFlags::empty())?)
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
@@ -84,8 +85,8 @@ impl Disk for Held {
             let inside = names.fd()?;
             let status = |flags| Ok(fs::statat(inside, entry.file_name(), flags)?);
             let kind = |status: &fs::Stat| FileType::from_raw_mode(status.st_mode);
-            let of_link = || status(AtFlags::SYMLINK_NOFOLLOW).map(|own| (kind(&own).is_symlink(), own));
-            let Some(status) = examine(directory, &name, status(AtFlags::empty()), of_link)? else {
+            let unfollowed = || status(AtFlags::SYMLINK_NOFOLLOW).map(|own| (kind(&own).is_symlink(), own));
+            let Some(status) = examine(directory, &name, status(AtFlags::empty()), unfollowed)? else {
                 continue;
             };
             let nanoseconds = u32::try_from(status.st_mtime_nsec).unwrap_or(0);
@@ -100,9 +101,9 @@ impl Disk for Held {
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
-        let (from, rest) = self.find(directory);
-        let Err(error) = fs::mkdirat(from, rest, Mode::from_raw_mode(0o777)) else { return Ok(()) };
-        match fs::statat(from, rest, AtFlags::empty()) {
+        let (from, relative) = self.resolve(directory);
+        let Err(error) = fs::mkdirat(from, relative, Mode::from_raw_mode(0o777)) else { return Ok(()) };
+        match fs::statat(from, relative, AtFlags::empty()) {
             Ok(found) if FileType::from_raw_mode(found.st_mode).is_dir() => Ok(()),
             // The path cannot be examined, so it may exist. Report this error instead of treating the path as
             // missing [HARD-64].

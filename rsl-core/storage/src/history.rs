@@ -10,8 +10,8 @@ use super::directory::Directory;
 use super::disk::Disk;
 use super::log_writer::LogWriter;
 use super::outcome::Note;
-use super::plan::{PlannedStart, plan_for};
-use super::replay::Help;
+use super::plan::{PlannedStart, plan_with_target};
+use super::replay::PeerRepair;
 use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer, restore};
 use super::retention::Retention;
 use super::right_to_vote::identity::read_identity;
@@ -45,7 +45,7 @@ impl History {
         member: MemberId,
         usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
     ) -> io::Result<History> {
-        History::read_with(disk, dir, &settings(member, ProtocolVersion::V6), Help::None, usable)
+        History::read_with(disk, dir, &settings(member, ProtocolVersion::V6), PeerRepair::None, usable)
     }
 
     /// Like [`read`](Self::read), for a replica that preallocates its log with zeroes. After a crash, any
@@ -58,7 +58,7 @@ impl History {
     ) -> io::Result<History> {
         let zeroes_ahead = super::Preallocation::ZEROES;
         let settings = RestoreSettings { zeroes_ahead, ..settings(member, ProtocolVersion::V6) };
-        History::read_with(disk, dir, &settings, Help::None, usable)
+        History::read_with(disk, dir, &settings, PeerRepair::None, usable)
     }
 
     /// Reads `dir` as a member of a new set would at startup. Fails if the member could not vote at once.
@@ -67,7 +67,7 @@ impl History {
             disk,
             dir,
             &settings(member, ProtocolVersion::V6),
-            Help::Checkpoints,
+            PeerRepair::Checkpoints,
             &mut |_| true,
         )?;
         require_equal("what has to be learned again", history.start.relearn, None)?;
@@ -78,33 +78,38 @@ impl History {
         disk: &Arc<dyn Disk>,
         dir: &Path,
         settings: &RestoreSettings,
-        help: Help,
+        peer_repair: PeerRepair,
         usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
     ) -> io::Result<History> {
         let mut recorder = Recorder::new(usable);
-        let (plan, mut tail) = plan_for(disk, dir, settings, (help, Progress::default()), &mut recorder);
+        let (plan, mut tail) =
+            plan_with_target(disk, dir, settings, peer_repair, Progress::default(), &mut recorder);
         let start = plan.outcome.map_err(io::Error::other)?;
+
         // Leave out a vote with ballot 0: it is a placeholder that no primary has proposed.
-        if start.accepted.ballot().id > 0
-            && (start.accepted.decree() > start.executed || start.executed == Decree::ZERO)
-        {
+        let is_proposed = start.accepted.ballot().id > 0;
+        let is_unexecuted = start.accepted.decree() > start.executed || start.executed == Decree::ZERO;
+        if is_proposed && is_unexecuted {
             tail.push(start.accepted.clone());
         }
         for vote in &tail {
             recorder.execute(vote);
         }
-        let Recorder { sum, version, .. } = recorder;
-        let name = start.checkpoint.map(|info| dir.join(FileName::Checkpoint(info.decree).to_string()));
-        let saved =
-            name.map(|name| CheckpointReader::open(&**disk, &name)).transpose().map_err(io::Error::other)?;
-        let saved = saved.as_ref().map(CheckpointReader::header);
+        let Recorder { sum, version: log_version, .. } = recorder;
+
+        let mut checkpoint = None;
+        if let Some(info) = start.checkpoint {
+            let path = dir.join(FileName::Checkpoint(info.decree).to_string());
+            checkpoint = Some(CheckpointReader::open(&**disk, &path).map_err(io::Error::other)?);
+        }
+        let header = checkpoint.as_ref().map(CheckpointReader::header);
         // If the log entries have protocol version 1 or 2, prefer the checkpoint's version. Versions 1 and 2
         // cannot store a list of members, so a conversion may have upgraded the checkpoint.
-        let version = version
-            .filter(|version| version.has_configuration())
-            .or(saved.map(|header| header.version))
-            .or(version);
-        let saved_next = saved.map(|header| header.next_vote.clone());
+        let version = match log_version {
+            Some(version) if version.has_configuration() => Some(version),
+            _ => header.map(|header| header.version).or(log_version),
+        };
+        let saved_next = header.map(|header| header.next_vote.clone());
         Ok(History { start, notes: plan.notes, tail, saved_next, version, contents: sum.value() })
     }
 
@@ -126,11 +131,11 @@ impl History {
         let has_history =
             checkpoint.is_some_and(|info| info.decree > Decree::ZERO || *promised > Ballot::EMPTY);
         // A log must hold the accepted vote. A placeholder is never logged, so any record will do for it.
-        let holds_it = |log: &LogFileInfo| {
+        let holds_accepted = |log: &LogFileInfo| {
             (accepted.ballot() == Ballot::EMPTY && log.len > 0)
                 || log.votes.is_some_and(|(_, last)| last >= accepted.decree())
         };
-        has_history && !logs.iter().any(holds_it)
+        has_history && !logs.iter().any(holds_accepted)
     }
 
     /// Fails unless this directory restores the same state and the same requests as those in `before`.
@@ -142,20 +147,20 @@ impl History {
     /// its log ends at the same position.
     pub(super) fn require_same_as(&self, before: &History) -> io::Result<()> {
         let now = &self.start;
-        let then = &before.start;
-        require_equal("the last executed decree", now.executed, then.executed)?;
-        require_equal("the newest vote", now.accepted.position(), then.accepted.position())?;
+        let earlier = &before.start;
+        require_equal("the last executed decree", now.executed, earlier.executed)?;
+        require_equal("the newest vote", now.accepted.position(), earlier.accepted.position())?;
         self.require_contents_of(before)
     }
 
     /// Returns an error message if the replay stopped before the end of the history in the files. A new set
     /// must not be created from such files, because no other member is left to supply the remaining entries.
     pub(super) fn unreached(&self) -> Option<String> {
-        let holds_more = |note: &&Note| match note {
+        let shows_later_history = |note: &&Note| match note {
             Note::CheckpointSkipped { decree, .. } => *decree >= self.start.accepted.decree(),
             _ => matches!(note, Note::HistoryEnds { .. } | Note::RecordsBeyondTorn { .. }),
         };
-        let note = self.notes.iter().find(holds_more)?;
+        let note = self.notes.iter().find(shows_later_history)?;
         Some(format!("{note}; a new set would lack what follows (see docs/RECOVERY.md#a-majority-is-gone)"))
     }
 }
@@ -164,12 +169,12 @@ impl History {
 pub(super) fn require_equal<T: PartialEq + std::fmt::Debug>(
     what: &str,
     found: T,
-    meant: T,
+    expected: T,
 ) -> io::Result<()> {
-    if found == meant {
+    if found == expected {
         return Ok(());
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, format!("{what} is {found:?} instead of {meant:?}")))
+    Err(io::Error::new(io::ErrorKind::InvalidData, format!("{what} is {found:?} instead of {expected:?}")))
 }
 
 /// Wraps `error` to tell the operator that the files just written have failed verification and must not be

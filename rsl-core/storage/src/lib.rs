@@ -20,6 +20,7 @@
 //! | `older_logs.rs` | the logs before those of a restart, for learners |
 //! | `partial_copy.rs` | continues the copy of a checkpoint that has broken off |
 //! | `checkpoint_writer.rs` | saves or copies a checkpoint and publishes it under its final name |
+//! | `checkpoint_writer/receive.rs` | receives the header and the body of a copied checkpoint |
 //! | `checkpoint_reader.rs` | [`CheckpointReader`]: reads and verifies a checkpoint |
 //! | `header_check.rs` | detects wrong fields in the header of a checkpoint |
 //! | `retention.rs` | deletes obsolete checkpoints and logs |
@@ -29,7 +30,7 @@
 //! | `replay/records.rs` | reads the logs record by record |
 //! | `replay/gap.rs` | handles missing votes that only a damaged checkpoint covers |
 //! | `replay/damage.rs` | ends the history before damage that other members can repair |
-//! | `replay/remains.rs` | reads what the records after that damage prove |
+//! | `replay/after_damage.rs` | reads what the records after that damage prove |
 //! | `replay/loss.rs` | notices missing, emptied and shortened logs |
 //! | `replay/tail.rs` | handles the end of a log, and logs that repeat others |
 //! | `outcome.rs` | the notes of a restart for the operator, and its errors |

@@ -22,7 +22,7 @@ pub struct LogIndex {
     /// for members that are catching up, and may be deleted at any time. Lock this mutex after `files`.
     older: Mutex<Option<VecDeque<IndexedLog>>>,
     /// Members that are catching up must start fetching the log after this decree; see `serve_after`.
-    unserved: OnceLock<Decree>,
+    unserved_through: OnceLock<Decree>,
 }
 
 /// A log file that other members can fetch.
@@ -197,14 +197,14 @@ impl LogIndex {
             directory,
             files: RwLock::new(files.into()),
             older: Mutex::default(),
-            unserved: OnceLock::new(),
+            unserved_through: OnceLock::new(),
         }
     }
 
     /// Stops serving the votes up to `copied`, the decree of a checkpoint copied from another member. Those
     /// votes may never have been chosen, but a member that fetched them would treat them as chosen [V7-18].
     pub(super) fn serve_after(&self, copied: Decree) {
-        self.unserved.get_or_init(|| copied);
+        self.unserved_through.get_or_init(|| copied);
     }
 
     fn read(&self) -> RwLockReadGuard<'_, VecDeque<IndexedLog>> {
@@ -246,8 +246,9 @@ impl LogIndex {
     pub fn first_served(&self) -> Option<Decree> {
         let files = self.read();
         let older = self.older();
-        let first = older.as_ref()?.iter().chain(&*files).find(|log| log.last().is_some())?.first;
-        Some(self.unserved.get().map_or(first, |copied| first.max(copied.next())))
+        let mut served = older.as_ref()?.iter().chain(&*files);
+        let first = served.find(|log| log.last().is_some())?.first;
+        Some(self.unserved_through.get().map_or(first, |copied| first.max(copied.next())))
     }
 
     fn path(&self, name: Decree) -> PathBuf {
@@ -339,35 +340,23 @@ impl LogIndex {
     }
 
     fn find(&self, decree: Decree) -> Vec<(LogFile, Place)> {
-        let needed = self.read();
+        let current = self.read();
         let older = self.older();
-        let files: Vec<&IndexedLog> = older.iter().flatten().chain(&*needed).collect();
-        // A later log file replaces this file's votes if the later file's first decree is below this file's
-        // last decree. This happens only with the linked votes of protocol version 7 [V7-21].
-        let is_replaced = |at: usize, last| {
-            files
-                .iter()
-                .skip(at + 1)
-                .any(|later| later.last().is_some() && later.first <= decree && later.first < last)
-        };
-        // Find the file and offset to start at. A log without votes can only be the start for decree 0.
-        let start = files.iter().enumerate().find_map(|(at, log)| match log.last() {
-            None => (decree == Decree::ZERO).then_some((at, 0)),
-            Some(last) => log.offset_of(decree).filter(|_| !is_replaced(at, last)).map(|offset| (at, offset)),
-        });
-        let is_served = self.unserved.get().is_none_or(|copied| decree > *copied);
-        let Some((first, offset)) = start else { return Vec::new() };
-        if !is_served {
+        let files: Vec<&IndexedLog> = older.iter().flatten().chain(&*current).collect();
+        if self.unserved_through.get().is_some_and(|copied| decree <= *copied) {
             return Vec::new();
         }
-        let later = files.iter().skip(first).enumerate();
-        later
-            .map(|(at, log)| {
-                let offset = if at == 0 { offset } else { 0 };
-                (log.file.clone(), Place { path: self.path(log.name), offset, length: log.end - offset })
-            })
-            .filter(|(_, place)| place.length > 0)
-            .collect()
+        let Some((first_file, first_offset)) = find_start(&files, decree) else { return Vec::new() };
+
+        let mut ranges = Vec::new();
+        for (index, log) in files[first_file..].iter().enumerate() {
+            let offset = if index == 0 { first_offset } else { 0 };
+            let length = log.end - offset;
+            if length > 0 {
+                ranges.push((log.file.clone(), Place { path: self.path(log.name), offset, length }));
+            }
+        }
+        ranges
     }
 
     /// Reads the latest accepted vote of each decree, starting at `from`. Returns as many votes as fit in
@@ -377,7 +366,7 @@ impl LogIndex {
     /// When a record cannot be read or is damaged [HARD-376].
     pub fn read_votes(&self, from: Decree, max_bytes: u64) -> Result<Vec<Vote>, ReadBackError> {
         let mut votes = Vec::new();
-        let mut left = max_bytes;
+        let mut remaining_bytes = max_bytes;
         let mut decree = from;
         while let Some(run) = self.run_from(decree) {
             let path = self.path(run.name);
@@ -390,10 +379,10 @@ impl LogIndex {
                 let vote = read_vote(&mut scanner, offset, decree)
                     .map_err(|fault| ReadBackError { path: path.clone(), fault })?;
                 let length = vote.encoded().len() as u64;
-                if length > left && !votes.is_empty() {
+                if length > remaining_bytes && !votes.is_empty() {
                     return Ok(votes);
                 }
-                left = left.saturating_sub(length);
+                remaining_bytes = remaining_bytes.saturating_sub(length);
                 votes.push(vote);
                 decree = decree.next();
             }
@@ -403,9 +392,9 @@ impl LogIndex {
 
     /// Locates consecutive votes in one file, beginning at `decree`. Stops before the first vote that a later
     /// file replaces [V7-21].
-    fn run_from(&self, decree: Decree) -> Option<Run> {
+    fn run_from(&self, decree: Decree) -> Option<VoteRun> {
         let files = self.read();
-        let mut count = LONGEST_RUN;
+        let mut count = MAX_RUN_LENGTH;
         let steps = |from: Decree, to: Decree| usize::try_from(to.0 - from.0).unwrap_or(usize::MAX);
         // Search from the newest file backwards. Each file that begins after `decree` shortens the run.
         for log in files.iter().rev().filter(|log| log.last().is_some()) {
@@ -413,9 +402,12 @@ impl LogIndex {
                 count = count.min(steps(decree, log.first));
                 continue;
             }
-            let rest = log.offsets.get(steps(log.first, decree)..).filter(|rest| !rest.is_empty())?;
-            let offsets = rest[..rest.len().min(count)].to_vec();
-            return Some(Run { name: log.name, file: log.file.clone(), offsets, end: log.end });
+            let offsets = log.offsets.get(steps(log.first, decree)..)?;
+            if offsets.is_empty() {
+                return None;
+            }
+            let offsets = offsets[..offsets.len().min(count)].to_vec();
+            return Some(VoteRun { name: log.name, file: log.file.clone(), offsets, end: log.end });
         }
         None
     }
@@ -437,8 +429,31 @@ impl LogIndex {
     }
 }
 
+/// Finds the first vote for `decree` that no later file replaces. Returns the index of its file, and its
+/// offset there.
+fn find_start(files: &[&IndexedLog], decree: Decree) -> Option<(usize, u64)> {
+    for (index, log) in files.iter().enumerate() {
+        let Some(last) = log.last() else {
+            // A log without votes can only be the start for decree 0.
+            if decree == Decree::ZERO {
+                return Some((index, 0));
+            }
+            continue;
+        };
+        let Some(offset) = log.offset_of(decree) else { continue };
+        // A later log file replaces this file's votes if the later file's first decree is below this file's
+        // last decree. This happens only with the linked votes of protocol version 7 [V7-21].
+        let mut later_logs = files[index + 1..].iter().filter(|later| later.last().is_some());
+        let is_replaced = later_logs.any(|later| later.first <= decree && later.first < last);
+        if !is_replaced {
+            return Some((index, offset));
+        }
+    }
+    None
+}
+
 /// Votes of consecutive decrees in one file.
-struct Run {
+struct VoteRun {
     name: Decree,
     file: LogFile,
     /// The offsets of the votes, ascending. At least one.
@@ -447,7 +462,7 @@ struct Run {
 }
 
 /// The maximum number of votes in one lookup.
-const LONGEST_RUN: usize = 1024;
+const MAX_RUN_LENGTH: usize = 1024;
 
 /// Reads the vote at `offset`, which must not be before the scanner's position.
 fn read_vote(

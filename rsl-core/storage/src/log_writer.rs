@@ -9,7 +9,7 @@ use super::journal::{Journal, JournaledLog};
 use super::log_index::{IndexedLog, LogIndex};
 use super::preallocation::Preallocation;
 use crate::format::{FileName, JournalKey, PAGE, Record};
-use crate::record_buffers::{RecordBuffers, UNCACHED, pieces};
+use crate::record_buffers::{MIN_UNCACHED_WRITE, RecordBuffers, pieces};
 use crate::types::Decree;
 
 /// Writing the log failed. The replica must stop [STOR-21] [PROTO-30].
@@ -97,42 +97,49 @@ pub struct LogWriter {
     end: u64,
     /// Whether the file may be truncated to `end` after a failed write. This is false only when the legacy
     /// library is simulated and is overwriting older records that follow `end` [HARD-371].
-    can_cut: bool,
+    may_truncate: bool,
     /// A handle to `file` that is set while the file's newest records are durable only in a journal.
     journaled_file: Option<Arc<JournaledLog>>,
     preallocation: Preallocation,
     pending: Vec<Batch>,
     /// The number of records in `pending`.
-    waiting: usize,
+    pending_records: usize,
     /// Whether the last appended record is a linked vote, which is a vote that identifies its predecessor.
     ends_linked: bool,
-    /// The writes that are waiting for the journal to commit them. Each element lists the decree and offset
-    /// of every vote in one write, followed by that write's end offset.
-    unpublished: Vec<(Vec<(Decree, u64)>, u64)>,
-    /// An empty buffer for the next batch.
-    spare: (RecordBuffers, Vec<(Decree, u64)>),
+    /// The writes that are waiting for the journal to commit them.
+    awaiting_journal: Vec<JournaledWrite>,
+    /// An empty batch, whose buffers the next batch reuses.
+    spare_batch: Batch,
     failed: Option<LogWriteError>,
 }
 
 /// The maximum number of bytes written to the log between two syncs. A restart rewrites this many bytes at
 /// the end of the newest log, to make sure that they are durable [HARD-63]. The value exceeds the longest
 /// batch of requests, so that one sync is enough for a batch.
-pub(super) const MOST_UNSYNCED: usize = 16 * 1024 * 1024;
+pub(super) const MAX_UNSYNCED: usize = 16 * 1024 * 1024;
 
 /// The minimum number of bytes at the end of a log that stay in the page cache, for members that are slightly
 /// behind. Older bytes are evicted, because writing into recently freed pages is much faster. Eviction also
 /// leaves room in the cache for the service's own files.
-const CACHED: u64 = 4 * 1024 * 1024;
+const MIN_CACHED_TAIL: u64 = 4 * 1024 * 1024;
 
 /// The maximum number of pending records that are written one by one over preallocated zeroes, each with its
 /// own sync. With more records, appending them all at once is faster.
-const MOST_ALONE: usize = 8;
+const MAX_SINGLE_WRITES: usize = 8;
 
 /// The largest buffer that is kept for reuse after a flush.
-const KEPT_BUFFER: usize = 1024 * 1024;
+const MAX_REUSED_BUFFER: usize = 1024 * 1024;
+
+/// A write to the log that becomes durable with the journal's next commit.
+struct JournaledWrite {
+    /// The decree and the file offset of each vote.
+    votes: Vec<(Decree, u64)>,
+    /// The file offset after the last record.
+    end: u64,
+}
 
 /// Records that are written to one file with a single write.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Batch {
     /// The name of the log file to create for these records.
     new_log: Option<Decree>,
@@ -144,7 +151,7 @@ struct Batch {
 impl Batch {
     /// Appends the records of `next` to this batch. Returns false, and appends nothing, if `next` starts a
     /// new log file.
-    fn take_in(&mut self, next: &Batch) -> bool {
+    fn try_merge(&mut self, next: &Batch) -> bool {
         if next.new_log.is_some() {
             return false;
         }
@@ -177,15 +184,15 @@ impl LogWriter {
             index: Arc::new(index),
             name: newest.name,
             end: newest.end,
-            can_cut: file.size().is_ok_and(|size| size <= newest.end),
+            may_truncate: file.size().is_ok_and(|size| size <= newest.end),
             journaled_file: None,
             preallocation: Preallocation::new(newest.end, zeroes_ahead),
             file,
             pending: Vec::new(),
-            waiting: 0,
+            pending_records: 0,
             ends_linked: false,
-            unpublished: Vec::new(),
-            spare: Default::default(),
+            awaiting_journal: Vec::new(),
+            spare_batch: Batch::default(),
             failed: None,
         }
     }
@@ -209,17 +216,18 @@ impl LogWriter {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
-        self.waiting += 1;
+        self.pending_records += 1;
         // Over zeroes, each record is a batch with its own sync. If too many wait, stop using zeroes, and
         // merge the batches of each file into one.
-        if self.waiting > MOST_ALONE {
+        if self.pending_records > MAX_SINGLE_WRITES {
             self.preallocation.pause();
-            self.pending.dedup_by(|next, batch| batch.take_in(next));
+            self.pending.dedup_by(|next, batch| batch.try_merge(next));
         }
         self.ends_linked = matches!(record, Record::Vote(vote) if vote.is_linked());
-        if self.pending.is_empty() || new_log.is_some() || self.preallocation.is_zeroed() {
-            let (bytes, votes) = std::mem::take(&mut self.spare);
-            self.pending.push(Batch { new_log, bytes, votes });
+        let needs_own_batch = new_log.is_some() || self.preallocation.is_zeroed();
+        if needs_own_batch || self.pending.is_empty() {
+            let spare = std::mem::take(&mut self.spare_batch);
+            self.pending.push(Batch { new_log, ..spare });
         }
         let Some(batch) = self.pending.last_mut() else { return Ok(()) };
         let offset = batch.bytes.len() as u64;
@@ -248,10 +256,10 @@ impl LogWriter {
             if let Err(error) = self.write(&mut batch) {
                 return Err(self.fail(name, &error));
             }
-            if batch.bytes.capacity() <= KEPT_BUFFER {
+            if batch.bytes.capacity() <= MAX_REUSED_BUFFER {
                 batch.bytes.clear();
                 batch.votes.clear();
-                self.spare = (batch.bytes, batch.votes);
+                self.spare_batch = batch;
             }
         }
         self.pending = pending;
@@ -260,7 +268,7 @@ impl LogWriter {
     }
 
     fn take_pending(&mut self) -> Vec<Batch> {
-        self.waiting = 0;
+        self.pending_records = 0;
         std::mem::take(&mut self.pending)
     }
 
@@ -319,21 +327,23 @@ impl LogWriter {
         let start = self.end;
         let end = self.end + batch.bytes.len() as u64;
         self.preallocation.reserve(&*self.file, start, end)?;
-        let bytes =
-            batch.bytes.whole().map_or_else(|| Cow::Owned(batch.bytes.slices().concat()), Cow::Borrowed);
+        let bytes = match batch.bytes.as_single_slice() {
+            Some(bytes) => Cow::Borrowed(bytes),
+            None => Cow::Owned(batch.bytes.slices().concat()),
+        };
         self.file.write_at(start, &bytes)?;
         let file = self.journaled_file.get_or_insert_with(|| JournaledLog::around(&self.file));
         journal.add(key, self.name, file, start, &bytes);
         self.end = end;
         let votes = batch.votes.iter().map(|(decree, offset)| (*decree, offset + start)).collect();
-        self.unpublished.push((votes, end));
+        self.awaiting_journal.push(JournaledWrite { votes, end });
         Ok(())
     }
 
     /// Adds the records from [`flush_into`](Self::flush_into) to the index. Call it after the journal has
     /// committed them all.
     pub fn journaled(&mut self) {
-        for (votes, end) in std::mem::take(&mut self.unpublished) {
+        for JournaledWrite { votes, end } in std::mem::take(&mut self.awaiting_journal) {
             self.index.commit(&votes, end);
         }
     }
@@ -371,33 +381,19 @@ impl LogWriter {
         assert!((end - start).is_multiple_of(PAGE), "records fill whole pages [STOR-10]");
         let file = created.as_ref().map_or(&self.file, |(_, file)| file);
         self.preallocation.reserve(&**file, start, end)?;
-        let sync_after = |written: std::io::Result<()>| {
-            // Remove a partly written record, which would prevent a legacy replica from starting on this
-            // directory [HARD-33]. This is best effort: the file is also truncated at the next start.
-            if written.is_err() && (self.can_cut || created.is_some()) {
-                let _ = file.set_len(start).and_then(|()| file.sync());
-            }
-            written.and_then(|()| file.sync())
-        };
-        // A short batch goes through the page cache. A long one bypasses it, and is synced piece by piece.
-        if let Some(bytes) = batch.bytes.whole().filter(|bytes| bytes.len() < UNCACHED) {
-            sync_after(file.write_at(start, bytes))?;
-        } else {
-            for (piece, offset) in
-                pieces(&batch.bytes.slices(), MOST_UNSYNCED).zip((start..).step_by(MOST_UNSYNCED))
-            {
-                sync_after(file.write_parts(offset, &piece))?;
-            }
-        }
+        let may_truncate = self.may_truncate || created.is_some();
+        write_and_sync(&**file, start, &batch.bytes, may_truncate)?;
+
         if let Some((name, file)) = created {
             self.disk.sync_dir(&self.directory)?;
             self.index.add(IndexedLog::new(name, Arc::clone(&file)), &self.disk);
             self.name = name;
             self.file = file;
-            self.can_cut = true;
+            self.may_truncate = true;
         }
-        if start / CACHED < end / CACHED {
-            self.file.leave_cache_before((end / CACHED - 1) * CACHED);
+        let crosses_boundary = start / MIN_CACHED_TAIL < end / MIN_CACHED_TAIL;
+        if crosses_boundary {
+            self.file.leave_cache_before((end / MIN_CACHED_TAIL - 1) * MIN_CACHED_TAIL);
         }
         self.end = end;
         for (_, offset) in &mut batch.votes {
@@ -434,6 +430,36 @@ impl Drop for LogWriter {
             file.close();
         }
     }
+}
+
+/// Writes `records` at the offset `start`, and makes them durable. With `may_truncate`, a failed write is
+/// removed from the file.
+fn write_and_sync(
+    file: &dyn DiskFile,
+    start: u64,
+    records: &RecordBuffers,
+    may_truncate: bool,
+) -> std::io::Result<()> {
+    let sync_after = |written: std::io::Result<()>| {
+        // Remove a partly written record, which would prevent a legacy replica from starting on this
+        // directory [HARD-33]. This is best effort: the file is also truncated at the next start.
+        if written.is_err() && may_truncate {
+            let _ = file.set_len(start).and_then(|()| file.sync());
+        }
+        written.and_then(|()| file.sync())
+    };
+    // A short batch goes through the page cache.
+    if let Some(bytes) = records.as_single_slice()
+        && bytes.len() < MIN_UNCACHED_WRITE
+    {
+        return sync_after(file.write_at(start, bytes));
+    }
+    // A long one bypasses it, and is synced piece by piece.
+    let offsets = (start..).step_by(MAX_UNSYNCED);
+    for (piece, offset) in pieces(&records.slices(), MAX_UNSYNCED).zip(offsets) {
+        sync_after(file.write_parts(offset, &piece))?;
+    }
+    Ok(())
 }
 
 /// Creates a log file. An empty file that a crash left behind is reused. A file with records is never

@@ -70,27 +70,27 @@ impl Survivor {
     /// election [V7-16].
     #[must_use]
     pub fn best(survivors: &[Survivor]) -> Option<&Survivor> {
-        let chosen = survivors.iter().map(|one| one.start().executed).max()?;
+        let chosen = survivors.iter().map(|survivor| survivor.start().executed).max()?;
         let next = chosen.next();
-        let furthest = survivors.iter().filter(|one| one.start().executed == chosen).map(|one| &one.history);
-        // Prefer the next vote stored in the checkpoint. If the checkpoint was copied from another member,
-        // the log may hold a stale vote from a deposed primary instead.
-        let successors: Vec<&Vote> = furthest
-            .filter_map(|one| {
-                one.saved_next.as_ref().filter(|vote| vote.decree() == next).or(one.vote_at(next))
-            })
-            .collect();
+        let mut successors: Vec<&Vote> = Vec::new();
+        for survivor in survivors.iter().filter(|survivor| survivor.start().executed == chosen) {
+            // Prefer the next vote stored in the checkpoint. If the checkpoint was copied from another
+            // member, the log may hold a stale vote from a deposed primary instead.
+            let history = &survivor.history;
+            let in_checkpoint = history.saved_next.as_ref().filter(|vote| vote.decree() == next);
+            successors.extend(in_checkpoint.or(history.vote_at(next)));
+        }
         // Two votes with the same link follow the same history.
         let continues =
             |vote: &Vote| vote.is_linked() && successors.iter().any(|known| known.link() == vote.link());
-        survivors
-            .iter()
-            .filter(|one| one.start().executed == chosen || one.history.vote_at(next).is_some_and(continues))
-            .max_by_key(|one| {
-                // Between equal votes, prefer a directory that has lost nothing.
-                let PlannedStart { accepted, relearn, .. } = one.start();
-                (accepted.ballot(), accepted.decree(), one.history.unreached().is_none(), relearn.is_none())
-            })
+        let has_all_chosen = |survivor: &&Survivor| {
+            survivor.start().executed == chosen || survivor.history.vote_at(next).is_some_and(continues)
+        };
+        survivors.iter().filter(has_all_chosen).max_by_key(|survivor| {
+            // Between equal votes, prefer a directory that has lost nothing.
+            let PlannedStart { accepted, relearn, .. } = survivor.start();
+            (accepted.ballot(), accepted.decree(), survivor.history.unreached().is_none(), relearn.is_none())
+        })
     }
 
     /// Returns the reason, if any, why a new set with `members` cannot be created from this directory.
@@ -122,16 +122,22 @@ impl Survivor {
         }
         self.copy_into(&directory)?;
         let (recovered, mut log) = open_log(&directory, MemberId::EMPTY, self.history.version)?;
-        let version = self.history.version.filter(|version| version.has_configuration());
-        let records = version.map(|version| self.change_to(members, version, recovered.promised));
-        let records = records.transpose().map_err(io::Error::other)?.unwrap_or_default();
+        let records = match self.history.version {
+            Some(version) if version.has_configuration() => self
+                .reconfiguration_records(members, version, recovered.promised)
+                .map_err(io::Error::other)?,
+            _ => Vec::new(),
+        };
         log.without_zeroes();
-        records.iter().try_for_each(|record| log.append(record, None)).map_err(io::Error::other)?;
+        for record in &records {
+            log.append(record, None).map_err(io::Error::other)?;
+        }
         log.flush().map_err(io::Error::other)?;
         log.close()?;
         directory.forget_loss()?;
-        self.check(disk, to, members, records.last().map(|decision| decision.position().decree))
-            .map_err(wrong_result)
+
+        let changed_at = records.last().map(|decision| decision.position().decree);
+        self.check(disk, to, members, changed_at).map_err(wrong_result)
     }
 
     /// Durably copies the files that a starting replica reads. The promise and progress files are left out,
@@ -162,7 +168,7 @@ impl Survivor {
 
     /// Builds the records that a new primary would log to commit the pending votes and then change the
     /// members. The records use a ballot higher than `promised`.
-    fn change_to(
+    fn reconfiguration_records(
         &self,
         members: &[Node],
         version: ProtocolVersion,
@@ -181,11 +187,11 @@ impl Survivor {
             Record::Decision(header(vote.decree(), vote.header().configuration, vote.ballot(), false))
         };
         // 1. Propose the newest accepted vote again under the new ballot.
-        let again = header(accepted.decree(), number, ballot, accepted.is_linked());
+        let reproposal_header = header(accepted.decree(), number, ballot, accepted.is_linked());
         let mut last = if accepted.ballot() == Ballot::EMPTY {
-            Vote::new(again, &VoteContent::default())?
+            Vote::new(reproposal_header, &VoteContent::default())?
         } else {
-            accepted.repropose(again, accepted.cookie().clone())?
+            accepted.repropose(reproposal_header, accepted.cookie().clone())?
         };
         let mut records = vec![Record::Vote(last.clone())];
         let mut cookie = voting_configuration.members.cookie.clone();
@@ -220,20 +226,20 @@ impl Survivor {
         members: &[Node],
         changed_at: Option<Decree>,
     ) -> io::Result<()> {
-        let made = History::of_new_member(disk, dir, MemberId::EMPTY)?;
-        let Some(decree) = changed_at else { return made.require_same_as(&self.history) };
-        require_equal("the last executed decree", made.start.executed, decree)?;
-        require_members(&made.start.voting_configuration.members, members)?;
-        made.require_contents_of(&self.history)
+        let written = History::of_new_member(disk, dir, MemberId::EMPTY)?;
+        let Some(decree) = changed_at else { return written.require_same_as(&self.history) };
+        require_equal("the last executed decree", written.start.executed, decree)?;
+        require_members(&written.start.voting_configuration.members, members)?;
+        written.require_contents_of(&self.history)
     }
 }
 
-/// Fails unless `found` has exactly the members in `meant`. Compares each member's id, IP address and packet
-/// port. The other stored ports are ignored, because they depend on the version of the file.
-pub(super) fn require_members(found: &MemberSet, meant: &[Node]) -> io::Result<()> {
+/// Fails unless `found` has exactly the members in `expected`. Compares each member's id, IP address and
+/// packet port. The other stored ports are ignored, because they depend on the version of the file.
+pub(super) fn require_members(found: &MemberSet, expected: &[Node]) -> io::Result<()> {
     let named =
         |nodes: &[Node]| -> Vec<_> { nodes.iter().map(|node| (node.id, node.ip, node.rsl_port)).collect() };
-    require_equal("the list of members", named(&found.nodes), named(meant))
+    require_equal("the list of members", named(&found.nodes), named(expected))
 }
 
 /// Converts a directory for a new set with the given members, as `rsl convert --members` does. The directory

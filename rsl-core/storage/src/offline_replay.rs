@@ -64,7 +64,7 @@ pub fn offline_replay(
         configuration: replay.state_configuration,
         // If the accepted vote is only a placeholder, use the version of the record before it.
         version: replay.state_version.max(replay.accepted.version()),
-        next_vote: replay.unpassed.pop_front().unwrap_or(replay.accepted),
+        next_vote: replay.pending_votes.pop_front().unwrap_or(replay.accepted),
         promised: replay.promised,
         notes: replay.notes,
     })

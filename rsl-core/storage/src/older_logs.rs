@@ -28,11 +28,12 @@ impl Directory {
         let mut logs = VecDeque::<IndexedLog>::new();
         let mut next = self.first_vote(oldest);
         for &name in names {
-            let reached = logs.front().map_or(oldest, |log| log.name);
-            if copied.is_some_and(|copied| reached <= copied.next()) {
+            let oldest_indexed = logs.front().map_or(oldest, |log| log.name);
+            if copied.is_some_and(|copied| oldest_indexed <= copied.next()) {
                 break;
             }
-            let Some((log, first)) = next.and_then(|next| self.index_log(name, &next)) else { break };
+            let Some(next_vote) = next else { break };
+            let Some((log, first)) = self.index_log(name, &next_vote) else { break };
             // This log may hold votes from both before and after the copied checkpoint, because a primary
             // does not start a new log when it copies a checkpoint. Serve only the later votes.
             if let Some(copied) = copied.filter(|copied| name <= *copied) {
@@ -85,27 +86,31 @@ impl Directory {
         let last = last?;
         // Within a configuration, a linked vote must name `last` as its predecessor. Otherwise `last` may
         // come from a deposed primary.
-        let is_proved = !next.is_linked() || is_decided || next.is_linked_to(&last);
-        let leads_on = next.decree().follows(last.decree()) && may_follow(next, &last, is_decided);
-        (is_proved && leads_on).then_some((log, first?))
+        let is_last_confirmed = !next.is_linked() || is_decided || next.is_linked_to(&last);
+        let continues_in_next = next.decree().follows(last.decree()) && may_follow(next, &last, is_decided);
+        if is_last_confirmed && continues_in_next { Some((log, first?)) } else { None }
     }
 }
 
 /// Whether `vote` may be the next vote after `last` in a log. `is_decided` says whether a Decision record
 /// lies between them.
 fn may_follow(vote: &Vote, last: &Vote, is_decided: bool) -> bool {
-    let configuration = last.header().configuration.checked_add(is_decided.into());
-    if Some(vote.header().configuration) != configuration {
-        false
-    } else if is_decided {
-        vote.decree().follows(last.decree()) && last.reconfiguration().is_some()
-    } else if !vote.is_linked() {
-        !last.is_linked() && vote.position().is_next(&last.position())
-    } else if vote.decree().follows(last.decree()) {
-        vote.may_follow(last)
-    } else {
-        // `vote` does not have the next decree, so it is valid only as a replacement for earlier
-        // votes [V7-21].
-        vote.decree() <= last.decree() && (!last.is_linked() || vote.decree() >= last.chosen_before())
+    // A Decision record begins the next configuration.
+    let expected_configuration = last.header().configuration.checked_add(u32::from(is_decided));
+    if Some(vote.header().configuration) != expected_configuration {
+        return false;
     }
+    let has_next_decree = vote.decree().follows(last.decree());
+    if is_decided {
+        return has_next_decree && last.reconfiguration().is_some();
+    }
+    if !vote.is_linked() {
+        return !last.is_linked() && vote.position().is_next(&last.position());
+    }
+    if has_next_decree {
+        return vote.may_follow(last);
+    }
+    // With any other decree, a linked vote is valid only as a replacement for earlier votes [V7-21].
+    let replaces_chosen_vote = last.is_linked() && vote.decree() < last.chosen_before();
+    vote.decree() <= last.decree() && !replaces_chosen_vote
 }

@@ -9,7 +9,7 @@ use std::net::SocketAddrV4;
 use std::path::PathBuf;
 
 use super::checkpoint_reader::read_header;
-use super::checkpoint_writer::{CopyRequest, PublishError, Scratch, begin_copy, finish_copy};
+use super::checkpoint_writer::{CopyRequest, PublishError, TempFile, begin_copy, finish_copy};
 use super::directory::Directory;
 use super::disk::{DiskFile, OpenMode};
 use crate::engine::CheckpointInfo;
@@ -57,17 +57,21 @@ pub fn continuation(file: &dyn DiskFile, offset: u64) -> io::Result<([u8; 16], u
     }
     let mut sum = Checksum::new();
     sum.update([header.executed.0, body, block, offset].map(u64::to_le_bytes).as_flattened());
-    // Hash these ranges of the body, given as (end, length): the stored checksum of each complete block, and
-    // the last bytes before `offset`.
-    let sums = (1..=offset / block).map(|count| (count * block, 8));
-    for (end, length) in sums.chain([(offset, offset.min(OVERLAP))]) {
+    let mut hash_bytes_before = |end: u64, length: u64| -> io::Result<()> {
         let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
         read_exact_at(file, start + end - length, &mut bytes)?;
         sum.update(&bytes);
+        Ok(())
+    };
+    // Each complete block ends with its checksum, which stands for the whole block.
+    for block_count in 1..=offset / block {
+        hash_bytes_before(block_count * block, 8)?;
     }
-    let mut head = [0; 16];
-    head.copy_from_slice([MAGIC, sum.value().to_le_bytes()].as_flattened());
-    Ok((head, start + offset))
+    hash_bytes_before(offset, offset.min(OVERLAP))?;
+
+    let mut preamble = [0; 16];
+    preamble.copy_from_slice([MAGIC, sum.value().to_le_bytes()].as_flattened());
+    Ok((preamble, start + offset))
 }
 
 impl Directory {
@@ -87,13 +91,11 @@ impl Directory {
         let file = self.disk.open(&self.partial_path(source), OpenMode::Read).ok()?;
         let length = file.size().ok()?;
         let (header, _) = read_header(&*file, length).ok()?;
-        let offset = length.checked_sub(header.encoded_len()).filter(|offset| *offset > 0)?;
-        (length <= header.size).then_some(PartialCopy {
-            source,
-            decree: header.executed,
-            size: header.size,
-            offset,
-        })
+        if length <= header.encoded_len() || length > header.size {
+            return None;
+        }
+        let offset = length - header.encoded_len();
+        Some(PartialCopy { source, decree: header.executed, size: header.size, offset })
     }
 
     /// Deletes the partial copy. A file that cannot be deleted now is deleted before the next copy.
@@ -124,43 +126,46 @@ impl Directory {
             self.drop_partial_copy();
             let path = self.partial_path(source);
             // A copy can be resumed only if the checkpoint is divided into blocks, which are needed to
-            // compare it with the source. If the `Temp` directory is missing, `Scratch::new` creates it.
-            let kept =
-                (header.block_size > 0).then(|| self.disk.open(&path, OpenMode::Create).ok()).flatten();
-            let scratch =
-                kept.map_or_else(|| Scratch::new(self), |file| Ok(Scratch::resumable(self, path, file)))?;
-            return finish_copy(scratch, &header, (header.encoded_len(), expected), request, stream);
+            // compare it with the source. If the `Temp` directory is missing, `TempFile::new` creates it.
+            let file =
+                if header.block_size > 0 { self.disk.open(&path, OpenMode::Create).ok() } else { None };
+            let temp_file = match file {
+                Some(file) => TempFile::resumable(self, path, file),
+                None => TempFile::new(self)?,
+            };
+            return finish_copy(temp_file, &header, header.encoded_len(), expected, request, stream);
         }
-        let mut proof = [0; 8];
-        stream.read_exact(&mut proof)?;
-        let resumed = self.reopen(source, request, proof).inspect_err(|_| self.drop_partial_copy());
-        let (scratch, header, position) = resumed?;
-        finish_copy(scratch, &header, (position, Some(header.size)), request, stream)
+        let mut source_checksum = [0; 8];
+        stream.read_exact(&mut source_checksum)?;
+        let resumed = self.reopen(source, request, source_checksum).inspect_err(|_| self.drop_partial_copy());
+        let (temp_file, header, position) = resumed?;
+        finish_copy(temp_file, &header, position, Some(header.size), request, stream)
     }
 
-    /// Opens the partial copy, and checks it against the source's checksum `proof`. Returns the file, its
+    /// Opens the partial copy, and checks it against the source's checksum. Returns the file, its
     /// header, and the file offset at which the copy continues.
     fn reopen(
         &self,
         source: SocketAddrV4,
         request: CopyRequest,
-        proof: [u8; 8],
-    ) -> io::Result<(Scratch<'_>, CheckpointHeader, u64)> {
-        let other = || {
+        source_checksum: [u8; 8],
+    ) -> io::Result<(TempFile<'_>, CheckpointHeader, u64)> {
+        let mismatch = || {
             io::Error::other("the checkpoint of this source differs from the part that has arrived before")
         };
         let partial =
-            self.partial_copy().filter(|partial| partial.decree == request.decree).ok_or_else(other)?;
+            self.partial_copy().filter(|partial| partial.decree == request.decree).ok_or_else(mismatch)?;
         let path = self.partial_path(source);
         if partial.source != source {
             self.disk.rename(&self.partial_path(partial.source), &path)?;
         }
         let file = self.disk.open(&path, OpenMode::Write)?;
-        let (own, position) = continuation(&*file, partial.offset)?;
+        let (own_preamble, position) = continuation(&*file, partial.offset)?;
         let (mut header, _) = read_header(&*file, position).map_err(io::Error::other)?;
         header.raise_promised(request.promised);
-        own.ends_with(&proof)
-            .then(|| (Scratch::resumable(self, path, file), header, position))
-            .ok_or_else(other)
+        if !own_preamble.ends_with(&source_checksum) {
+            return Err(mismatch());
+        }
+        Ok((TempFile::resumable(self, path, file), header, position))
     }
 }

@@ -35,14 +35,18 @@ impl Directory {
             None | Some(LockPlace::Held) => return Ok(Whereabouts::AtItsPath),
             Some(LockPlace::Unlocked) => (Whereabouts::AtItsPath, by_path),
             Some(LockPlace::Elsewhere) => {
-                if Listing::read(&**by_path, self.path()).unwrap_or_default().history().next().is_some() {
+                let listing_at_path = Listing::read(&**by_path, self.path()).unwrap_or_default();
+                if listing_at_path.history().next().is_some() {
                     return Err(io::Error::other(
                         "another directory has taken the place of the one that this replica has started on, perhaps by a mount; \
                          start the replica again on the right one",
                     ));
-                } else if self.by_path.is_none() {
+                }
+                let can_follow_move = self.by_path.is_some();
+                if !can_follow_move {
                     return Ok(Whereabouts::Gone);
-                } else if !self.has_lost(LOCK_FILE, 0) {
+                }
+                if !self.has_lost(LOCK_FILE, 0) {
                     return Ok(Whereabouts::Moved);
                 }
                 (Whereabouts::Moved, &self.disk)

@@ -9,7 +9,7 @@ use super::checkpoint_reader::CheckpointReader;
 use super::directory::{Listing, read_defunct, read_promise};
 use super::disk::Disk;
 use super::outcome::{Note, RestoreError};
-use super::replay::{Help, Replay};
+use super::replay::{PeerRepair, Replay};
 use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer};
 use crate::engine::{CheckpointInfo, LogFileInfo};
 use crate::format::{PROMISE_FILE, Progress};
@@ -85,33 +85,29 @@ pub fn plan(
     settings: &RestoreSettings,
     usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
 ) -> io::Result<Plan> {
-    Ok(plan_for(
-        disk,
-        directory,
-        settings,
-        (Help::None, Progress::default()),
-        &mut SimulatedApplication { usable },
-    )
-    .0)
+    let mut target = SimulatedApplication { usable };
+    let (plan, _) =
+        plan_with_target(disk, directory, settings, PeerRepair::None, Progress::default(), &mut target);
+    Ok(plan)
 }
 
 /// Like [`plan`], but replays into the application `target`. Also returns the votes between the last executed
 /// decree and the newest vote.
-pub(super) fn plan_for(
+pub(super) fn plan_with_target(
     disk: &Arc<dyn Disk>,
     directory: &Path,
     settings: &RestoreSettings,
-    (help, progress): (Help, Progress),
+    peer_repair: PeerRepair,
+    progress: Progress,
     target: &mut dyn RestoreTarget,
 ) -> (Plan, Vec<Vote>) {
-    let read = || {
+    let read = || -> io::Result<_> {
         let listing = Listing::read(&**disk, directory)?;
         Ok((listing, read_defunct(&**disk, directory)?))
     };
     let (listing, defunct) = match read() {
         Ok(found) => found,
         Err(error) => {
-            let error: io::Error = error;
             let outcome = Err(RestoreError::new(directory, error));
             return (Plan { outcome, notes: Vec::new(), defunct: 0 }, Vec::new());
         }
@@ -119,15 +115,15 @@ pub(super) fn plan_for(
     let known = read_promise(&**disk, directory)
         .map_err(|error| RestoreError::new(directory.join(PROMISE_FILE), error));
     let mut replay = match known.and_then(|known| Replay::new(disk, directory, &listing, settings, known)) {
-        Ok(replay) => replay.with_help(help).with_progress(progress),
+        Ok(replay) => replay.with_peer_repair(peer_repair).with_progress(progress),
         Err(error) => return (Plan { outcome: Err(error), notes: Vec::new(), defunct }, Vec::new()),
     };
     let result = replay.run(target, None);
-    let unpassed = std::mem::take(&mut replay.unpassed).into();
+    let pending_votes = std::mem::take(&mut replay.pending_votes).into();
     let notes = std::mem::take(&mut replay.notes);
     let outcome = result.map(|()| {
-        let exists = replay.logs.iter().any(|log| log.indexed.name == replay.accepted.decree());
-        let creates = replay.logs.is_empty() || (replay.ahead && !exists);
+        let has_log_of_accepted = replay.logs.iter().any(|log| log.indexed.name == replay.accepted.decree());
+        let needs_new_log = replay.logs.is_empty() || (replay.is_checkpoint_ahead && !has_log_of_accepted);
         PlannedStart {
             checkpoint: replay.checkpoint.map(|loaded| loaded.info),
             promised: replay.promised,
@@ -136,9 +132,9 @@ pub(super) fn plan_for(
             voting_configuration: replay.voting_configuration,
             relearn: replay.relearn,
             logs: replay.logs.iter().map(|log| log.indexed.info()).collect(),
-            new_log: creates.then(|| replay.accepted.decree()),
+            new_log: needs_new_log.then(|| replay.accepted.decree()),
             accepted: replay.accepted,
         }
     });
-    (Plan { outcome, notes, defunct }, unpassed)
+    (Plan { outcome, notes, defunct }, pending_votes)
 }

@@ -6,14 +6,15 @@ use std::io;
 use super::disk::DiskFile;
 use crate::types::MemberId;
 
-/// This constant and the next are the minimum and maximum disk space, in bytes, to reserve for a log at a
-/// time. The amount grows with the file, so that a thousand idle sets do not reserve gigabytes.
-const FIRST_BLOCKS: u64 = 64 * 1024;
-const BLOCKS: u64 = 4 * 1024 * 1024;
+/// The least disk space, in bytes, to reserve for a log at a time. The amount grows with the file, so that a
+/// thousand idle sets do not reserve gigabytes.
+const MIN_RESERVATION: u64 = 64 * 1024;
+/// The most disk space to reserve at a time.
+const MAX_RESERVATION: u64 = 4 * 1024 * 1024;
 
 /// The minimum number of zero bytes to preallocate once a log holds a linked vote (one that identifies its
 /// predecessor). The amount grows with the file, so that idle sets use little disk space.
-const FIRST_ZEROES: u64 = 16 * 1024;
+const MIN_ZEROES: u64 = 16 * 1024;
 
 /// The factor by which the preallocation step grows in a large log with short records. Far fewer than 1% of
 /// the writes then wait for zeroing. The factor does not apply to long records. They would fill even the
@@ -24,7 +25,7 @@ pub(super) const GROWTH: u64 = 4;
 /// for writing. The pause should not be short, because removing and rewriting the zeroes costs as much as
 /// several syncs. It should not be long either: records queue up at every disk stall, so a busy log would
 /// rarely get the faster syncs that zeroes allow.
-const PAUSE: u32 = 16;
+const PAUSE_FLUSHES: u32 = 16;
 
 /// Tracks the space that is preallocated at the end of a log file.
 ///
@@ -37,7 +38,7 @@ const PAUSE: u32 = 16;
 #[derive(Debug)]
 pub struct Preallocation {
     /// The file offset up to which disk blocks are reserved.
-    until: u64,
+    reserved_until: u64,
     /// The file offset at which the preallocated zeroes end.
     zeroed_until: u64,
     /// Whether the file holds a durable linked vote. Such a vote tells a restarting replica that later
@@ -60,7 +61,14 @@ impl Preallocation {
     /// Creates the preallocation state of a file that ends at `end`.
     #[must_use]
     pub const fn new(end: u64, zeroes: usize) -> Preallocation {
-        Preallocation { until: end, zeroed_until: end, is_linked: false, pause: 0, zeroes, stagger: 0 }
+        Preallocation {
+            reserved_until: end,
+            zeroed_until: end,
+            is_linked: false,
+            pause: 0,
+            zeroes,
+            stagger: 0,
+        }
     }
 
     /// Derives the size of the preallocation step from the member id. The members then preallocate zeroes at
@@ -71,14 +79,14 @@ impl Preallocation {
 
     /// Resets the preallocation state for a new log file.
     pub(super) const fn start_file(&mut self) {
-        self.until = 0;
+        self.reserved_until = 0;
         self.zeroed_until = 0;
         self.is_linked = false;
     }
 
-    /// Suspends the preallocation of zeroes for [`PAUSE`] flushes.
+    /// Suspends the preallocation of zeroes for [`PAUSE_FLUSHES`] flushes.
     pub(super) const fn pause(&mut self) {
-        self.pause = PAUSE;
+        self.pause = PAUSE_FLUSHES;
     }
 
     /// Notes that all records are durable. `is_linked` says whether the last record is a linked vote.
@@ -109,9 +117,10 @@ impl Preallocation {
     }
 
     fn reserve_blocks(&mut self, file: &dyn DiskFile, end: u64) {
-        if end > self.until {
-            self.until = end.next_multiple_of(end.next_power_of_two().clamp(FIRST_BLOCKS, BLOCKS));
-            file.reserve(self.until);
+        if end > self.reserved_until {
+            let step = end.next_power_of_two().clamp(MIN_RESERVATION, MAX_RESERVATION);
+            self.reserved_until = end.next_multiple_of(step);
+            file.reserve(self.reserved_until);
         }
     }
 
@@ -121,33 +130,40 @@ impl Preallocation {
         if end <= self.zeroed_until {
             return Ok(());
         }
-        let (usual, fewest) = match self.zeroes as u64 {
-            0 => (Preallocation::ZEROES as u64, FIRST_ZEROES),
-            zeroes => (zeroes, zeroes),
+        let (min_step, usual_step) = match self.zeroes as u64 {
+            0 => (MIN_ZEROES, Preallocation::ZEROES as u64),
+            configured => (configured, configured),
         };
-        // `ahead` is the number of zeroes to write. It grows with the file from `fewest` to `usual`, and
-        // beyond that for short records.
-        let is_short = end - start <= usual / 32;
-        let ahead = if start >= usual && is_short { GROWTH * usual } else { start.clamp(fewest, usual) };
-        let is_long = end - start > ahead / 4;
-        let ahead = if start >= usual { ahead - ahead / 32 * self.stagger } else { ahead };
-        self.zeroed_until = if is_long {
+        let record_length = end - start;
+        let is_large_file = start >= usual_step;
+        let is_short_record = record_length <= usual_step / 32;
+        // The number of zeroes to write grows with the file.
+        let mut step = if is_large_file && is_short_record {
+            GROWTH * usual_step
+        } else {
+            start.clamp(min_step, usual_step)
+        };
+
+        if record_length > step / 4 {
             // For a long record, writing the bytes takes most of the time. Writing zeroes first would double
             // that time.
             self.reserve_blocks(file, end);
-            end
-        } else {
-            match write_zeroes(file, end, ahead) {
-                Ok(()) => end + ahead,
-                // The zeroes do not fit on the disk, but the record alone may fit. Continue without the
-                // zeroes.
-                Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                    file.set_len(start)?;
-                    end
-                }
-                Err(error) => return Err(error),
+            self.zeroed_until = end;
+            return Ok(());
+        }
+
+        if is_large_file {
+            step -= step / 32 * self.stagger;
+        }
+        match write_zeroes(file, end, step) {
+            Ok(()) => self.zeroed_until = end + step,
+            // The zeroes do not fit on the disk, but the record alone may fit. Continue without the zeroes.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                file.set_len(start)?;
+                self.zeroed_until = end;
             }
-        };
+            Err(error) => return Err(error),
+        }
         Ok(())
     }
 
@@ -167,11 +183,11 @@ impl Preallocation {
     /// When the device fails.
     pub(super) fn release(&mut self, file: &dyn DiskFile, end: u64) -> io::Result<()> {
         let has_zeroes = self.zeroed_until > end;
-        if self.until <= end && !has_zeroes {
+        if self.reserved_until <= end && !has_zeroes {
             return Ok(());
         }
         file.set_len(end)?;
-        self.until = end;
+        self.reserved_until = end;
         self.zeroed_until = end;
         // Sync only if zeroes were cut off. Releasing blocks that were only reserved does not change the file
         // size, and needs no sync.
@@ -184,10 +200,11 @@ impl Preallocation {
 /// unit.
 pub(super) fn write_zeroes(file: &dyn DiskFile, offset: u64, count: u64) -> io::Result<()> {
     static PIECE: [u8; 32 * 1024] = [0; _];
-    (0..count).step_by(PIECE.len()).try_for_each(|done| {
-        let length = usize::try_from(count - done).map_or(PIECE.len(), |left| left.min(PIECE.len()));
-        file.write_at(offset + done, &PIECE[..length])
-    })
+    for written in (0..count).step_by(PIECE.len()) {
+        let remaining = usize::try_from(count - written).unwrap_or(usize::MAX);
+        file.write_at(offset + written, &PIECE[..remaining.min(PIECE.len())])?;
+    }
+    Ok(())
 }
 
 /// The earlier name of [`Preallocation`].

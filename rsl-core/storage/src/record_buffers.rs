@@ -6,66 +6,67 @@ use crate::format::Record;
 use crate::wire::EncodeError;
 
 /// A write of at least this many bytes is faster if it bypasses the page cache.
-pub(crate) const UNCACHED: usize = 128 * 1024;
+pub(crate) const MIN_UNCACHED_WRITE: usize = 128 * 1024;
 
 /// A sequence of encoded log records, held in one or more buffers.
 #[derive(Debug, Default)]
 pub(crate) struct RecordBuffers {
-    /// The long votes, each with the offset in `rest` at which it must be inserted.
-    long: Vec<(usize, Bytes)>,
-    long_len: usize,
-    /// All records that are not in `long`, and all padding.
-    rest: Vec<u8>,
+    /// The long votes, each with the offset in `copied` at which it must be inserted.
+    long_votes: Vec<(usize, Bytes)>,
+    long_votes_len: usize,
+    /// All records that are not in `long_votes`, and all padding.
+    copied: Vec<u8>,
 }
 
 impl RecordBuffers {
     pub(crate) const fn len(&self) -> usize {
-        self.long_len + self.rest.len()
+        self.long_votes_len + self.copied.len()
     }
 
     /// Returns the number of bytes that stay allocated after [`clear`](Self::clear).
     pub(crate) const fn capacity(&self) -> usize {
-        self.rest.capacity()
+        self.copied.capacity()
     }
 
     pub(crate) fn clear(&mut self) {
-        self.long.clear();
-        self.long_len = 0;
-        self.rest.clear();
+        self.long_votes.clear();
+        self.long_votes_len = 0;
+        self.copied.clear();
     }
 
     pub(crate) fn push(&mut self, record: &Record) -> Result<(), EncodeError> {
         match record {
-            Record::Vote(vote) if vote.encoded().len() >= UNCACHED => {
+            Record::Vote(vote) if vote.encoded().len() >= MIN_UNCACHED_WRITE => {
                 let padding = (vote.encoded().len() as u64..record.padded_len()).count();
-                self.long.push((self.rest.len(), vote.encoded().clone()));
-                self.long_len += vote.encoded().len();
-                self.rest.resize(self.rest.len() + padding, 0);
+                self.long_votes.push((self.copied.len(), vote.encoded().clone()));
+                self.long_votes_len += vote.encoded().len();
+                self.copied.resize(self.copied.len() + padding, 0);
                 Ok(())
             }
-            _ => record.append_to(&mut self.rest),
+            _ => record.append_to(&mut self.copied),
         }
     }
 
     pub(crate) fn extend(&mut self, next: &RecordBuffers) {
-        self.long.extend(next.long.iter().map(|(at, vote)| (self.rest.len() + at, vote.clone())));
-        self.long_len += next.long_len;
-        self.rest.extend_from_slice(&next.rest);
+        self.long_votes
+            .extend(next.long_votes.iter().map(|(offset, vote)| (self.copied.len() + offset, vote.clone())));
+        self.long_votes_len += next.long_votes_len;
+        self.copied.extend_from_slice(&next.copied);
     }
 
     /// All bytes, if they are in a single buffer.
-    pub(crate) fn whole(&self) -> Option<&[u8]> {
-        self.long.is_empty().then_some(&self.rest)
+    pub(crate) fn as_single_slice(&self) -> Option<&[u8]> {
+        self.long_votes.is_empty().then_some(&self.copied)
     }
 
     pub(crate) fn slices(&self) -> Vec<&[u8]> {
-        let mut slices = Vec::with_capacity(2 * self.long.len() + 1);
+        let mut slices = Vec::with_capacity(2 * self.long_votes.len() + 1);
         let mut done = 0;
-        for (at, vote) in &self.long {
-            slices.extend([&self.rest[done..*at], &vote[..]]);
-            done = *at;
+        for (offset, vote) in &self.long_votes {
+            slices.extend([&self.copied[done..*offset], &vote[..]]);
+            done = *offset;
         }
-        slices.push(&self.rest[done..]);
+        slices.push(&self.copied[done..]);
         slices
     }
 }
@@ -73,19 +74,22 @@ impl RecordBuffers {
 /// Cuts the bytes of `parts` into pieces of `length` bytes. The last one may be shorter, and none is empty.
 pub(crate) fn pieces<'a>(parts: &[&'a [u8]], length: usize) -> impl Iterator<Item = Vec<&'a [u8]>> {
     let mut parts = parts.iter().copied().filter(|part| !part.is_empty());
-    let mut left = None;
+    // The end of a part that did not fit into the previous piece.
+    let mut carried_over = None;
     std::iter::from_fn(move || {
         let mut piece = Vec::new();
-        let mut room = length;
-        while room > 0
-            && let Some(part) = left.take().or_else(|| parts.next())
+        let mut free = length;
+        while free > 0
+            && let Some(part) = carried_over.take().or_else(|| parts.next())
         {
-            let (taken, rest) = part.split_at(room.min(part.len()));
+            let (taken, excess) = part.split_at(free.min(part.len()));
             piece.push(taken);
-            room -= taken.len();
-            left = Some(rest).filter(|rest| !rest.is_empty());
+            free -= taken.len();
+            if !excess.is_empty() {
+                carried_over = Some(excess);
+            }
         }
-        Some(piece).filter(|piece| !piece.is_empty())
+        if piece.is_empty() { None } else { Some(piece) }
     })
 }
 
@@ -99,7 +103,11 @@ mod tests {
     fn parts_hold_the_same_bytes_as_one_buffer() {
         let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(1), 1, Ballot::EMPTY);
         let (mut all, mut expected) = (RecordBuffers::default(), Vec::new());
-        for lengths in [[5, UNCACHED], [UNCACHED + 1, 2 * UNCACHED], [UNCACHED, 600]] {
+        for lengths in [
+            [5, MIN_UNCACHED_WRITE],
+            [MIN_UNCACHED_WRITE + 1, 2 * MIN_UNCACHED_WRITE],
+            [MIN_UNCACHED_WRITE, 600],
+        ] {
             let mut parts = RecordBuffers::default();
             for (byte, length) in (1..).zip(lengths) {
                 let content =
@@ -110,8 +118,8 @@ mod tests {
             }
             all.extend(&parts);
         }
-        assert_eq!((all.len(), all.whole()), (expected.len(), None));
-        for length in [512, UNCACHED, expected.len(), expected.len() + 1] {
+        assert_eq!((all.len(), all.as_single_slice()), (expected.len(), None));
+        for length in [512, MIN_UNCACHED_WRITE, expected.len(), expected.len() + 1] {
             assert!(pieces(&all.slices(), length).map(|piece| piece.concat()).eq(expected.chunks(length)));
         }
     }

@@ -5,13 +5,13 @@
 //! the vote for the next decree. A *linked* vote (version 7) identifies its predecessor and names the last
 //! chosen decree, so several votes may be waiting. A Decision record proves a reconfiguration.
 
+mod after_damage;
 mod choice;
 mod damage;
 mod gap;
 mod links;
 mod loss;
 mod records;
-mod remains;
 mod tail;
 
 use std::collections::VecDeque;
@@ -29,11 +29,11 @@ use crate::engine::CheckpointInfo;
 use crate::format::{FileName, LogEnd, Progress, Promise};
 use crate::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
 use crate::wire::{EncodeError, Header, Vote, VoteContent};
-pub(super) use damage::Help;
+pub(super) use damage::PeerRepair;
 
 /// A checkpoint that the replay loaded or saved.
 #[derive(Clone, Debug)]
-pub(super) struct Loaded {
+pub(super) struct LoadedCheckpoint {
     pub(super) info: CheckpointInfo,
     pub(super) version: ProtocolVersion,
     /// The highest ballot in the checkpoint's header.
@@ -57,10 +57,17 @@ pub(super) struct ScannedLog {
 
 /// A torn or damaged vote at the end of an older log. The first vote in the following logs must repeat this
 /// vote's decree [HARD-35].
-struct Hidden {
+struct TornVote {
     path: PathBuf,
     offset: u64,
     decree: Decree,
+}
+
+/// A checkpoint that is damaged, or that the application has refused.
+struct UnusableCheckpoint {
+    decree: Decree,
+    /// The promised ballot in its header, as far as that ballot is plausible.
+    promised: Ballot,
 }
 
 /// The state of a replay.
@@ -76,16 +83,16 @@ pub(super) struct Replay<'a> {
     /// The last accepted vote. If there is none, this is a placeholder with no requests and the empty ballot.
     pub(super) accepted: Vote,
     /// The votes between the last executed decree and the accepted vote, if the accepted vote is linked.
-    pub(super) unpassed: VecDeque<Vote>,
+    pub(super) pending_votes: VecDeque<Vote>,
     pub(super) promised: Ballot,
     /// The last executed decree. Once a vote is accepted, `executed <= accepted.decree()` holds.
     pub(super) executed: Decree,
     pub(super) state_configuration: Configuration,
     pub(super) voting_configuration: Configuration,
-    pub(super) checkpoint: Option<Loaded>,
+    pub(super) checkpoint: Option<LoadedCheckpoint>,
     /// Whether the checkpoint is ahead of every log. If so, the next vote stored in its header becomes the
     /// accepted vote.
-    pub(super) ahead: bool,
+    pub(super) is_checkpoint_ahead: bool,
     pub(super) logs: Vec<ScannedLog>,
     /// Whether complete records follow a torn record in the newest log. If so, they are removed along with
     /// the torn record.
@@ -97,10 +104,10 @@ pub(super) struct Replay<'a> {
     /// configuration's placeholder vote.
     vote_after_gap: Option<Vote>,
     /// The logs that only repeat earlier records, or whose votes were all replaced.
-    pub(super) repeating: Vec<Decree>,
+    pub(super) redundant_logs: Vec<Decree>,
     /// Whether a later record has replaced the votes after `executed`. This is also assumed if a log is named
     /// after a decree above `executed`, but holds a linked vote below `executed`.
-    has_replaced: bool,
+    has_replaced_votes: bool,
     /// The position up to which the replica must fetch lost votes again before it may vote.
     pub(super) relearn: Option<Position>,
     pub(super) notes: Vec<Note>,
@@ -109,34 +116,33 @@ pub(super) struct Replay<'a> {
     pub(super) promise_only_in_old_logs: bool,
     /// The checkpoints that the replay saved.
     pub(super) saved: Vec<CheckpointInfo>,
-    /// The decrees of the unusable checkpoints, newest first. Each is paired with the promised ballot from
-    /// the checkpoint's header, if that ballot is plausible.
-    unusable: Vec<(Decree, Ballot)>,
+    /// The checkpoints that the replay has skipped, newest first.
+    unusable_checkpoints: Vec<UnusableCheckpoint>,
     /// The intact checkpoints that the application refused to load, each with the application's error text.
     /// Such a refusal never causes a file to be changed.
-    pub(super) refused: Vec<(Decree, String)>,
+    pub(super) refused_checkpoints: Vec<(Decree, String)>,
     /// The decree of the newest unusable checkpoint, and the reason why it is unusable.
-    damaged: Option<(Decree, String)>,
+    newest_unusable: Option<(Decree, String)>,
     /// Whether the replay starts at a decree chosen by the caller, without loading a checkpoint.
     ignores_checkpoints: bool,
     /// Which missing data the replica can fetch from other members.
-    help: Help,
+    peer_repair: PeerRepair,
     /// Whether the replay stopped early because a log is damaged.
-    pub(super) is_cut: bool,
+    pub(super) stopped_at_damage: bool,
     /// The contents of the progress file: how far the logs are known to have reached.
     pub(super) progress: Progress,
     /// The decree of the last vote record.
-    pub(super) last_vote: Option<Decree>,
-    /// The highest decree of any vote record, including those after a gap. It can exceed `last_vote`, because
-    /// a linked vote (protocol version 7) may have a lower decree than the record before it.
-    highest_vote: Decree,
+    pub(super) last_vote_decree: Option<Decree>,
+    /// The highest decree of any vote record, including those after a gap. It can exceed `last_vote_decree`,
+    /// because a linked vote (protocol version 7) may have a lower decree than the record before it.
+    highest_vote_decree: Decree,
     /// The last decree that a linked vote reports as chosen. Votes below this decree can no longer be
     /// replaced.
     last_chosen: Decree,
     /// The configuration number after the last Vote or Decision record that was read.
     last_configuration: u32,
     /// The bad vote at the end of an earlier log, until a later vote repeats its decree.
-    hidden: Option<Hidden>,
+    torn_vote: Option<TornVote>,
 }
 
 impl<'a> Replay<'a> {
@@ -159,36 +165,36 @@ impl<'a> Replay<'a> {
             limit: Decree(u64::MAX),
             state_version: settings.version,
             accepted,
-            unpassed: VecDeque::new(),
+            pending_votes: VecDeque::new(),
             promised: known.promised,
             executed: Decree::ZERO,
             state_configuration: configuration.clone(),
             voting_configuration: configuration,
             checkpoint: None,
-            ahead: false,
+            is_checkpoint_ahead: false,
             logs: Vec::new(),
             records_after_torn: false,
             logs_after_gap: Vec::new(),
             vote_after_gap: None,
-            repeating: Vec::new(),
-            has_replaced: false,
+            redundant_logs: Vec::new(),
+            has_replaced_votes: false,
             relearn: known.relearn,
             notes: listing.foreign.iter().cloned().map(Note::ForeignName).collect(),
             saving_refused: false,
             promise_only_in_old_logs: false,
             saved: Vec::new(),
-            unusable: Vec::new(),
-            refused: Vec::new(),
-            damaged: None,
+            unusable_checkpoints: Vec::new(),
+            refused_checkpoints: Vec::new(),
+            newest_unusable: None,
             ignores_checkpoints: false,
-            help: Help::None,
-            is_cut: false,
+            peer_repair: PeerRepair::None,
+            stopped_at_damage: false,
             progress: Progress::default(),
-            last_vote: None,
-            highest_vote: Decree::ZERO,
+            last_vote_decree: None,
+            highest_vote_decree: Decree::ZERO,
             last_chosen: Decree::ZERO,
             last_configuration: 0,
-            hidden: None,
+            torn_vote: None,
         })
     }
 
@@ -199,8 +205,8 @@ impl<'a> Replay<'a> {
     }
 
     /// Sets which missing data the replica can fetch from other members.
-    pub(super) fn with_help(mut self, help: Help) -> Replay<'a> {
-        self.help = help;
+    pub(super) fn with_peer_repair(mut self, peer_repair: PeerRepair) -> Replay<'a> {
+        self.peer_repair = peer_repair;
         self
     }
 
@@ -214,38 +220,50 @@ impl<'a> Replay<'a> {
         self.choose_checkpoint(target)?;
         target.configured(&self.state_configuration);
         if let Some(directory) = save_to {
-            self.mark_copy(directory)?;
+            self.mark_loaded_copy(directory)?;
         }
+
         self.drop_outdated_progress();
         self.take_initial_members();
         self.read_logs(target, save_to)?;
+
         // Include the promised ballots of the unusable checkpoints. If such a checkpoint was copied from
         // another member, its ballot is in no log [PROTO-14]. This must happen after the logs are read,
         // because each replayed Decision record increments the promised ballot.
-        self.promised =
-            self.unusable.iter().fold(self.promised, |promised, (_, ballot)| promised.max(*ballot));
-        self.take_next_vote()?;
-        if self.ahead
-            && self.has_replaced
+        for checkpoint in &self.unusable_checkpoints {
+            self.promised = self.promised.max(checkpoint.promised);
+        }
+        self.accept_vote_in_checkpoint()?;
+        if self.is_checkpoint_ahead
+            && self.has_replaced_votes
             && let Some(directory) = save_to
         {
             // Mark the checkpoint as if it had been copied from another member, because the log before it
             // will be set aside. Otherwise, after a crash, the replica would mistake the missing log for lost
             // data.
-            self.mark(directory, self.executed)?;
+            self.mark_as_copy(directory, self.executed)?;
         }
-        self.leave_log_of_unusable_checkpoint()?;
+        self.set_aside_log_of_unusable_checkpoint()?;
         self.require_members()?;
-        let position = self.accepted.position();
-        let is_linked = self.accepted.is_linked();
-        // Clear `relearn` if the accepted vote has reached it. Like the engine, compare the decree first,
-        // then the ballot. A linked vote must reach both the decree and the ballot.
-        self.relearn = self.relearn.filter(|wanted| {
-            (wanted.decree, wanted.ballot) > (position.decree, position.ballot)
-                || (is_linked && wanted.ballot > position.ballot)
-        });
-        self.look_for_loss();
-        save_to.map_or(Ok(()), |directory| self.mark_unreached(directory))
+
+        if self.relearn.is_some_and(|wanted| self.has_reached(wanted)) {
+            self.relearn = None;
+        }
+        self.detect_data_loss();
+        if let Some(directory) = save_to {
+            self.mark_unreached_checkpoints(directory)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the accepted vote is at or after `wanted`. Like the engine, this compares the decree first,
+    /// then the ballot. A linked vote must reach both the decree and the ballot.
+    fn has_reached(&self, wanted: Position) -> bool {
+        let accepted = self.accepted.position();
+        if self.accepted.is_linked() && accepted.ballot < wanted.ballot {
+            return false;
+        }
+        (accepted.decree, accepted.ballot) >= (wanted.decree, wanted.ballot)
     }
 
     /// Executes the chosen decrees after `decree`, without loading a checkpoint. The caller either has the
@@ -266,18 +284,19 @@ impl<'a> Replay<'a> {
         let modified = |name| self.listing.modified(name);
         let newest = self.logs.last().and_then(|log| modified(FileName::Log(log.indexed.name)));
         let first = self.logs.first().and_then(|log| modified(FileName::Log(log.indexed.name)));
-        let older = match &self.checkpoint {
+        let origin = match &self.checkpoint {
             Some(loaded) => modified(FileName::Checkpoint(loaded.info.decree)),
             None => first,
         };
-        newest.zip(older).map_or(Duration::ZERO, |(newest, older)| newest.saturating_sub(older))
+        let (Some(newest), Some(origin)) = (newest, origin) else { return Duration::ZERO };
+        newest.saturating_sub(origin)
     }
 
     /// Saves a checkpoint at the last executed decree, because a replayed request asked for one [XFER-46]. A
     /// failure does not stop startup [HARD-362].
     fn save(&mut self, directory: &Directory, next_vote: &Vote, target: &mut dyn RestoreTarget) {
-        if self.refused.iter().any(|(decree, _)| *decree >= self.executed) {
-            return self.save_for_nothing(target);
+        if self.refused_checkpoints.iter().any(|(decree, _)| *decree >= self.executed) {
+            return self.save_and_discard(target);
         }
         let new = NewCheckpoint {
             member: self.settings.member,
@@ -301,7 +320,7 @@ impl<'a> Replay<'a> {
 
     /// Asks the application to save its state, as the legacy library does, but discards the output. A real
     /// checkpoint could overwrite one that the application has refused to load, or cause its deletion.
-    fn save_for_nothing(&mut self, target: &mut dyn RestoreTarget) {
+    fn save_and_discard(&mut self, target: &mut dyn RestoreTarget) {
         let decree = self.executed;
         let size = self.listing.size(FileName::Checkpoint(self.executed));
         match target.save(&mut std::io::sink()) {
@@ -315,7 +334,7 @@ impl<'a> Replay<'a> {
         directory: &Directory,
         new: NewCheckpoint,
         target: &mut dyn RestoreTarget,
-    ) -> Result<Option<Loaded>, PublishError> {
+    ) -> Result<Option<LoadedCheckpoint>, PublishError> {
         let next_vote = new.next_vote.clone();
         let promised = new.promised;
         let mut writer = CheckpointWriter::new(directory, new)?;
@@ -328,7 +347,7 @@ impl<'a> Replay<'a> {
             }
         }
         let info = writer.finish()?;
-        Ok(Some(Loaded { info, version, promised, next_vote, copied: false }))
+        Ok(Some(LoadedCheckpoint { info, version, promised, next_vote, copied: false }))
     }
 
     /// Drops all unexecuted votes, because a later record replaces them. This happens when the state was
@@ -336,41 +355,42 @@ impl<'a> Replay<'a> {
     fn replace_accepted(&mut self) -> Result<(), EncodeError> {
         let number = self.accepted.header().configuration;
         self.accepted = empty_vote(self.settings.version, self.settings.member, Decree::ZERO, number)?;
-        self.unpassed.clear();
-        self.has_replaced = true;
+        self.pending_votes.clear();
+        self.has_replaced_votes = true;
         Ok(())
     }
 
     /// If the checkpoint is ahead of all logs, sets `accepted` to the `next_vote` in the checkpoint's header.
-    fn take_next_vote(&mut self) -> Result<(), RestoreError> {
+    fn accept_vote_in_checkpoint(&mut self) -> Result<(), RestoreError> {
         if let Some(loaded) = &self.checkpoint
             && loaded.next_vote.decree() > self.accepted.decree()
         {
             let found = loaded.next_vote.position();
-            if self.has_replaced {
+            if self.has_replaced_votes {
                 // The logs from this decree on hold only replaced votes. Set them aside, because new logs
                 // need their names.
                 let first = self.logs.iter().position(|log| log.indexed.name >= found.decree);
                 let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
-                self.repeating.extend(replaced.iter().map(|log| log.indexed.name));
+                self.redundant_logs.extend(replaced.iter().map(|log| log.indexed.name));
             }
             // Set aside empty logs that are named after a higher decree than the vote's. Otherwise such a log
             // would later be mistaken for the log that follows a newer checkpoint.
             let emptied =
                 self.logs.extract_if(.., |log| log.indexed.name > found.decree && log.end.size == 0);
-            self.repeating.extend(emptied.map(|log| log.indexed.name));
+            self.redundant_logs.extend(emptied.map(|log| log.indexed.name));
             // If a log is already named after the vote's decree, the vote will be appended to that
             // log [HARD-371]. Fail if the vote cannot follow the log's last record, because the log is then
             // misnamed [STOR-17].
-            let goes_on = self.logs.iter().find(|log| log.indexed.name == found.decree);
-            if let Some(log) = goes_on.filter(|log| !log.indexed.takes(found.decree)) {
+            if let Some(log) = self.logs.iter().find(|log| log.indexed.name == found.decree)
+                && !log.indexed.takes(found.decree)
+            {
                 let path = self.path.join(FileName::Log(found.decree).to_string());
                 let expected = log.indexed.last().unwrap_or_default().next();
                 return Err(RestoreError::at(path, log.end.offset, RestoreReason::Gap { expected, found }));
             }
             self.accepted = loaded.next_vote.clone();
-            self.unpassed.clear();
-            self.ahead = true;
+            self.pending_votes.clear();
+            self.is_checkpoint_ahead = true;
         }
         let decree = self.accepted.decree();
         assert!(
@@ -399,14 +419,14 @@ impl<'a> Replay<'a> {
         if self.settings.initial_members.is_some() || !self.state_configuration.members.nodes.is_empty() {
             return Ok(());
         }
-        let bootstrapped = self.accepted.ballot().id > 0 || self.accepted.decree() > Decree(1);
-        if bootstrapped && self.checkpoint.is_none() && self.damaged.is_some() {
+        let is_bootstrapped = self.accepted.ballot().id > 0 || self.accepted.decree() > Decree(1);
+        if !is_bootstrapped {
+            return Ok(());
+        }
+        if self.checkpoint.is_none() && self.newest_unusable.is_some() {
             return Err(self.irreplaceable("neither the logs nor the caller name the members".to_owned()));
         }
-        if bootstrapped {
-            return Err(RestoreError::new(self.path, RestoreReason::NoMembers));
-        }
-        Ok(())
+        Err(RestoreError::new(self.path, RestoreReason::NoMembers))
     }
 }
 

@@ -9,10 +9,10 @@ use super::checkpoint_reader::CheckpointReader;
 use super::directory::{Directory, Listing, read_defunct, read_promise};
 use super::disk::{DiskFile, OpenMode};
 use super::log_index::{IndexedLog, LogFile, LogIndex, ReadBackError};
-use super::log_writer::{LogWriteError, LogWriter, MOST_UNSYNCED, create_log};
+use super::log_writer::{LogWriteError, LogWriter, MAX_UNSYNCED, create_log};
 use super::outcome::{Note, RestoreError};
 use super::preallocation::Preallocation;
-use super::replay::{Help, Loaded, Replay, ScannedLog};
+use super::replay::{LoadedCheckpoint, PeerRepair, Replay, ScannedLog};
 use super::retention::Retention;
 use crate::engine::{CheckpointInfo, Recovered};
 use crate::format::{FileName, PROGRESS_FILE, PROMISE_FILE, Progress, Promise, Record};
@@ -142,7 +142,7 @@ pub fn restore(
     settings: &RestoreSettings,
     target: &mut dyn RestoreTarget,
 ) -> Result<Restored, RestoreError> {
-    restore_with(directory, settings, target, Help::None)
+    restore_with(directory, settings, target, PeerRepair::None)
 }
 
 /// Like [`restore`], but for a replica with peers. If a damaged checkpoint covers decrees that the logs lack,
@@ -157,7 +157,7 @@ pub fn restore_or_learn(
     settings: &RestoreSettings,
     target: &mut dyn RestoreTarget,
 ) -> Result<Restored, RestoreError> {
-    restore_with(directory, settings, target, Help::Checkpoints)
+    restore_with(directory, settings, target, PeerRepair::Checkpoints)
 }
 
 /// Like [`restore_or_learn`], but also tolerates a damaged log. The replica keeps the records before the
@@ -171,48 +171,51 @@ pub fn restore_or_repair(
     settings: &RestoreSettings,
     target: &mut dyn RestoreTarget,
 ) -> Result<Restored, RestoreError> {
-    restore_with(directory, settings, target, Help::All)
+    restore_with(directory, settings, target, PeerRepair::All)
 }
 
 fn restore_with(
     directory: &Directory,
     settings: &RestoreSettings,
     target: &mut dyn RestoreTarget,
-    help: Help,
+    peer_repair: PeerRepair,
 ) -> Result<Restored, RestoreError> {
     let path = directory.path();
     let failed = |error: io::Error| RestoreError::new(path, error);
     let listing = Listing::read(&**directory.disk(), path).map_err(failed)?;
     make_newest_durable(directory, &listing, settings)?;
     let defunct = read_defunct(&**directory.disk(), path).map_err(failed)?;
-    let (known, damaged) = read_or_replace_promise(directory, help)?;
+    let (stored_promise, damaged) = read_or_replace_promise(directory, peer_repair)?;
     let progress =
         directory.progress().map_err(|error| RestoreError::new(path.join(PROGRESS_FILE), error))?;
-    let mut replay = Replay::new(directory.disk(), path, &listing, settings, known)?
-        .with_help(help)
+    let mut replay = Replay::new(directory.disk(), path, &listing, settings, stored_promise)?
+        .with_peer_repair(peer_repair)
         .with_progress(progress);
     replay.notes.extend(damaged);
     replay.run(target, Some(directory))?;
     let checkpoint_lag = replay.checkpoint_lag();
+
     sync_used(directory, &replay)?;
     // An earlier process may have created or renamed these files without syncing the directory. A new
     // directory is synced below, with its first log [STOR-19] [HARD-50].
-    if !(listing.logs.is_empty() && listing.checkpoints.is_empty()) {
+    let is_new = listing.logs.is_empty() && listing.checkpoints.is_empty();
+    if !is_new {
         directory.disk().sync_dir(path).map_err(failed)?;
     }
-    set_aside(directory, &mut replay, known)?;
+    set_aside(directory, &mut replay, stored_promise)?;
     let log = open_log(directory, settings, &mut replay)?;
     log.index().protect(directory.disk()).map_err(failed)?;
     if let Some(copied) = replay.last_copy() {
         log.index().serve_after(copied);
     }
+
     // If the application has refused a checkpoint, the wrong build may be running. So delete nothing that the
     // next build may need [HARD-374].
-    if !replay.saved.is_empty() && replay.refused.is_empty() {
+    if !replay.saved.is_empty() && replay.refused_checkpoints.is_empty() {
         // Deleting is best effort. The remaining files are deleted after the next checkpoint [STOR-58].
         drop(directory.retain_from(settings.retention, log.index().oldest()));
     }
-    if known.relearn.is_some() && replay.relearn.is_none() {
+    if stored_promise.relearn.is_some() && replay.relearn.is_none() {
         directory.finish_relearning().map_err(failed)?;
     }
     let recovered = Recovered {
@@ -234,11 +237,11 @@ fn restore_with(
 /// caller allows repairs, the damaged file is replaced by one that makes the replica learn everything again.
 fn read_or_replace_promise(
     directory: &Directory,
-    help: Help,
+    peer_repair: PeerRepair,
 ) -> Result<(Promise, Option<Note>), RestoreError> {
     let path = directory.path().join(PROMISE_FILE);
     match read_promise(&**directory.disk(), directory.path()) {
-        Err(error) if error.kind() == io::ErrorKind::InvalidData && help == Help::All => {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData && peer_repair == PeerRepair::All => {
             RareBranch::PromiseRepaired.reached();
             let lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(0)) };
             let progress = directory.progress().map_err(|error| RestoreError::new(&path, error))?;
@@ -248,7 +251,7 @@ fn read_or_replace_promise(
             replaced.map_err(|error| RestoreError::new(&path, error))?;
             Ok((lost, Some(Note::PromiseDamaged { path, reason: error.to_string() })))
         }
-        read => read.map(|known| (known, None)).map_err(|error| RestoreError::new(path, error)),
+        read => read.map(|promise| (promise, None)).map_err(|error| RestoreError::new(path, error)),
     }
 }
 
@@ -262,17 +265,14 @@ fn make_newest_durable(
     listing: &Listing,
     settings: &RestoreSettings,
 ) -> Result<(), RestoreError> {
-    let names = listing.logs.iter().rev().map(|log| FileName::Log(*log));
-    let Some(newest) = names.into_iter().find(|name| listing.size(*name) > 0) else { return Ok(()) };
+    let mut logs = listing.logs.iter().map(|log| FileName::Log(*log));
+    let Some(newest) = logs.rfind(|name| listing.size(*name) > 0) else { return Ok(()) };
     let path = directory.file(newest);
-    let unproved = MOST_UNSYNCED as u64
-        + super::preallocation::GROWTH * settings.zeroes_ahead.max(Preallocation::ZEROES) as u64;
-    let prove = |file: Arc<dyn DiskFile>| file.rewrite(file.size()?.saturating_sub(unproved));
-    directory
-        .disk()
-        .open(&path, OpenMode::Write)
-        .and_then(prove)
-        .map_err(|error| RestoreError::new(path, error))
+    let max_zeroes = super::preallocation::GROWTH * settings.zeroes_ahead.max(Preallocation::ZEROES) as u64;
+    let tail_length = MAX_UNSYNCED as u64 + max_zeroes;
+    let rewrite_tail = |file: Arc<dyn DiskFile>| file.rewrite(file.size()?.saturating_sub(tail_length));
+    let rewritten = directory.disk().open(&path, OpenMode::Write).and_then(rewrite_tail);
+    rewritten.map_err(|error| RestoreError::new(path, error))
 }
 
 /// Syncs the other files that the replay used, because an operator may have just copied them here.
@@ -303,7 +303,7 @@ fn open_log(
     replay: &mut Replay<'_>,
 ) -> Result<LogWriter, RestoreError> {
     let mut logs = std::mem::take(&mut replay.logs);
-    if replay.ahead
+    if replay.is_checkpoint_ahead
         && let Some(loaded) = replay.checkpoint.as_ref()
     {
         return open_ahead(directory, settings, replay, loaded, logs);
@@ -355,21 +355,21 @@ fn open_ahead(
     directory: &Directory,
     settings: &RestoreSettings,
     replay: &Replay<'_>,
-    loaded: &Loaded,
+    loaded: &LoadedCheckpoint,
     logs: Vec<ScannedLog>,
 ) -> Result<LogWriter, RestoreError> {
     let vote = &loaded.next_vote;
     let name = vote.decree();
     let existing = logs.into_iter().find(|log| log.indexed.name == name);
-    let mut covered = vote.ballot();
+    let mut durable_ballot = vote.ballot();
     if let Some(log) = &existing {
-        covered = covered.max(log.highest_ballot);
+        durable_ballot = durable_ballot.max(log.highest_ballot);
     }
     if loaded.version.has_configuration() {
-        covered = covered.max(loaded.promised);
+        durable_ballot = durable_ballot.max(loaded.promised);
     }
-    let uncovered = replay.promised > covered;
-    if uncovered {
+    let must_persist_promise = replay.promised > durable_ballot;
+    if must_persist_promise {
         // This must happen before the new log exists. After a crash the log may lack the record below, and
         // the next start would not read the old logs.
         let promise = Promise { promised: replay.promised, relearn: None };
@@ -386,7 +386,7 @@ fn open_ahead(
     if vote.ballot() != Ballot::EMPTY {
         log.append(&Record::Vote(vote.clone()), None).map_err(fail)?;
     }
-    if uncovered {
+    if must_persist_promise {
         let version = loaded.version.max(settings.version);
         let number = replay.voting_configuration.number;
         let header = Header::new(version, replay.promised.member, name, number, replay.promised);
@@ -426,11 +426,17 @@ fn cut_tail(directory: &Directory, log: &mut ScannedLog, has_records: bool) -> R
 
 /// Sets aside the logs that follow a gap [HARD-374] or damage, and the logs that duplicate others. First
 /// persists the promised ballot and any data loss, because these may be known only from discarded records or
-/// obsolete logs. `known` is the current content of the promise file.
-fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> Result<(), RestoreError> {
-    let nothing = replay.logs_after_gap.is_empty() && replay.repeating.is_empty() && !replay.is_cut;
-    let is_new_loss = replay.is_lost() && replay.relearn != known.relearn;
-    if nothing && !is_new_loss && !replay.records_after_torn && !replay.promise_only_in_old_logs {
+/// obsolete logs.
+fn set_aside(
+    directory: &Directory,
+    replay: &mut Replay<'_>,
+    stored_promise: Promise,
+) -> Result<(), RestoreError> {
+    let has_logs_to_set_aside = !replay.logs_after_gap.is_empty() || !replay.redundant_logs.is_empty();
+    let discards_records = has_logs_to_set_aside || replay.stopped_at_damage || replay.records_after_torn;
+    let is_new_loss = replay.has_lost_data() && replay.relearn != stored_promise.relearn;
+    let must_persist = discards_records || is_new_loss || replay.promise_only_in_old_logs;
+    if !must_persist {
         return Ok(());
     }
     let failed = |error| RestoreError::new(directory.path(), error);
@@ -439,15 +445,16 @@ fn set_aside(directory: &Directory, replay: &mut Replay<'_>, known: Promise) -> 
     // 1. The progress file gets what the damaged records show of how far the log had reached.
     // 2. The promise file records the loss.
     // 3. The progress file drops the name of the newest log, which may have been the only sign of the loss.
-    let keep = |progress: Progress| directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed);
-    if replay.is_lost() {
-        keep(replay.progress)?;
+    let write_progress =
+        |progress: Progress| directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed);
+    if replay.has_lost_data() {
+        write_progress(replay.progress)?;
     }
     directory.remember(promise).map_err(failed)?;
     if replay.progress.log.take().is_some() {
-        keep(replay.progress)?;
+        write_progress(replay.progress)?;
     }
-    let logs: BTreeSet<&Decree> = replay.logs_after_gap.iter().chain(&replay.repeating).collect();
+    let logs: BTreeSet<&Decree> = replay.logs_after_gap.iter().chain(&replay.redundant_logs).collect();
     // Set the newest log aside first, so that an interruption leaves no gap between the logs.
     for log in logs.into_iter().rev() {
         let path = directory.file(FileName::Log(*log));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checkpoint_reader::CheckpointReader;
-use super::checkpoint_writer::{SAVED_BY, beginning};
+use super::checkpoint_writer::{SAVED_BY, state_prefix};
 use super::directory::{Directory, Listing};
 use super::disk::Disk;
 use crate::format::{FileName, copy_mark};
@@ -59,7 +59,7 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
 
 /// Returns the oldest log to keep: `needed`, or the newest non-empty log if that is older. If no log record
 /// were left, a restarting replica would conclude that it has lost its logs [HARD-398].
-fn with_last_record(listing: &Listing, needed: Decree) -> Decree {
+fn oldest_log_to_keep(listing: &Listing, needed: Decree) -> Decree {
     let used = listing.logs.iter().rev().find(|log| listing.size(FileName::Log(**log)) > 0);
     used.map_or(needed, |used| needed.min(*used))
 }
@@ -106,23 +106,30 @@ impl Directory {
             Err(error) => return vec![DeleteError { path: self.path().to_owned(), error }],
         };
         let names = superfluous(&listing.checkpoints, &listing.logs, retention);
-        let needed = with_last_record(&listing, needed);
+        let needed = oldest_log_to_keep(&listing, needed);
         // Delete a copied checkpoint's marker file only if an earlier clean-up has durably deleted all logs
         // before that checkpoint. Always keep the newest checkpoint's marker, because it also records that
         // the checkpoint has been used [V7-48].
-        let marks = listing.copy_marks().filter(|mark| {
-            listing.logs.first().is_some_and(|log| log > mark) && listing.checkpoints.last() != Some(mark)
-        });
-        names
-            .into_iter()
-            .filter(|name| !matches!(name, FileName::Log(log) if *log >= needed))
-            .filter(|name| !matches!(name, FileName::Checkpoint(decree) if lent.contains(decree)))
-            .map(|name| self.file(name))
-            .chain(marks.map(|mark| self.path().join(copy_mark(mark))))
-            .filter_map(|path| {
-                self.disk.try_remove(&path).map(|()| pause()).err().map(|error| DeleteError { path, error })
-            })
-            .collect()
+        let is_obsolete_mark = |mark: &Decree| {
+            let precedes_all_logs = listing.logs.first().is_some_and(|oldest| oldest > mark);
+            precedes_all_logs && listing.checkpoints.last() != Some(mark)
+        };
+        let is_in_use = |name: &FileName| match name {
+            FileName::Log(log) => *log >= needed,
+            FileName::Checkpoint(decree) => lent.contains(decree),
+        };
+        let files = names.into_iter().filter(|name| !is_in_use(name)).map(|name| self.file(name));
+        let marks =
+            listing.copy_marks().filter(is_obsolete_mark).map(|mark| self.path().join(copy_mark(mark)));
+
+        let mut errors = Vec::new();
+        for path in files.chain(marks) {
+            match self.disk.try_remove(&path) {
+                Ok(()) => pause(),
+                Err(error) => errors.push(DeleteError { path, error }),
+            }
+        }
+        errors
     }
 
     /// Deletes the oldest files, whatever the retention settings say, until `wanted` bytes are free. The
@@ -131,7 +138,7 @@ impl Directory {
     pub fn make_room(&self, wanted: u64, current: Option<Decree>, needed: Decree) -> bool {
         // A file system that does not report its free space is taken to have enough.
         while self.free_space().is_ok_and(|free| free < wanted) {
-            let Some(name) = current.and_then(|current| self.most_dispensable(current, needed)) else {
+            let Some(name) = current.and_then(|current| self.next_to_delete(current, needed)) else {
                 return false;
             };
             let path = self.file(name);
@@ -149,29 +156,35 @@ impl Directory {
     }
 
     /// The next file to delete: a log that no checkpoint needs, or else the oldest checkpoint.
-    fn most_dispensable(&self, current: Decree, needed: Decree) -> Option<FileName> {
+    fn next_to_delete(&self, current: Decree, needed: Decree) -> Option<FileName> {
         let listing = Listing::read(&*self.disk, self.path()).ok()?;
         if !listing.checkpoints.contains(&current) {
             return None;
         }
         let oldest = *listing.checkpoints.first()?;
         let logs = superfluous(&[oldest], &listing.logs, Retention { max_checkpoints: 1, max_logs: 1 });
-        let needed = with_last_record(&listing, needed);
-        let log = logs.into_iter().next().filter(|name| matches!(name, FileName::Log(log) if *log < needed));
-        log.or((oldest < current).then_some(FileName::Checkpoint(oldest)))
+        let needed = oldest_log_to_keep(&listing, needed);
+        match logs.first() {
+            Some(&FileName::Log(log)) if log < needed => Some(FileName::Log(log)),
+            _ if oldest < current => Some(FileName::Checkpoint(oldest)),
+            _ => None,
+        }
     }
 
     /// Frees disk space before startup, by deleting the oldest files until `wanted` bytes are free. Keeps two
     /// intact checkpoints and their logs, because the application may reject the newer checkpoint. Ignores
     /// errors, because startup will hit and report the same errors.
     pub fn make_room_to_start(disk: &Arc<dyn Disk>, path: &Path, wanted: u64) {
-        let is_short = disk.free_space(path).is_ok_and(|free| free < wanted);
-        let Some(Ok(directory)) = is_short.then(|| Directory::lock(Arc::clone(disk), path)) else { return };
+        let lacks_space = disk.free_space(path).is_ok_and(|free| free < wanted);
+        if !lacks_space {
+            return;
+        }
+        let Ok(directory) = Directory::lock(Arc::clone(disk), path) else { return };
         let is_usable = |decree: &Decree| {
             let open = || CheckpointReader::open(&**disk, &directory.file(FileName::Checkpoint(*decree)));
             // Do not count a checkpoint that was saved during an upgrade. The service may have been rolled
             // back to an earlier build, which would refuse that checkpoint [V7-63].
-            open().is_ok_and(|state| !beginning(state).starts_with(SAVED_BY))
+            open().is_ok_and(|state| !state_prefix(state).starts_with(SAVED_BY))
                 && open().is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok())
         };
         let checkpoints = Listing::read(&**disk, path).unwrap_or_default().checkpoints;

@@ -15,7 +15,7 @@ use crate::types::{Ballot, Configuration, Decree, MemberId, MemberSet, MemberSet
 use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
 
 /// The size of the write buffer, in bytes, for a checkpoint body that is not divided into blocks.
-const RAW: u64 = 1 << 20;
+const RAW_BUFFER: u64 = 1 << 20;
 
 /// Why a checkpoint file cannot be created or changed. An existing file stays unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -128,10 +128,10 @@ impl CheckpointRewrite {
     }
 
     fn block_data(&self) -> usize {
-        usize::try_from(self.layout.block_data().unwrap_or(RAW)).unwrap_or(usize::MAX)
+        usize::try_from(self.layout.block_data().unwrap_or(RAW_BUFFER)).unwrap_or(usize::MAX)
     }
 
-    fn put_block(&mut self) -> io::Result<()> {
+    fn write_block(&mut self) -> io::Result<()> {
         if self.block.is_empty() {
             return Ok(());
         }
@@ -153,7 +153,7 @@ impl CheckpointRewrite {
     /// When the device fails, or the data read back differs from the data written. The file is then not a
     /// valid checkpoint.
     pub fn finish(&mut self) -> io::Result<()> {
-        self.put_block()?;
+        self.write_block()?;
         // The header has a field for the file size from version 4 on.
         if self.header.version.has_string_ids() {
             self.header.size = self.size;
@@ -181,7 +181,7 @@ impl Write for CheckpointRewrite {
         self.block.extend_from_slice(&bytes[..count]);
         self.state.update(&bytes[..count]);
         if self.block.len() == self.block_data() {
-            self.put_block()?;
+            self.write_block()?;
         }
         Ok(count)
     }
@@ -233,16 +233,16 @@ pub fn made_header(
         return Err(RewriteError::Decree(executed));
     }
     // The header names the members from version 3 on.
-    let named = version.has_configuration();
-    if named && members.is_none() {
+    let has_member_list = version.has_configuration();
+    if has_member_list && members.is_none() {
         return Err(RewriteError::NoMembers);
     }
-    if named && let Some(members) = members.as_ref() {
+    if has_member_list && let Some(members) = members.as_ref() {
         members.verify(version)?;
     }
     let members = Arc::new(members.unwrap_or_default());
     let first = match members.nodes.first() {
-        Some(node) if named => node.id,
+        Some(node) if has_member_list => node.id,
         _ => MemberId::EMPTY,
     };
     let ballot = Ballot { id: 1, member: first };
@@ -252,7 +252,7 @@ pub fn made_header(
         member: first,
         executed,
         promised: ballot,
-        configuration: named.then_some(Configuration { number, initial_decree: executed, members }),
+        configuration: has_member_list.then_some(Configuration { number, initial_decree: executed, members }),
         state_saved: true,
         size: 0,
         block_size: CheckpointHeader::block_size_for(version),
@@ -265,10 +265,13 @@ pub fn made_header(
 pub(super) fn is_made(header: &CheckpointHeader) -> bool {
     let executed = header.executed;
     let ballot = header.next_vote.ballot();
-    let begins = header.configuration.as_ref().map(|configuration| configuration.initial_decree == executed);
+    let begins_configuration = match &header.configuration {
+        Some(configuration) => configuration.initial_decree == executed,
+        // Versions 1 and 2 store no configuration, and there the sign is a ballot without a member.
+        None => ballot.member.is_empty(),
+    };
     // Exclude decree 1, because a normally bootstrapped set also starts a configuration at that decree.
-    // Versions 1 and 2 store no configuration, and there the sign is a ballot without a member.
-    executed > Decree(1) && ballot.id == 1 && begins.unwrap_or(ballot.member.is_empty())
+    executed > Decree(1) && ballot.id == 1 && begins_configuration
 }
 
 /// Returns a copy of the checkpoint header `old` with its member list replaced. If `version` is given, the
@@ -354,15 +357,16 @@ pub(super) fn rewrite(
     let mut reader = CheckpointReader::open(&**disk, path).map_err(unreadable)?;
     let mut header = changed_header(reader.header(), version, members.clone())?;
     let next = &header.next_vote;
-    match next.reconfiguration().map(|_| pending) {
-        None | Some(PendingChange::Keep) => {}
-        Some(PendingChange::ToNewMembers) => {
+    match pending {
+        _ if next.reconfiguration().is_none() => {}
+        PendingChange::Keep => {}
+        PendingChange::ToNewMembers => {
             header.next_vote = with_members(next, &members).map_err(|error| match error {
                 LogUpdateError::Members { error, .. } => RewriteError::Members(error),
                 other => RewriteError::Io(io::Error::other(other)),
             })?;
         }
-        Some(PendingChange::Drop) => {
+        PendingChange::Drop => {
             let empty = VoteContent { cookie: next.cookie().clone(), ..VoteContent::default() };
             header.next_vote = Vote::with_link(*next.header(), &empty, next.link())?;
         }
@@ -387,9 +391,9 @@ pub(super) fn rewrite(
 fn mark_intent(disk: &dyn Disk, directory: &Path, header: &CheckpointHeader) -> io::Result<()> {
     let open = |decree| CheckpointReader::open(disk, &directory.join(Listing::checkpoint_name(decree))).ok();
     let mut others = Listing::read(disk, directory)?.checkpoints.into_iter().filter_map(open);
-    let is_alike = others.any(|other| different_bits(header, other.header()) == 1);
+    let differs_in_one_bit = others.any(|other| different_bits(header, other.header()) == 1);
     let Some(name) = intent_mark(header) else { return Ok(()) };
-    if !is_alike {
+    if !differs_in_one_bit {
         return Ok(());
     }
     match disk.open(&directory.join(name), OpenMode::Create) {

@@ -14,7 +14,7 @@ use crate::types::{Ballot, Decree, Fork, SetId};
 /// The first bytes of a checkpoint body that holds only the log position of a state on disk. They are
 /// followed by the set's identity (or zeroes) and the decree.
 const MAGIC: &[u8; 8] = b"RSLSTORE";
-const POINTER: usize = 8 + StoredPosition::SIZE;
+const POINTER_SIZE: usize = 8 + StoredPosition::SIZE;
 
 /// The position in the log that a state on disk has reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,10 +85,10 @@ impl StoredPosition {
     /// # Errors
     /// When the checkpoint is damaged.
     pub fn pointer_in(checkpoint: &mut CheckpointReader) -> io::Result<Option<StoredPosition>> {
-        if checkpoint.len() != POINTER as u64 {
+        if checkpoint.len() != POINTER_SIZE as u64 {
             return Ok(None);
         }
-        let mut bytes = [0; POINTER];
+        let mut bytes = [0; POINTER_SIZE];
         checkpoint.read_exact(&mut bytes).and_then(|()| checkpoint.rewind())?;
         bytes.strip_prefix(MAGIC).map(|mut position| StoredPosition::read(&mut position)).transpose()
     }
@@ -138,7 +138,10 @@ impl Provenance {
     /// Returns true if the stored state belongs to an unrelated set. Also returns true if this set was forked
     /// from the state's set, but the state is newer than the fork [V7-45].
     fn is_foreign(&self, stored: StoredPosition, pointer: Option<StoredPosition>) -> bool {
-        let Some(set) = stored.set.filter(|set| Some(*set) != self.set()) else { return false };
+        let Some(set) = stored.set else { return false };
+        if self.set() == Some(set) {
+            return false;
+        }
         match self.forks().iter().find(|fork| fork.parent == set) {
             Some(fork) => stored.decree > fork.decree,
             // Earlier releases did not record in the identity file which old set a set was recovered from. In
@@ -157,9 +160,9 @@ pub struct Resume {
     is_foreign: bool,
     /// Whether the application's state on disk is unusable: it is older than the checkpoint, is partly
     /// loaded, or may be left over from before a restore.
-    is_short: bool,
+    is_unusable: bool,
     /// Whether a checkpoint exists and holds the whole state, not just the position of a state on disk.
-    is_whole: bool,
+    has_full_checkpoint: bool,
     /// See [`Provenance::is_unused`].
     is_unused: bool,
     /// Whether the application's state on disk is past the decree at which a recovery created this set from
@@ -192,24 +195,28 @@ impl Resume {
         checkpoint: Option<&mut CheckpointReader>,
     ) -> io::Result<Resume> {
         let executed = checkpoint.as_ref().map(|checkpoint| checkpoint.header().executed);
-        let pointer = checkpoint.map(StoredPosition::pointer_in).transpose()?.flatten();
+        let pointer = match checkpoint {
+            Some(checkpoint) => StoredPosition::pointer_in(checkpoint)?,
+            None => None,
+        };
         // The decree that the state on disk must have reached.
         let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
-        let is_whole = executed.is_some() && pointer.is_none();
+        let has_full_checkpoint = executed.is_some() && pointer.is_none();
         let is_loading = stored.is_loading();
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
         // Distrust an application state on disk that may be left over from before a backup was restored. The
         // state's decree can look valid, because the restored log extends one decree past the backup, or up
         // to the restore point. But the restore may have dropped requests from the log's last decree, and the
         // old state may include those requests.
-        let is_nameless = stored.set.is_none() && directory.set().is_some();
-        let may_be_left = directory.is_unused && is_whole && (stored.decree <= needed.next() || is_nameless);
+        let lacks_set_id = stored.set.is_none() && directory.set().is_some();
+        let looks_restored = directory.is_unused && has_full_checkpoint;
+        let may_be_left_over = looks_restored && (stored.decree <= needed.next() || lacks_set_id);
         Ok(Resume {
             stored,
             set: directory.set(),
             is_foreign: directory.is_foreign(stored, pointer),
-            is_short: is_loading || stored.decree < needed || may_be_left,
-            is_whole,
+            is_unusable: is_loading || stored.decree < needed || may_be_left_over,
+            has_full_checkpoint,
             is_unused: directory.is_unused,
             is_after_fork: directory.forks().last().is_some_and(|fork| stored.decree > fork.decree),
         })
@@ -218,13 +225,13 @@ impl Resume {
     /// Whether the application must replace its state on disk with the state in the checkpoint.
     #[must_use]
     pub const fn loads_checkpoint(&self) -> bool {
-        self.is_short && self.is_whole && !self.is_foreign
+        self.is_unusable && self.has_full_checkpoint && !self.is_foreign
     }
 
     /// Whether the replica has to copy the state from another member before it executes anything.
     #[must_use]
     pub const fn lacks_state(&self) -> bool {
-        self.is_short && !self.is_whole
+        self.is_unusable && !self.has_full_checkpoint
     }
 
     /// Returns the decree up to which the replay skips execution. The application has either executed those
@@ -233,7 +240,7 @@ impl Resume {
     pub const fn skips_through(&self) -> Decree {
         if self.is_foreign || self.lacks_state() {
             Decree(u64::MAX)
-        } else if self.is_short {
+        } else if self.is_unusable {
             Decree::ZERO
         } else {
             self.stored.decree
@@ -255,11 +262,13 @@ impl Resume {
     /// When the state belongs to another set, or is ahead of the log without such a loss.
     pub fn check(&self, recovered: &Recovered) -> Result<(), Mismatch> {
         let log = StoredPosition { set: self.set, decree: recovered.accepted.decree() };
-        let is_ahead = self.stored.decree > log.decree && (self.is_unused || recovered.relearn.is_none());
+        let may_have_lost_entries = !self.is_unused && recovered.relearn.is_some();
+        let is_ahead = self.stored.decree > log.decree && !may_have_lost_entries;
         // A recovery adds only decrees without requests, and the new set has not voted yet. So a state beyond
         // the recovery's decree is left over from the old set.
-        let is_left = self.is_unused && self.is_after_fork && recovered.accepted.ballot() == Ballot::EMPTY;
-        if self.is_foreign || is_ahead || is_left {
+        let is_left_over =
+            self.is_unused && self.is_after_fork && recovered.accepted.ballot() == Ballot::EMPTY;
+        if self.is_foreign || is_ahead || is_left_over {
             return Err(Mismatch { stored: self.stored, log, is_foreign: self.is_foreign });
         }
         Ok(())

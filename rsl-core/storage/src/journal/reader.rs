@@ -16,20 +16,20 @@ use crate::{Disk, DiskFile, OpenMode};
 pub(super) const SUFFIX: &str = ".journal";
 /// The name of an empty marker file. The marker exists while the renaming of a damaged journal's files is in
 /// progress.
-pub(super) const UNFINISHED: &str = "damaged";
+pub(super) const REPAIR_MARKER: &str = "damaged";
 /// The length of the head of a block. The head shows that a block is present, and which journal file it
 /// belongs to.
-pub(super) const HEAD: usize = 16;
+pub(super) const BLOCK_HEAD_SIZE: usize = 16;
 /// How many times a journal is read before it counts as damaged. Tools and restarting replicas read a journal
 /// that is in use, and a concurrent switch of files can look like damage.
 const ATTEMPTS: usize = 3;
 
 /// Everything in a journal.
 #[derive(Debug, Default)]
-pub(super) struct Contents {
+pub(super) struct JournalContents {
     /// The journal files, grouped by the process that wrote them, oldest process first. The first group holds
     /// the unused files.
-    pub(super) processes: Vec<Process>,
+    pub(super) processes: Vec<ProcessFiles>,
     /// The number of the newest journal file, or 0 if there is none.
     pub(super) newest: u64,
     /// Whether this journal was ever found damaged, which is shown by files that a repair has renamed.
@@ -41,35 +41,35 @@ pub(super) struct Contents {
 
 /// The files that one process has written. They refer to each other, so they are kept or deleted together.
 #[derive(Debug, Default)]
-pub(super) struct Process {
+pub(super) struct ProcessFiles {
     pub(super) files: Vec<PathBuf>,
-    /// The keys of all journal records in these files. A key identifies one replica from its start to its
-    /// stop. The next field, `ended`, holds the keys whose records are marked as no longer needed.
+    /// The keys of all journal records in these files.
     pub(super) runs: BTreeSet<JournalKey>,
+    /// The keys whose records these files mark as obsolete.
     pub(super) ended: BTreeSet<JournalKey>,
 }
 
-impl Contents {
+impl JournalContents {
     /// Reads the journal in `directory`.
     ///
     /// # Errors
     /// When the disk fails, or (as `InvalidData`) when a file is damaged or missing.
-    pub(super) fn read(disk: &dyn Disk, directory: &Path) -> io::Result<Contents> {
+    pub(super) fn read(disk: &dyn Disk, directory: &Path) -> io::Result<JournalContents> {
         for _ in 1..ATTEMPTS {
-            match Contents::read_once(disk, directory) {
+            match JournalContents::read_once(disk, directory) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
                 result => return result,
             }
         }
-        Contents::read_once(disk, directory)
+        JournalContents::read_once(disk, directory)
     }
 
-    fn read_once(disk: &dyn Disk, directory: &Path) -> io::Result<Contents> {
+    fn read_once(disk: &dyn Disk, directory: &Path) -> io::Result<JournalContents> {
         // Read all files. A used file has a sequence number in its blocks, which is unrelated to its name.
         let mut used = BTreeMap::new();
         let mut unused = Vec::new();
         let entries = disk.list(directory)?;
-        if entries.iter().any(|entry| entry.name == UNFINISHED) {
+        if entries.iter().any(|entry| entry.name == REPAIR_MARKER) {
             return Err(invalid(directory, "the journal is damaged, and its repair was interrupted"));
         }
         let was_damaged = entries.iter().any(|entry| entry.name.ends_with(SET_ASIDE));
@@ -77,21 +77,24 @@ impl Contents {
         for path in paths.filter(|path| name_of(path).is_some()) {
             let file = disk.open(&path, OpenMode::Read)?;
             match block_at(&*file, 0, |_| true)? {
-                Some(first) => drop(used.insert(first.number, UsedFile::read(&*file, path, first.number)?)),
+                Some(first) => {
+                    let used_file = UsedFile::read(&*file, path, first.number)?;
+                    used.insert(first.number, used_file);
+                }
                 None => unused.push((path, file)),
             }
         }
         let newest = used.last_key_value().map_or(0, |(number, _)| *number);
-        let mut contents = Contents { newest, was_damaged, ..Contents::default() };
-        // The first file of a process names no predecessor.
-        let begins_a_process =
-            |file: &UsedFile| !file.notes.iter().any(|note| matches!(note, FileNote::Follows { .. }));
+        let mut contents = JournalContents { newest, was_damaged, ..JournalContents::default() };
+
         // Whether a file with this number is absent from `used`, and would be the last file of its process.
         let ends_a_process = |number: u64| {
-            number > newest
-                || (!used.contains_key(&number) && used.get(&(number + 1)).is_some_and(begins_a_process))
+            if number > newest {
+                return true;
+            }
+            !used.contains_key(&number) && used.get(&(number + 1)).is_some_and(UsedFile::begins_a_process)
         };
-        let mut process = Process::default();
+        let mut process = ProcessFiles::default();
         for (path, file) in unused {
             // This file has no valid first block, so it looks as if it were new or erased for reuse. But the
             // last journal file that a process wrote is never reused. If a later block shows that this is
@@ -102,10 +105,11 @@ impl Contents {
             process.files.push(path);
         }
         check_chain(&used, newest)?;
+
         // Group the files by process, and the entries by key. An empty entry says that the earlier entries
         // with its key are no longer needed.
         for file in used.into_values() {
-            if begins_a_process(&file) {
+            if file.begins_a_process() {
                 contents.processes.push(std::mem::take(&mut process));
             }
             process.files.push(file.path);
@@ -125,7 +129,7 @@ impl Contents {
 
     /// Returns whether this is the journal that `mark` refers to. The journal ids must match, and the journal
     /// must have reached the file number in `mark`.
-    pub(super) const fn knows(&self, mark: &JournalMark) -> bool {
+    pub(super) const fn is_journal_of(&self, mark: &JournalMark) -> bool {
         let id = journal_id(mark.since);
         // An id of 0 means that the journal was created without an id. Such a journal stays empty until its
         // first record, so it may have no file number to compare. Accept it unless it was damaged.
@@ -133,7 +137,7 @@ impl Contents {
     }
 
     /// The entries that one replica wrote between its start and its stop.
-    pub(super) fn of(&self, key: JournalKey) -> Vec<JournalEntry> {
+    pub(super) fn entries_of_run(&self, key: JournalKey) -> Vec<JournalEntry> {
         self.runs.get(&key).cloned().unwrap_or_default()
     }
 }
@@ -154,10 +158,15 @@ struct UsedFile {
 }
 
 impl UsedFile {
+    /// The first file of a process names no predecessor.
+    fn begins_a_process(&self) -> bool {
+        !self.notes.iter().any(|note| matches!(note, FileNote::Follows { .. }))
+    }
+
     /// Reads the journal file `number`. A reused file may end in stale blocks from its earlier use.
     fn read(file: &dyn DiskFile, path: PathBuf, number: u64) -> io::Result<UsedFile> {
         let mut read = UsedFile { path, size: file.size()?, end: 0, notes: Vec::new(), entries: Vec::new() };
-        let is_own = |of| of == number;
+        let is_own = |block_number| block_number == number;
         while let Some(block) = block_at(file, read.end, is_own)? {
             read.end += round_to_page(block.length);
             for entry in block.entries {
@@ -180,11 +189,11 @@ impl UsedFile {
 /// its neighbors.
 fn check_chain(files: &BTreeMap<u64, UsedFile>, newest: u64) -> io::Result<()> {
     let notes: BTreeSet<&FileNote> = files.values().flat_map(|file| &file.notes).collect();
-    for (own, file) in files {
+    for (file_number, file) in files {
         for note in &file.notes {
             let fault = match *note {
                 FileNote::Size(size) if file.size < size => "the file is truncated",
-                FileNote::Continued if *own == newest => "the next file is missing or damaged",
+                FileNote::Continued if *file_number == newest => "the next file is missing or damaged",
                 // The previous file must be complete, unless it was released for reuse.
                 FileNote::Follows { number, end } if !notes.contains(&FileNote::Released(number)) => {
                     match files.get(&number) {
@@ -212,13 +221,16 @@ struct Block {
     entries: Vec<JournalEntry>,
 }
 
-/// Returns the block at `offset`, if it is complete and `wanted` accepts the journal file number stored in
-/// it.
-fn block_at(file: &dyn DiskFile, offset: u64, wanted: impl Fn(u64) -> bool) -> io::Result<Option<Block>> {
-    let mut head = [0; HEAD];
+/// Returns the block at `offset`, if it is complete and `accepts_number` allows its file number.
+fn block_at(
+    file: &dyn DiskFile,
+    offset: u64,
+    accepts_number: impl Fn(u64) -> bool,
+) -> io::Result<Option<Block>> {
+    let mut head = [0; BLOCK_HEAD_SIZE];
     let count = file.read_at(offset, &mut head)?;
     let Some((length, number)) = JournalBlock::read_head(&head[..count]) else { return Ok(None) };
-    if !wanted(number) || offset + length > file.size()? {
+    if !accepts_number(number) || offset + length > file.size()? {
         return Ok(None);
     }
     let mut bytes = vec![0; usize::try_from(length).map_err(io::Error::other)?];
@@ -226,9 +238,13 @@ fn block_at(file: &dyn DiskFile, offset: u64, wanted: impl Fn(u64) -> bool) -> i
     Ok(JournalBlock::decode(&bytes.into()).ok().map(|entries| Block { number, length, entries }))
 }
 
-fn has_block_after(file: &dyn DiskFile, offset: u64, wanted: impl Fn(u64) -> bool) -> io::Result<bool> {
+fn has_block_after(
+    file: &dyn DiskFile,
+    offset: u64,
+    accepts_number: impl Fn(u64) -> bool,
+) -> io::Result<bool> {
     for page in offset / BLOCK_ALIGNMENT + 1..file.size()?.div_ceil(BLOCK_ALIGNMENT) {
-        if block_at(file, page * BLOCK_ALIGNMENT, &wanted)?.is_some() {
+        if block_at(file, page * BLOCK_ALIGNMENT, &accepts_number)?.is_some() {
             return Ok(true);
         }
     }

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use super::reader::{Contents, Process, invalid};
+use super::reader::{JournalContents, ProcessFiles, invalid};
 use crate::directory::read_promise;
 use crate::disk::{Disk, DiskFile, OpenMode, read_file};
 use crate::format::{
@@ -27,7 +27,7 @@ const MAX_MARK: usize = 64 * 1024;
 #[derive(Debug)]
 pub struct EarlierRuns {
     directory: PathBuf,
-    contents: Contents,
+    contents: JournalContents,
     /// The runs that the current journal has yet to mark as no longer needed.
     recovered: Vec<JournalKey>,
 }
@@ -35,7 +35,11 @@ pub struct EarlierRuns {
 impl EarlierRuns {
     /// Takes over the journal files that earlier processes have left, and deletes those that no replica needs
     /// for its recovery.
-    pub(super) fn new(disk: &dyn Disk, directory: &Path, contents: Contents) -> io::Result<EarlierRuns> {
+    pub(super) fn new(
+        disk: &dyn Disk,
+        directory: &Path,
+        contents: JournalContents,
+    ) -> io::Result<EarlierRuns> {
         let mut earlier = EarlierRuns { directory: directory.to_owned(), contents, recovered: Vec::new() };
         earlier.delete_unneeded(disk)?;
         Ok(earlier)
@@ -43,7 +47,7 @@ impl EarlierRuns {
 
     /// Marks the journal records with this key as recovered: they have all been written to the logs of their
     /// data directory.
-    fn recovered(&mut self, disk: &dyn Disk, key: JournalKey) -> io::Result<()> {
+    fn mark_recovered(&mut self, disk: &dyn Disk, key: JournalKey) -> io::Result<()> {
         self.contents.runs.remove(&key);
         self.recovered.push(key);
         self.delete_unneeded(disk)
@@ -60,8 +64,8 @@ impl EarlierRuns {
     /// replica's directory was replaced, its records may never be recovered, and their files are then kept
     /// forever.
     fn delete_unneeded(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        let Contents { processes, runs, .. } = &mut self.contents;
-        let is_needed = |process: &Process| process.runs.iter().any(|key| runs.contains_key(key));
+        let JournalContents { processes, runs, .. } = &mut self.contents;
+        let is_needed = |process: &ProcessFiles| process.runs.iter().any(|key| runs.contains_key(key));
         let kept: BTreeSet<JournalKey> = processes
             .iter()
             .filter(|process| is_needed(process))
@@ -93,11 +97,13 @@ pub fn journal_path_from(directory: &Path, journal: &Path) -> String {
     let is_name = |part: &Component<'_>| matches!(part, Component::Normal(_));
     let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
     // Keep the absolute path if the two directories share nothing but the root.
-    let path: PathBuf = if !journal.is_absolute() || from[..common].iter().any(is_name) {
-        from[common..].iter().map(|_| Component::ParentDir).chain(to[common..].iter().copied()).collect()
-    } else {
-        journal.to_owned()
-    };
+    let shares_a_name = from[..common].iter().any(is_name);
+    if journal.is_absolute() && !shares_a_name {
+        return journal.to_string_lossy().into_owned();
+    }
+    let steps_up = from[common..].iter().map(|_| Component::ParentDir);
+    let steps_down = to[common..].iter().copied();
+    let path: PathBuf = steps_up.chain(steps_down).collect();
     path.to_string_lossy().into_owned()
 }
 
@@ -139,11 +145,11 @@ pub fn read_journal_mark(disk: &dyn Disk, directory: &Path) -> io::Result<Option
 pub(super) fn is_damaged(disk: &dyn Disk, directory: &Path) -> io::Result<bool> {
     let lacks_files = || {
         let Some(mark) = read_journal_mark(disk, directory)? else { return Ok(false) };
-        let contents = Contents::read(disk, &journal_at(directory, &mark.journal))?;
+        let contents = JournalContents::read(disk, &journal_at(directory, &mark.journal))?;
         // This is the right journal, or what a repair has left of it. If it does not know the mark, it has
         // lost files.
-        let is_there = contents.was_damaged || journal_id(contents.newest) == journal_id(mark.since);
-        io::Result::Ok(is_there && !contents.knows(&mark))
+        let is_same_journal = contents.was_damaged || journal_id(contents.newest) == journal_id(mark.since);
+        io::Result::Ok(is_same_journal && !contents.is_journal_of(&mark))
     };
     match lacks_files() {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(true),
@@ -169,15 +175,17 @@ fn entries_of(
             format!("the newest records may be in the journal {journal}, which cannot be read: {error}");
         io::Error::new(error.kind(), text)
     };
-    let all = match earlier.filter(|earlier| earlier.directory == journal && earlier.contents.knows(&mark)) {
-        Some(earlier) => earlier.contents.of(mark.key),
+    let is_this_journal =
+        |runs: &&EarlierRuns| runs.directory == journal && runs.contents.is_journal_of(&mark);
+    let all = match earlier.filter(is_this_journal) {
+        Some(earlier) => earlier.contents.entries_of_run(mark.key),
         None => {
-            let contents = Contents::read(disk, &journal).map_err(explain)?;
-            if !contents.knows(&mark) {
+            let contents = JournalContents::read(disk, &journal).map_err(explain)?;
+            if !contents.is_journal_of(&mark) {
                 let fault = if contents.was_damaged { "were damaged and set aside" } else { "are missing" };
                 return Err(explain(invalid(&journal, &format!("the files of the last run {fault}"))));
             }
-            contents.of(mark.key)
+            contents.entries_of_run(mark.key)
         }
     };
     let mut logs = Entries::new();
@@ -207,10 +215,13 @@ fn open_log(
 /// When the journal cannot be read, or the disk fails.
 pub fn missing_from_logs(disk: &dyn Disk, directory: &Path) -> io::Result<usize> {
     let mut missing = 0;
-    for (log, entries) in entries_of(disk, directory, None)?.into_iter().flat_map(|(_, logs)| logs) {
+    let Some((_, logs)) = entries_of(disk, directory, None)? else { return Ok(0) };
+    for (log, entries) in logs {
         let Some(file) = open_log(disk, directory, log, OpenMode::Read)? else { continue };
         for entry in entries {
-            missing += usize::from(!is_in_log(&*file, &entry)?);
+            if !is_in_log(&*file, &entry)? {
+                missing += 1;
+            }
         }
     }
     Ok(missing)
@@ -236,13 +247,16 @@ pub(crate) fn recover(
     for (log, entries) in logs {
         if let Some(file) = open_log(disk, directory, log, OpenMode::Write)? {
             let skipped = write_again(&*file, &entries)?;
-            note_skipped(disk, directory, skipped)?;
+            record_skipped_as_lost(disk, directory, skipped)?;
         }
     }
     disk.remove(&directory.join(JOURNAL_FILE))?;
     disk.sync_dir(directory)?;
     guard::update(disk, directory)?;
-    earlier.map_or(Ok(()), |earlier| earlier.recovered(disk, key))
+    if let Some(earlier) = earlier {
+        earlier.mark_recovered(disk, key)?;
+    }
+    Ok(())
 }
 
 /// Rewrites journal entries to `log`, stopping at a gap or a conflicting record. Returns the entries that
@@ -252,23 +266,25 @@ pub(crate) fn recover(
 /// that appended to the log. The replica handles them at startup as usual.
 fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Result<&'a [JournalEntry]> {
     let Some(first) = entries.first() else { return Ok(&[]) };
-    let mut rest = entries;
-    while let [entry, later @ ..] = rest {
-        if log.size()? < entry.offset || (!is_in_log(log, entry)? && has_other_record(log, entry)?) {
-            // Either the log ends before the entry's offset, or a replica has run here without the journal
-            // and has logged other records.
+    let mut unwritten = entries;
+    while let [entry, later @ ..] = unwritten {
+        if log.size()? < entry.offset {
+            break;
+        }
+        // A replica may have run here without the journal, and have logged other records.
+        if !is_in_log(log, entry)? && has_other_record(log, entry)? {
             break;
         }
         log.write_at(entry.offset, &entry.bytes)?;
-        rest = later;
+        unwritten = later;
     }
-    log.rewrite(first.offset).map(|()| rest)
+    log.rewrite(first.offset).map(|()| unwritten)
 }
 
 /// Durably records a data loss if any journal entries could not be written back to the logs. Those entries
 /// may have been acknowledged, and the journal is about to drop them. The loss stays recorded even if the
 /// logs or the progress file change later [HARD-398].
-fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
+fn record_skipped_as_lost(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> io::Result<()> {
     if skipped.is_empty() {
         return Ok(());
     }
@@ -280,8 +296,8 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
             if let Record::Vote(vote) = record {
                 // A linked entry (protocol version 7) may never be committed. So record the decree that the
                 // entry reports as committed, instead of the entry's own decree.
-                progress.chosen =
-                    progress.chosen.max(if vote.is_linked() { vote.chosen_before() } else { vote.decree() });
+                let reached = if vote.is_linked() { vote.chosen_before() } else { vote.decree() };
+                progress.chosen = progress.chosen.max(reached);
                 progress.configuration = progress.configuration.max(vote.header().configuration);
             }
         })?;
@@ -300,7 +316,9 @@ fn note_skipped(disk: &dyn Disk, directory: &Path, skipped: &[JournalEntry]) -> 
     // tool runs this code.
     let new = directory.join(format!("{PROMISE_FILE}.tmp"));
     let file = disk.open(&new, OpenMode::Write).or_else(|_| disk.open(&new, OpenMode::Create))?;
-    file.set_len(0).and_then(|()| file.write_at(0, &promise.encode())).and_then(|()| file.sync())?;
+    file.set_len(0)?;
+    file.write_at(0, &promise.encode())?;
+    file.sync()?;
     drop(file);
     disk.rename(&new, &directory.join(PROMISE_FILE))?;
     disk.sync_dir(directory)

@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::reader::{Contents, UNFINISHED, name_of};
+use super::reader::{JournalContents, REPAIR_MARKER, name_of};
 use super::recovery::is_damaged;
 use crate::aside::set_aside;
 use crate::directory::{Directory, DirectoryError};
@@ -28,7 +28,7 @@ use crate::types::MemberSet;
 pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Option<String>, LockError> {
     disk.create_dir(journal)?;
     let _lock = disk.lock(journal)?;
-    let damage = match Contents::read(disk, journal) {
+    let damage = match JournalContents::read(disk, journal) {
         Ok(contents) => match contents.processes.iter().flat_map(|process| &process.files).next() {
             Some(file) if contents.newest == 0 => format!("{}: the file has no block", file.display()),
             _ => return Ok(None),
@@ -38,7 +38,7 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
     };
     // Mark the repair as unfinished first. Otherwise, if the repair is interrupted, the files that are not
     // yet renamed could look like an intact journal.
-    match disk.open(&journal.join(UNFINISHED), OpenMode::Create) {
+    match disk.open(&journal.join(REPAIR_MARKER), OpenMode::Create) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
         Ok(_) | Err(_) => disk.sync_dir(journal)?,
     }
@@ -49,7 +49,7 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
         }
     }
     disk.sync_dir(journal)?;
-    disk.remove(&journal.join(UNFINISHED))?;
+    disk.remove(&journal.join(REPAIR_MARKER))?;
     disk.sync_dir(journal)?;
     Ok(Some(damage))
 }
@@ -77,8 +77,11 @@ pub fn give_up_damaged_journal(
     // The replica repairs such logs at startup, or refuses to start if it is the only member.
     let found = History::of_owner(disk, path).ok().map(|history| history.start.voting_configuration);
     // Prefer the members in the files to the given ones.
-    let members =
-        found.as_ref().and_then(|found| Some(&*found.members).filter(|set| !set.nodes.is_empty()).or(given));
+    let members = match &found {
+        Some(found) if found.members.nodes.is_empty() => given,
+        Some(found) => Some(&*found.members),
+        None => None,
+    };
     if members.is_some_and(|set| set.nodes.len() == 1) {
         return Ok(false);
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::JournaledLog;
-use super::reader::{Contents, HEAD, SUFFIX, name_of};
+use super::reader::{BLOCK_HEAD_SIZE, JournalContents, SUFFIX, name_of};
 use super::recovery::{EarlierRuns, journal_path_from};
 use crate::directory::sync_name;
 use crate::format::{FileNote, JournalBlock, JournalKey, JournalMark, journal_id};
@@ -124,21 +124,16 @@ impl Journal {
         disk.create_dir(directory)?;
         let lock = disk.lock(directory)?;
         let disk = disk.hold(directory).unwrap_or(disk);
-        let contents = Contents::read(&*disk, directory)?;
+        let contents = JournalContents::read(&*disk, directory)?;
         if contents.newest == 0 {
             sync_name(&*disk, directory)?;
         }
         // Each process begins a new file, whose name and number follow all existing ones.
-        let name = contents
-            .processes
-            .iter()
-            .flat_map(|process| &process.files)
-            .filter_map(|path| name_of(path))
-            .max()
-            .unwrap_or(0)
-            + 1;
+        let old_files = contents.processes.iter().flat_map(|process| &process.files);
+        let name = old_files.filter_map(|path| name_of(path)).max().unwrap_or(0) + 1;
         let has_id = journal_id(contents.newest) != 0;
-        let number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 } + 1;
+        let previous_number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 };
+        let number = previous_number + 1;
         let file = create(&*disk, directory, name, size)?;
         let end = write_notes(&*file, number, 0, &[FileNote::Size(file.size()?)])?;
         // Delete old files only after the new file exists, so that the journal's id and newest file number
@@ -184,7 +179,7 @@ impl Journal {
     /// Marks the journal records with this key as no longer needed, because the replica that wrote them has
     /// synced its logs.
     pub fn leave(&mut self, key: JournalKey) {
-        self.logs.retain(|(of, _), _| *of != key);
+        self.logs.retain(|(owner, _), _| *owner != key);
         self.block.add(key, Decree(u64::MAX), 0, &[]);
     }
 
@@ -239,13 +234,14 @@ impl Journal {
             Some(SpareJournal { file, .. }) => {
                 // Erase the header of the old first block before reusing the file. Otherwise a torn write
                 // could leave the old header in front of new data, and the file would look damaged.
-                file.write_at(0, &[0; HEAD])?;
+                file.write_at(0, &[0; BLOCK_HEAD_SIZE])?;
                 file.sync()?;
                 file
             }
             None => {
+                let name = self.next_name;
                 self.next_name += 1;
-                create(&*self.disk, &self.directory, self.next_name - 1, self.size)?
+                create(&*self.disk, &self.directory, name, self.size)?
             }
         };
         let number = self.next_number;

@@ -14,7 +14,7 @@ impl State {
         if !self.files.len().is_multiple_of(INTERVAL) {
             return;
         }
-        let unsynced = self.renames.values().flatten().filter_map(|(_, change)| match change {
+        let unsynced = self.unsynced_names.values().flatten().filter_map(|(_, change)| match change {
             NameChange::Set { id, .. } => Some(id),
             NameChange::Remove(_) => None,
         });

@@ -40,10 +40,10 @@ impl<F: FnMut(&Path, usize) -> usize> PowerFailure for Prefixes<F> {
 }
 
 /// Counts down the remaining calls. Returns true if the count was already zero.
-const fn has_run_out(calls: &mut Option<u64>) -> bool {
+const fn count_down(calls: &mut Option<u64>) -> bool {
     match calls {
         Some(0) => return true,
-        Some(left) => *left -= 1,
+        Some(remaining) => *remaining -= 1,
         None => {}
     }
     false
@@ -53,19 +53,19 @@ impl State {
     /// Counts a call that changes the disk, and fails if an injected fault applies.
     pub(super) fn change(&mut self) -> io::Result<()> {
         self.changes += 1;
-        self.off |= has_run_out(&mut self.power);
-        self.reachable()?;
-        if has_run_out(&mut self.fail_after) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        self.is_power_off |= count_down(&mut self.changes_until_power_failure);
+        self.require_power()?;
+        if count_down(&mut self.fail_after) { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     /// Counts a sync, and fails if an injected fault applies.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         self.change()?;
-        if self.broken { Err(io::Error::other("the sync failed")) } else { Ok(()) }
+        if self.is_broken { Err(io::Error::other("the sync failed")) } else { Ok(()) }
     }
 
-    pub(super) fn reachable(&self) -> io::Result<()> {
-        if self.off { Err(io::Error::other("the power is off")) } else { Ok(()) }
+    pub(super) fn require_power(&self) -> io::Result<()> {
+        if self.is_power_off { Err(io::Error::other("the power is off")) } else { Ok(()) }
     }
 }
 
@@ -95,7 +95,7 @@ impl MemDisk {
     /// Makes the next write fail after `bytes` bytes.
     #[cfg(test)]
     pub(crate) fn tear_next_write(&self, bytes: usize) {
-        self.state().torn = Some(bytes);
+        self.state().tear_next_write_at = Some(bytes);
     }
 
     /// Sets the modification time that files get when they are written.
@@ -111,32 +111,32 @@ impl MemDisk {
 
     /// Sets whether the simulated disk is broken. While it is broken, every sync fails.
     pub fn set_broken(&self, broken: bool) {
-        self.state().broken = broken;
+        self.state().is_broken = broken;
     }
 
     /// Schedules a power failure: `calls` more changes succeed, and the power goes off during the next
     /// change.
     pub fn arm(&self, calls: u64) {
-        self.state().power = Some(calls);
+        self.state().changes_until_power_failure = Some(calls);
     }
 
     /// Cancels the power failure scheduled by [`arm`](Self::arm).
     pub fn disarm(&self) {
-        self.state().power = None;
+        self.state().changes_until_power_failure = None;
     }
 
     /// Whether the simulated power failure has happened. If so, all calls fail until the simulated process
     /// has ended.
     #[must_use]
     pub fn is_off(&self) -> bool {
-        self.state().off
+        self.state().is_power_off
     }
 
     /// Makes all earlier writes durable.
     pub fn settle(&self) {
         let state = &mut *self.state();
-        state.renames.clear();
-        state.moves.clear();
+        state.unsynced_names.clear();
+        state.unsynced_moves.clear();
         state.durable_names = state.names.clone();
         for content in &mut state.files {
             content.unsynced.clear();
@@ -151,8 +151,8 @@ impl MemDisk {
         let mut state = self.state();
         state.epoch += 1;
         state.locked.clear();
-        state.power = None;
-        state.off = false;
+        state.changes_until_power_failure = None;
+        state.is_power_off = false;
     }
 
     /// Simulates a power failure and a reboot. `failure` chooses which unsynced changes survive.
@@ -160,12 +160,13 @@ impl MemDisk {
         self.end_process();
         let state = &mut *self.state();
         // Undo the renames of directories that do not survive, newest first.
-        let moves = std::mem::take(&mut state.moves);
-        for (from, to) in moves.iter().skip(failure.kept_names(moves.len())).rev() {
+        let unsynced_moves = std::mem::take(&mut state.unsynced_moves);
+        for (from, to) in unsynced_moves.iter().skip(failure.kept_names(unsynced_moves.len())).rev() {
             state.move_directory(to, from);
         }
         // Apply the surviving changes of file names, in their original order.
-        let changes: BTreeMap<_, _> = std::mem::take(&mut state.renames).into_values().flatten().collect();
+        let changes: BTreeMap<_, _> =
+            std::mem::take(&mut state.unsynced_names).into_values().flatten().collect();
         for change in changes.values().take(failure.kept_names(changes.len())) {
             change.apply(&mut state.durable_names);
         }

@@ -74,16 +74,16 @@ impl Content {
     pub(super) fn survive(&mut self, path: &Path, failure: &mut dyn PowerFailure) {
         self.lost = 0;
         let total = self.unsynced.iter().map(Change::weight).sum();
-        let mut left = if total > 0 { failure.kept_bytes(path, total) } else { 0 };
+        let mut remaining = if total > 0 { failure.kept_bytes(path, total) } else { 0 };
         for change in std::mem::take(&mut self.unsynced) {
-            let part = change.weight().min(left);
-            left -= part;
+            let applied_bytes = change.weight().min(remaining);
+            remaining -= applied_bytes;
             // Any pages of an overwrite may survive, but only a prefix of an append.
             match &change {
                 Change::Write(offset, bytes) if change.end() <= self.durable.len() as u64 => {
-                    failure.overwrite(path, &mut self.durable, to_usize(*offset), bytes, part);
+                    failure.overwrite(path, &mut self.durable, to_usize(*offset), bytes, applied_bytes);
                 }
-                _ if part > 0 => change.apply(&mut self.durable, part),
+                _ if applied_bytes > 0 => change.apply(&mut self.durable, applied_bytes),
                 _ => {}
             }
         }
@@ -102,7 +102,7 @@ pub(super) struct MemFile {
 impl MemFile {
     fn reading(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
-        state.reachable()?;
+        state.require_power()?;
         if state.epoch != self.epoch {
             return Err(io::Error::other("a handle of a dead process"));
         }
@@ -122,22 +122,25 @@ impl MemFile {
         let mut state = self.writing()?;
         // A write that a power failure interrupts may still reach the disk in part.
         let outcome = state.change();
-        if outcome.is_err() && !state.off {
+        if outcome.is_err() && !state.is_power_off {
             return outcome;
         }
-        let torn = state.torn.take_if(|_| matches!(change, Change::Write(..)));
+        let torn_at = match change {
+            Change::Write(..) => state.tear_next_write_at.take(),
+            Change::Resize(_) => None,
+        };
         let now = state.now;
         let is_full = state.full;
         let content = &mut state.files[self.id];
         // A write that does not extend the file succeeds even on a full disk.
-        let full = is_full && change.end() > content.live.len() as u64;
+        let lacks_space = is_full && change.end() > content.live.len() as u64;
         let weight = change.weight();
-        let part = if full { weight / 2 } else { torn.map_or(weight, |torn| torn.min(weight)) };
-        if part > 0 {
-            change.apply(&mut content.live, part);
+        let applied_bytes = if lacks_space { weight / 2 } else { torn_at.unwrap_or(weight).min(weight) };
+        if applied_bytes > 0 {
+            change.apply(&mut content.live, applied_bytes);
             let change = match change {
                 Change::Write(offset, mut bytes) => {
-                    bytes.truncate(part);
+                    bytes.truncate(applied_bytes);
                     Change::Write(offset, bytes)
                 }
                 resize @ Change::Resize(_) => resize,
@@ -146,7 +149,7 @@ impl MemFile {
             content.modified = now;
         }
         outcome?;
-        if full || torn.is_some() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if lacks_space || torn_at.is_some() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 }
 
@@ -182,7 +185,7 @@ impl DiskFile for MemFile {
         let synced = state.sync();
         // If the simulated process dies during this sync, return early. Its changes stay unsynced, but unlike
         // after a failed sync, a later sync can still make them durable.
-        state.reachable()?;
+        state.require_power()?;
         let content = &mut state.files[self.id];
         if synced.is_err() {
             // After a failed sync, the bytes become durable only if they are written again.

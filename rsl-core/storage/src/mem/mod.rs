@@ -39,10 +39,10 @@ pub struct State {
     pub files: Vec<Content>,
     /// The unsynced name changes in each directory. Each change has a sequence number that orders it across
     /// all directories.
-    renames: BTreeMap<PathBuf, Vec<(u64, NameChange)>>,
-    rename_count: u64,
+    unsynced_names: BTreeMap<PathBuf, Vec<(u64, NameChange)>>,
+    name_change_count: u64,
     /// The unsynced renames of directories, each with the old and the new path.
-    moves: Vec<(PathBuf, PathBuf)>,
+    unsynced_moves: Vec<(PathBuf, PathBuf)>,
     locked: BTreeSet<PathBuf>,
     /// The modification time that a file gets when it is written. `modified` holds the times that a test has
     /// set for individual files.
@@ -55,14 +55,14 @@ pub struct State {
     /// How many more changes to the disk will succeed. All later changes fail.
     fail_after: Option<u64>,
     /// The number of further changes that succeed before the power goes off.
-    power: Option<u64>,
-    off: bool,
+    changes_until_power_failure: Option<u64>,
+    is_power_off: bool,
     /// The number of bytes of the next write that are stored before it fails.
-    torn: Option<usize>,
+    tear_next_write_at: Option<usize>,
     /// If true, writes that extend a file fail.
     full: bool,
     /// If true, syncs fail.
-    broken: bool,
+    is_broken: bool,
     /// The size of the disk, if free space is simulated.
     capacity: Option<u64>,
 }
@@ -110,7 +110,7 @@ impl State {
         for names in [&mut self.names, &mut self.durable_names] {
             *names = names.iter().map(|(path, id)| (moved(path), *id)).collect();
         }
-        for (directory, mut changes) in std::mem::take(&mut self.renames) {
+        for (directory, mut changes) in std::mem::take(&mut self.unsynced_names) {
             for (_, change) in &mut changes {
                 match change {
                     NameChange::Set { path, from, .. } => {
@@ -120,16 +120,16 @@ impl State {
                     NameChange::Remove(path) => *path = moved(path),
                 }
             }
-            self.renames.insert(moved(&directory), changes);
+            self.unsynced_names.insert(moved(&directory), changes);
         }
     }
 
     /// Makes a creation, rename or removal visible, and queues it for the next sync of its directory.
-    fn rename_to(&mut self, change: NameChange) {
+    fn change_name(&mut self, change: NameChange) {
         change.apply(&mut self.names);
-        self.rename_count += 1;
+        self.name_change_count += 1;
         let directory = change.directory().map(Path::to_owned).unwrap_or_default();
-        self.renames.entry(directory).or_default().push((self.rename_count, change));
+        self.unsynced_names.entry(directory).or_default().push((self.name_change_count, change));
     }
 }
 
@@ -157,10 +157,10 @@ impl MemDisk {
         state.files.push(Content { live, durable, ..Content::default() });
         state.names.insert(path.to_owned(), id);
         state.durable_names.insert(path.to_owned(), id);
-        if path.parent().is_some_and(|parent| state.renames.contains_key(parent)) {
+        if path.parent().is_some_and(|parent| state.unsynced_names.contains_key(parent)) {
             // Queue this change too, so that the next directory sync does not override it with an older,
             // unsynced change of the same name.
-            state.rename_to(NameChange::Set { path: path.to_owned(), id, from: None });
+            state.change_name(NameChange::Set { path: path.to_owned(), id, from: None });
         }
     }
 
@@ -191,9 +191,9 @@ impl MemDisk {
             names: state.names.clone(),
             durable_names: state.durable_names.clone(),
             files: state.files.clone(),
-            renames: state.renames.clone(),
-            rename_count: state.rename_count,
-            moves: state.moves.clone(),
+            unsynced_names: state.unsynced_names.clone(),
+            name_change_count: state.name_change_count,
+            unsynced_moves: state.unsynced_moves.clone(),
             modified: state.modified.clone(),
             ..State::default()
         };
@@ -227,7 +227,7 @@ impl Drop for MemLock {
 impl Disk for MemDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut state = self.state();
-        state.reachable()?;
+        state.require_power()?;
         let id = match (mode, state.names.get(path).copied()) {
             (OpenMode::Create, Some(_)) => return Err(io::ErrorKind::AlreadyExists.into()),
             (OpenMode::Create, None) => {
@@ -239,7 +239,7 @@ impl Disk for MemDisk {
                 let id = state.files.len();
                 let modified = state.now;
                 state.files.push(Content { modified, ..Content::default() });
-                state.rename_to(NameChange::Set { path: path.to_owned(), id, from: None });
+                state.change_name(NameChange::Set { path: path.to_owned(), id, from: None });
                 id
             }
             (OpenMode::Read | OpenMode::Write, found) => found.ok_or(io::ErrorKind::NotFound)?,
@@ -259,11 +259,11 @@ impl Disk for MemDisk {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             state.move_directory(from, to);
-            state.moves.push((from.to_owned(), to.to_owned()));
+            state.unsynced_moves.push((from.to_owned(), to.to_owned()));
             return Ok(());
         }
         let id = state.names.get(from).copied().ok_or(io::ErrorKind::NotFound)?;
-        state.rename_to(NameChange::Set { path: to.to_owned(), id, from: Some(from.to_owned()) });
+        state.change_name(NameChange::Set { path: to.to_owned(), id, from: Some(from.to_owned()) });
         Ok(())
     }
 
@@ -273,19 +273,21 @@ impl Disk for MemDisk {
         if !state.names.contains_key(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        state.rename_to(NameChange::Remove(path.to_owned()));
+        state.change_name(NameChange::Remove(path.to_owned()));
         Ok(())
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<DirEntry>> {
         let state = self.state();
-        state.reachable()?;
+        state.require_power()?;
         if !state.directories.contains(directory) {
             return Err(io::ErrorKind::NotFound.into());
         }
         let child = |path: &Path| {
-            let name = (path.parent() == Some(directory)).then(|| path.file_name()).flatten()?;
-            Some(name.to_string_lossy().into_owned())
+            if path.parent() != Some(directory) {
+                return None;
+            }
+            Some(path.file_name()?.to_string_lossy().into_owned())
         };
         let entry = |path: &Path, content: Option<&Content>| {
             let name = child(path)?;
@@ -305,7 +307,7 @@ impl Disk for MemDisk {
 
     fn free_space(&self, _: &Path) -> io::Result<u64> {
         let state = self.state();
-        state.reachable()?;
+        state.require_power()?;
         if state.full {
             return Ok(0);
         }
@@ -314,7 +316,7 @@ impl Disk for MemDisk {
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
-        state.reachable()?;
+        state.require_power()?;
         if state.directories.contains(directory) {
             return Ok(());
         }
@@ -329,8 +331,8 @@ impl Disk for MemDisk {
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
         state.sync()?;
-        state.moves.retain(|(_, to)| to.parent() != Some(directory));
-        for (_, change) in state.renames.remove(directory).unwrap_or_default() {
+        state.unsynced_moves.retain(|(_, to)| to.parent() != Some(directory));
+        for (_, change) in state.unsynced_names.remove(directory).unwrap_or_default() {
             change.apply(&mut state.durable_names);
         }
         Ok(())
@@ -338,7 +340,7 @@ impl Disk for MemDisk {
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
         let mut state = self.state();
-        state.reachable()?;
+        state.require_power()?;
         if !state.locked.insert(directory.to_owned()) {
             return Err(LockError::Held { holder: "another replica".to_owned() });
         }

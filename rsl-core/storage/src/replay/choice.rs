@@ -2,12 +2,14 @@
 //! Without a checkpoint the restart needs all logs from the start, or other members that can supply the
 //! rest [STOR-62].
 
-use super::{Help, Loaded, Replay};
+use std::path::PathBuf;
+
+use super::{LoadedCheckpoint, PeerRepair, Replay, UnusableCheckpoint};
 use crate::checkpoint_reader::{CheckpointError, CheckpointReader, read_header};
 use crate::disk::OpenMode;
 use crate::engine::CheckpointInfo;
 use crate::format::{CheckpointHeader, FileName, LogScanner, Record};
-use crate::header_check::{believable_promise, check_beside, is_placeholder};
+use crate::header_check::{check_against_others, is_placeholder, plausible_promise};
 use crate::outcome::{Note, RestoreError, RestoreReason};
 use crate::restore::RestoreTarget;
 use crate::types::{Ballot, Decree, MemberId};
@@ -20,15 +22,14 @@ impl Replay<'_> {
         let mut is_partly_loaded = false;
         // Whether a checkpoint was skipped because of an I/O error. Such a checkpoint may be intact, and
         // usable at the next start.
-        let mut may_be_sound = false;
+        let mut may_be_intact = false;
         for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= limit) {
             // If the application has refused a newer checkpoint, report that instead of the missing logs.
-            self.require_logs_after(decree)
-                .map_err(|error| self.refusal(|_| true, false).unwrap_or(error))?;
+            self.require_logs_after(decree).map_err(|error| self.newest_refusal().unwrap_or(error))?;
             let mut reader = match self.open_checkpoint(decree) {
                 Ok(reader) => reader,
                 Err(error) => {
-                    may_be_sound |= matches!(error, CheckpointError::Io(_));
+                    may_be_intact |= matches!(error, CheckpointError::Io(_));
                     self.skip_checkpoint(decree, self.promise_in(decree), error.to_string(), error.clause());
                     continue;
                 }
@@ -36,12 +37,13 @@ impl Replay<'_> {
             // An empty checkpoint of decree 0 stands for the initial state, even if its header has
             // `state_saved` set.
             let header = reader.header();
-            let with_state = header.state_saved && !(decree == Decree::ZERO && reader.is_empty());
+            let is_initial_state = decree == Decree::ZERO && reader.is_empty();
+            let has_state = header.state_saved && !is_initial_state;
             let promised = header.promised;
-            let loaded = if with_state {
+            let loaded = if has_state {
                 target.load(Some(&mut reader))
             } else {
-                self.load_nothing(target, decree == Decree::ZERO && !is_partly_loaded)
+                self.load_initial_state(target, decree == Decree::ZERO && !is_partly_loaded)
             };
             if target.has_failed() {
                 return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
@@ -50,41 +52,48 @@ impl Replay<'_> {
             // be used [STOR-46].
             if !loaded || reader.has_failed() {
                 is_partly_loaded |= reader.has_failed();
-                let why = target.refusal().map(|why| format!(": {why}")).unwrap_or_default();
-                // The application may have failed on damaged data before a checksum revealed the damage.
-                if !reader.has_failed() && !matches!(reader.verify_rest(), Err(CheckpointError::Block { .. }))
-                {
-                    self.refused.push((decree, why.clone()));
-                }
-                self.skip_checkpoint(
-                    decree,
-                    promised,
-                    format!("the application could not load it{why}"),
-                    None,
-                );
+                self.skip_after_failed_load(decree, promised, &mut reader, target);
                 continue;
             }
             self.use_checkpoint(decree, &reader);
             return Ok(());
         }
-        self.require_history(may_be_sound || !self.refused.is_empty())?;
-        if !self.load_nothing(target, !is_partly_loaded) || target.has_failed() {
+        self.require_history(may_be_intact || !self.refused_checkpoints.is_empty())?;
+        if !self.load_initial_state(target, !is_partly_loaded) || target.has_failed() {
             return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
         }
         Ok(())
     }
 
+    /// Skips a checkpoint whose state was not loaded. If the file is intact, the application has refused it.
+    fn skip_after_failed_load(
+        &mut self,
+        decree: Decree,
+        promised: Ballot,
+        reader: &mut CheckpointReader,
+        target: &dyn RestoreTarget,
+    ) {
+        let why = target.refusal().map(|why| format!(": {why}")).unwrap_or_default();
+        // The application may have failed on damaged data before a checksum revealed the damage.
+        let is_damaged =
+            reader.has_failed() || matches!(reader.verify_rest(), Err(CheckpointError::Block { .. }));
+        if !is_damaged {
+            self.refused_checkpoints.push((decree, why.clone()));
+        }
+        self.skip_checkpoint(decree, promised, format!("the application could not load it{why}"), None);
+    }
+
     /// Asks the application to load its initial state, and returns whether startup may continue.
     ///
-    /// If `is_tolerated` is true, a refusal is ignored, as in the legacy library: existing services always
-    /// return false here, although they are in their initial state. Set `is_tolerated` to false if the
-    /// application is known to hold a wrong state [DEC-5] [HARD-573].
-    fn load_nothing(&mut self, target: &mut dyn RestoreTarget, is_tolerated: bool) -> bool {
+    /// If `tolerates_refusal` is true, a refusal is ignored, as in the legacy library: existing services
+    /// always return false here, although they are in their initial state. Set `tolerates_refusal` to false
+    /// if the application is known to hold a wrong state [DEC-5] [HARD-573].
+    fn load_initial_state(&mut self, target: &mut dyn RestoreTarget, tolerates_refusal: bool) -> bool {
         let loaded = target.load(None);
-        if !loaded && is_tolerated {
+        if !loaded && tolerates_refusal {
             self.notes.push(Note::FirstLoadRefused);
         }
-        loaded || is_tolerated
+        loaded || tolerates_refusal
     }
 
     fn skip_checkpoint(
@@ -94,8 +103,8 @@ impl Replay<'_> {
         reason: String,
         clause: Option<&'static str>,
     ) {
-        self.unusable.push((decree, promised));
-        self.damaged.get_or_insert_with(|| (decree, reason.clone()));
+        self.unusable_checkpoints.push(UnusableCheckpoint { decree, promised });
+        self.newest_unusable.get_or_insert_with(|| (decree, reason.clone()));
         self.notes.push(Note::CheckpointSkipped { decree, reason, clause });
     }
 
@@ -103,9 +112,9 @@ impl Replay<'_> {
     /// damaged checkpoint covers the missing part, the replica starts with an older state and learns the rest
     /// from other members [HARD-374]. If there is no log at all, the start fails: a replica that started with
     /// an empty log would forget the votes that it had accepted [HARD-69].
-    fn require_history(&self, may_be_sound: bool) -> Result<(), RestoreError> {
+    fn require_history(&self, may_be_intact: bool) -> Result<(), RestoreError> {
         let oldest = self.listing.logs.first().copied();
-        let Some((decree, _)) = &self.damaged else {
+        let Some((decree, _)) = &self.newest_unusable else {
             return match oldest {
                 Some(log) if log != Decree::ZERO => {
                     Err(RestoreError::new(self.path, RestoreReason::MissingLog(Decree::ZERO)))
@@ -114,14 +123,12 @@ impl Replay<'_> {
             };
         };
         // A replica without initial members joined an existing set, so it has peers.
-        let alone = self.settings.initial_members.as_ref().is_some_and(|members| members.nodes.len() == 1);
+        let is_alone = self.settings.initial_members.as_ref().is_some_and(|members| members.nodes.len() == 1);
+        let peers_can_repair = self.peer_repair >= PeerRepair::Checkpoints && !is_alone;
+        let may_skip_checkpoint = peers_can_repair && !may_be_intact;
         match oldest {
             Some(Decree::ZERO) => Ok(()),
-            Some(log)
-                if self.help >= Help::Checkpoints && !may_be_sound && !alone && log <= decree.next() =>
-            {
-                Ok(())
-            }
+            Some(log) if may_skip_checkpoint && log <= decree.next() => Ok(()),
             Some(log) => {
                 let name = FileName::Log(log);
                 Err(self.irreplaceable(format!(
@@ -132,22 +139,35 @@ impl Replay<'_> {
         }
     }
 
-    /// Returns the startup error if the application has refused an intact checkpoint for which `is_needed` is
-    /// true.
-    pub(super) fn refusal(&self, is_needed: impl Fn(Decree) -> bool, is_copy: bool) -> Option<RestoreError> {
-        let (decree, why) = self.refused.iter().find(|(decree, _)| is_needed(*decree))?;
-        let path = self.path.join(FileName::Checkpoint(*decree).to_string());
-        Some(RestoreError::new(path, RestoreReason::Refused { why: why.clone(), is_copy }))
+    /// Returns the startup error for the newest intact checkpoint that the application has refused, if any.
+    fn newest_refusal(&self) -> Option<RestoreError> {
+        let (decree, why) = self.refused_checkpoints.first()?;
+        let reason = RestoreReason::Refused { why: why.clone(), is_copy: false };
+        Some(RestoreError::new(self.checkpoint_path(*decree), reason))
+    }
+
+    /// Fails if the application has refused an intact checkpoint that is needed to cover a gap in the logs.
+    pub(super) fn require_not_refused(&self, is_needed: impl Fn(Decree) -> bool) -> Result<(), RestoreError> {
+        let Some((decree, why)) = self.refused_checkpoints.iter().find(|(decree, _)| is_needed(*decree))
+        else {
+            return Ok(());
+        };
+        let reason = RestoreReason::Refused { why: why.clone(), is_copy: true };
+        Err(RestoreError::new(self.checkpoint_path(*decree), reason))
+    }
+
+    fn checkpoint_path(&self, decree: Decree) -> PathBuf {
+        self.path.join(FileName::Checkpoint(decree).to_string())
     }
 
     /// Builds the error to report when the newest checkpoint is unusable and the replica cannot start without
     /// it.
     pub(super) fn irreplaceable(&self, without: String) -> RestoreError {
-        if let Some(error) = self.refusal(|_| true, false) {
+        if let Some(error) = self.newest_refusal() {
             return error;
         }
-        let (decree, error) = self.damaged.clone().unwrap_or_default();
-        let path = self.path.join(FileName::Checkpoint(decree).to_string());
+        let (decree, error) = self.newest_unusable.clone().unwrap_or_default();
+        let path = self.checkpoint_path(decree);
         let directory = self.path.to_owned();
         RestoreError::new(path, RestoreReason::Irreplaceable { error, without, directory })
     }
@@ -156,8 +176,7 @@ impl Replay<'_> {
     /// headers of the other checkpoints.
     fn open_checkpoint(&self, decree: Decree) -> Result<CheckpointReader, CheckpointError> {
         let open = |decree: Decree| {
-            let path = self.path.join(FileName::Checkpoint(decree).to_string());
-            let reader = CheckpointReader::open(&**self.disk, &path)?;
+            let reader = CheckpointReader::open(&**self.disk, &self.checkpoint_path(decree))?;
             reader.expect_decree(decree).map(|()| reader)
         };
         let reader = open(decree)?;
@@ -165,15 +184,15 @@ impl Replay<'_> {
         let others: Vec<CheckpointHeader> =
             others.filter_map(|other| open(*other).ok()).map(|other| other.header().clone()).collect();
         let exists = |name: &str| self.disk.open(&self.path.join(name), OpenMode::Read).is_ok();
-        check_beside(reader.header(), &others, self.settings.initial_members.as_deref(), exists)?;
-        self.check_number(reader.header())?;
+        check_against_others(reader.header(), &others, self.settings.initial_members.as_deref(), exists)?;
+        self.check_configuration_number(reader.header())?;
         Ok(reader)
     }
 
     /// Checks the checkpoint's configuration number against the logs. This is needed directly after a
     /// reconfiguration, when the header's `next_vote` is a placeholder and has no configuration number to
     /// compare with.
-    fn check_number(&self, header: &CheckpointHeader) -> Result<(), CheckpointError> {
+    fn check_configuration_number(&self, header: &CheckpointHeader) -> Result<(), CheckpointError> {
         let Some(configuration) = header.configuration.as_ref() else {
             return Ok(());
         };
@@ -187,25 +206,28 @@ impl Replay<'_> {
             // The configuration number that this log gives to the decree after the checkpoint. Only the
             // newest log with votes is used.
             let mut number = None;
-            let mut found = false;
+            let mut has_votes = false;
             LogScanner::new(&*file)?.records_from(0, |_, record| {
                 let Record::Vote(vote) = record else { return };
-                found = true;
-                if vote.is_linked() && !(vote.decree() == executed && vote.reconfiguration().is_some()) {
-                    return; // A linked vote may have been replaced, so only the reconfiguration counts.
+                has_votes = true;
+                let ends_configuration = vote.decree() == executed && vote.reconfiguration().is_some();
+                // A linked vote may have been replaced, so only the reconfiguration counts.
+                if vote.is_linked() && !ends_configuration {
+                    return;
                 }
-                let own = vote.header().configuration;
-                if vote.decree() == executed {
-                    number = Some(own.saturating_add(vote.reconfiguration().is_some().into()));
-                } else if vote.decree().follows(executed) {
-                    number = Some(own);
+                if ends_configuration {
+                    number = Some(vote.header().configuration.saturating_add(1));
+                } else if vote.decree() == executed || vote.decree().follows(executed) {
+                    number = Some(vote.header().configuration);
                 }
             })?;
-            if let Some(number) = number.filter(|number| *number != configuration.number) {
+            if let Some(number) = number
+                && number != configuration.number
+            {
                 let why = format!("it is {}, the votes in {log}.log say {number}", configuration.number);
                 return Err(CheckpointError::Field { field: "configuration number", why });
             }
-            if found {
+            if has_votes {
                 break;
             }
         }
@@ -215,13 +237,13 @@ impl Replay<'_> {
     /// Reads the promised ballot from the header of an unusable checkpoint. That header may be the only
     /// record of the promise [PROTO-14].
     fn promise_in(&self, decree: Decree) -> Ballot {
-        let path = self.path.join(FileName::Checkpoint(decree).to_string());
+        let path = self.checkpoint_path(decree);
         let header = self
             .disk
             .open(&path, OpenMode::Read)
             .map_err(CheckpointError::from)
             .and_then(|file| read_header(&*file, file.size()?));
-        header.map_or(Ballot::EMPTY, |(header, _)| believable_promise(&header))
+        header.map_or(Ballot::EMPTY, |(header, _)| plausible_promise(&header))
     }
 
     /// Fails if the file names show that logs after `checkpoint` are missing. This check runs before the
@@ -229,8 +251,8 @@ impl Replay<'_> {
     fn require_logs_after(&self, checkpoint: Decree) -> Result<(), RestoreError> {
         let next = checkpoint.next();
         let logs = &self.listing.logs;
-        let needed = logs.last().is_some_and(|&newest| newest > next);
-        if needed && logs.iter().all(|&log| log > next) {
+        let has_later_log = logs.last().is_some_and(|&newest| newest > next);
+        if has_later_log && logs.iter().all(|&log| log > next) {
             return Err(RestoreError::new(self.path, RestoreReason::MissingLog(next)));
         }
         Ok(())
@@ -245,15 +267,15 @@ impl Replay<'_> {
         self.executed = decree;
         self.state_version = header.version;
         self.promised = self.promised.max(header.promised);
-        self.checkpoint = Some(Loaded {
+        // A tool does not know the directory's member id, and passes an empty one.
+        let is_from_other_member =
+            self.settings.member != MemberId::EMPTY && header.member != self.settings.member;
+        self.checkpoint = Some(LoadedCheckpoint {
             info: CheckpointInfo { decree, size: reader.file_size() },
             version: header.version,
             promised: header.promised,
             next_vote: header.next_vote.clone(),
-            // Compare the member ids only if the directory's id is known. A tool does not know it, and passes
-            // an empty id.
-            copied: self.is_marked(decree)
-                || (header.member != self.settings.member && self.settings.member != MemberId::EMPTY),
+            copied: self.is_marked_as_copy(decree) || is_from_other_member,
         });
     }
 }

@@ -10,7 +10,7 @@ use crate::types::{Position, RareBranch};
 
 /// Which missing data a replica can fetch from other members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Help {
+pub(crate) enum PeerRepair {
     /// Nothing can be fetched: the replica is alone, or the caller is a tool.
     #[default]
     None,
@@ -35,10 +35,10 @@ impl Replay<'_> {
                 | RestoreReason::NotNext { .. }
                 | RestoreReason::DecisionWithoutVote(_)
         );
-        self.help == Help::All && is_damage
+        self.peer_repair == PeerRepair::All && is_damage
     }
 
-    fn has_others(&self) -> bool {
+    fn has_peers(&self) -> bool {
         self.voting_configuration.members.nodes.len() > 1
     }
 
@@ -48,7 +48,7 @@ impl Replay<'_> {
     /// The rest of the log may have held votes and promises that are now unknown, so the directory is marked
     /// as having lost data. The progress file keeps the facts gathered from the intact records after the
     /// damage [HARD-395].
-    pub(super) fn end_history(
+    pub(super) fn stop_at_damage(
         &mut self,
         error: RestoreError,
         log: CurrentLog<'_>,
@@ -57,37 +57,41 @@ impl Replay<'_> {
         if !self.can_repair(&error) {
             return Err(error);
         }
-        let remains = self.read_remains(log.name, offset)?;
+        let after_damage = self.read_after_damage(log.name, offset)?;
         // Fail if this is the only member, because nobody can supply the lost entries. Former members lack
         // the decrees that were committed after they left.
-        if remains.members.map_or(!self.has_others(), |members| members <= 1) {
+        let has_peers = match after_damage.member_count {
+            Some(count) => count > 1,
+            None => self.has_peers(),
+        };
+        if !has_peers {
             return Err(error);
         }
         RareBranch::LogRepaired.reached();
-        if !self.is_lost() {
-            // Record the newest intact vote as this member's last vote, unless there are signs that a newer
-            // vote was lost too.
-            let is_last = |newest: &Position| {
-                newest.decree >= self.progress.chosen && !self.lacks_newest_log() && self.relearn.is_none()
-            };
-            self.progress.newest = remains.newest.filter(is_last);
+
+        if !self.has_lost_data() {
+            // Record the newest intact vote as this member's last vote.
+            self.progress.newest = after_damage.newest.filter(|vote| !self.may_have_lost_vote_after(*vote));
         }
-        self.progress.chosen = self.progress.chosen.max(remains.chosen);
-        self.progress.configuration = self.progress.configuration.max(remains.configuration);
-        self.promised = self.promised.max(remains.promised);
-        self.require_relearning(Promise::all_lost(remains.configuration));
-        self.is_cut = true;
-        if self.hidden.take().is_some()
-            && let Some(before) = self.logs.last_mut()
+        self.progress.chosen = self.progress.chosen.max(after_damage.chosen);
+        self.progress.configuration = self.progress.configuration.max(after_damage.configuration);
+        self.promised = self.promised.max(after_damage.promised);
+        self.require_relearning(Promise::all_lost(after_damage.configuration));
+        self.stopped_at_damage = true;
+        if self.torn_vote.take().is_some()
+            && let Some(previous_log) = self.logs.last_mut()
         {
             // The previous log ended in a bad record that might have been a torn write. Treat that record as
             // damage too.
-            before.is_damaged = true;
+            previous_log.is_damaged = true;
         }
+
         let name = log.name;
         let path = log.path.to_owned();
         // Keep this log up to the damage, unless none of it was replayed. All later logs are set aside.
-        if offset == 0 || log.repeats || !self.logs_after_gap.is_empty() {
+        let follows_gap = !self.logs_after_gap.is_empty();
+        let is_unreplayed = offset == 0 || log.repeats_earlier_log || follows_gap;
+        if is_unreplayed {
             self.logs_after_gap.push(name);
         } else {
             let end = LogEnd { offset, tail: Tail::Clean, size: offset };
@@ -96,6 +100,11 @@ impl Replay<'_> {
         self.logs_after_gap.extend(self.listing.logs.iter().filter(|later| **later > name));
         self.notes.push(Note::LogDamaged { path, offset, reason: error.reason.to_string() });
         Ok(())
+    }
+
+    /// Whether other files suggest that the log once held a vote after `vote`.
+    fn may_have_lost_vote_after(&self, vote: Position) -> bool {
+        vote.decree < self.progress.chosen || self.lacks_newest_log() || self.relearn.is_some()
     }
 
     /// Decides whether a complete last record with a wrong checksum is damage (true) or an interrupted write
@@ -113,11 +122,15 @@ impl Replay<'_> {
         tail: &TailRecord,
     ) -> bool {
         let mut record = vec![0; usize::try_from(tail.length).unwrap_or_default()];
-        let page = usize::try_from(PAGE).unwrap_or(usize::MAX);
-        let is_zero = |page: &[u8]| page.iter().all(|&byte| byte == 0);
-        self.help == Help::All
-            && read_exact_at(file, offset, &mut record).is_ok()
-            && !record.chunks(page).any(is_zero)
-            && (self.has_others() || !self.is_over_zeroes(log) || record.last() != Some(&0))
+        if self.peer_repair != PeerRepair::All || read_exact_at(file, offset, &mut record).is_err() {
+            return false;
+        }
+        let page_size = usize::try_from(PAGE).unwrap_or(usize::MAX);
+        let has_zero_page = record.chunks(page_size).any(|page| page.iter().all(|&byte| byte == 0));
+        if has_zero_page {
+            return false;
+        }
+        let may_be_interrupted = self.may_be_preallocated(log) && record.last() == Some(&0);
+        self.has_peers() || !may_be_interrupted
     }
 }

@@ -18,14 +18,20 @@ impl Replay<'_> {
     /// Sets the newest log aside if it has no votes and directly follows an unusable checkpoint. Otherwise
     /// the replica would treat that log as current and append earlier decrees to it. The checkpoint could
     /// then never be used again [HARD-374] [STOR-17].
-    pub(super) fn leave_log_of_unusable_checkpoint(&mut self) -> Result<(), RestoreError> {
-        while let [_, .., newest] = &self.logs[..]
-            && newest.indexed.last().is_none()
-            && newest.indexed.name > self.accepted.decree().next()
-            && self.unusable.iter().any(|(decree, _)| newest.indexed.name.follows(*decree))
-        {
-            self.refusal(|decree| newest.indexed.name.follows(decree), true).map_or(Ok(()), Err)?;
-            self.repeating.push(newest.indexed.name);
+    pub(super) fn set_aside_log_of_unusable_checkpoint(&mut self) -> Result<(), RestoreError> {
+        // The oldest log always stays.
+        while let [_, .., newest] = &self.logs[..] {
+            let name = newest.indexed.name;
+            let has_votes = newest.indexed.last().is_some();
+            let follows_gap = name > self.accepted.decree().next();
+            let follows_unusable =
+                self.unusable_checkpoints.iter().any(|unusable| name.follows(unusable.decree));
+            let is_orphaned = follows_gap && follows_unusable;
+            if has_votes || !is_orphaned {
+                break;
+            }
+            self.require_not_refused(|checkpoint| name.follows(checkpoint))?;
+            self.redundant_logs.push(name);
             self.logs.pop();
         }
         Ok(())
@@ -34,32 +40,35 @@ impl Replay<'_> {
     /// Marks each unusable checkpoint that is ahead of the replayed log as if it were copied from another
     /// member. The replica may load it after a later restart. Like a real copy, it then lacks the promises
     /// stored in the earlier logs [HARD-368].
-    pub(super) fn mark_unreached(&self, directory: &Directory) -> Result<(), RestoreError> {
-        let is_unreached = |decree: &Decree| self.relearn.is_some() && *decree >= self.accepted.decree();
-        self.unusable
-            .iter()
-            .map(|(decree, _)| *decree)
-            .filter(is_unreached)
-            .try_for_each(|decree| self.mark(directory, decree))
+    pub(super) fn mark_unreached_checkpoints(&self, directory: &Directory) -> Result<(), RestoreError> {
+        if self.relearn.is_none() {
+            return Ok(());
+        }
+        for checkpoint in &self.unusable_checkpoints {
+            if checkpoint.decree >= self.accepted.decree() {
+                self.mark_as_copy(directory, checkpoint.decree)?;
+            }
+        }
+        Ok(())
     }
 
     /// Marks the checkpoint of `decree` as a copy. The marker file means that the checkpoint was not produced
     /// from this directory's logs.
-    pub(super) fn mark(&self, directory: &Directory, decree: Decree) -> Result<(), RestoreError> {
-        if self.is_marked(decree) {
+    pub(super) fn mark_as_copy(&self, directory: &Directory, decree: Decree) -> Result<(), RestoreError> {
+        if self.is_marked_as_copy(decree) {
             return Ok(());
         }
         let name = copy_mark(decree);
         directory.replace(&name, &[]).map_err(|error| RestoreError::new(self.path.join(name), error))
     }
 
-    pub(super) fn is_marked(&self, decree: Decree) -> bool {
-        self.listing.copy_marks().any(|at| at == decree)
+    pub(super) fn is_marked_as_copy(&self, decree: Decree) -> bool {
+        self.listing.copy_marks().any(|marked| marked == decree)
     }
 
     /// Handles a gap in the logs before the vote `found`. If an unusable checkpoint covers the missing
     /// decrees, the replay executes nothing after the gap. Otherwise startup fails [HARD-374] [HARD-375].
-    pub(super) fn gap(
+    pub(super) fn handle_gap(
         &mut self,
         current: &CurrentLog<'_>,
         offset: u64,
@@ -68,30 +77,32 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).decree();
         let decree = found.decree();
-        // An unusable checkpoint, given as (decree, promised ballot), covers the gap if it is ahead of the
-        // state and reaches the decree before `found`.
-        let covers =
-            |at: &&(Decree, Ballot)| at.0 > self.executed && decree <= at.0.next() && decree > accepted;
+        let is_forward_gap = decree > accepted;
+        // A checkpoint covers the gap if it is ahead of the state and reaches the decree before `found`.
+        let covers_gap =
+            |checkpoint: Decree| is_forward_gap && checkpoint > self.executed && decree <= checkpoint.next();
         // If that checkpoint is intact and only the application has refused it, fail and change no file.
-        self.refusal(|at| covers(&&(at, Ballot::EMPTY)), true).map_or(Ok(()), Err)?;
+        self.require_not_refused(covers_gap)?;
+
         // If this log directly follows an unusable checkpoint, adopt that checkpoint's promised ballot. It is
         // at least as high as any earlier promise.
-        if let Some(&(_, promised)) = self.unusable.iter().filter(covers).min()
-            && !current.used
+        let covering = self.unusable_checkpoints.iter().filter(|checkpoint| covers_gap(checkpoint.decree));
+        if let Some(checkpoint) = covering.min_by_key(|checkpoint| checkpoint.decree)
+            && !current.is_replayed
         {
-            self.promised = self.promised.max(promised);
+            self.promised = self.promised.max(checkpoint.promised);
             RareBranch::GapInLogs.reached();
             self.logs_after_gap.push(current.name);
-            self.hidden = None;
+            self.torn_vote = None;
             self.require_relearning(found.position());
             self.vote_after_gap = Some(found.clone());
             return Ok(());
         }
-        if let Some(hidden) = &self.hidden {
+        if let Some(torn_vote) = &self.torn_vote {
             return Err(RestoreError::at(
-                hidden.path.clone(),
-                hidden.offset,
-                RestoreReason::TornInside(hidden.decree),
+                torn_vote.path.clone(),
+                torn_vote.offset,
+                RestoreReason::TornInside(torn_vote.decree),
             ));
         }
         let found = found.position();
@@ -124,13 +135,14 @@ impl Replay<'_> {
             }
             Record::Vote(vote) => {
                 let goes_back = vote.is_linked() && found.decree < previous.decree;
-                if found.decree != previous.decree && !found.decree.follows(previous.decree) && !goes_back {
-                    return self.gap(current, offset, &vote, previous.decree.next());
+                let is_consecutive = found.decree == previous.decree || found.decree.follows(previous.decree);
+                if !is_consecutive && !goes_back {
+                    return self.handle_gap(current, offset, &vote, previous.decree.next());
                 }
                 if !found.is_next(&previous) && !vote.is_linked() {
                     return Err(fail(RestoreReason::NotNext { previous: Box::new(previous), found }));
                 }
-                current.used = true;
+                current.is_replayed = true;
                 self.require_relearning(found);
                 self.vote_after_gap = Some(vote);
             }
@@ -142,6 +154,7 @@ impl Replay<'_> {
     /// no longer read it.
     pub(super) fn require_relearning(&mut self, missing: Position) {
         let wanted = Promise { promised: Ballot::EMPTY, relearn: Some(missing) };
-        self.relearn = wanted.merge(Promise { promised: Ballot::EMPTY, relearn: self.relearn }).relearn;
+        let known = Promise { promised: Ballot::EMPTY, relearn: self.relearn };
+        self.relearn = wanted.merge(known).relearn;
     }
 }

@@ -5,6 +5,8 @@
 //! fetch the new copy. A mismatch can also mean that the previous votes came from a deposed primary. The
 //! replay checks for the second case before it executes those votes.
 
+use std::ops::ControlFlow;
+
 use super::Replay;
 use super::records::CurrentLog;
 use crate::directory::Directory;
@@ -18,7 +20,7 @@ use crate::wire::Vote;
 impl Replay<'_> {
     /// Replays a linked (pipelined) vote. Such a vote replaces any votes for the same and later decrees, and
     /// states which earlier decrees are committed [V7-21].
-    pub(super) fn linked_vote(
+    pub(super) fn replay_linked_vote(
         &mut self,
         vote: Vote,
         target: &mut dyn RestoreTarget,
@@ -26,23 +28,25 @@ impl Replay<'_> {
     ) -> Result<(), RestoreReason> {
         let previous = self.accepted.position();
         let found = vote.position();
-        let before = found.decree.previous();
-        if before > self.executed && !self.unexecuted(before).is_some_and(|last| vote.may_follow(last)) {
+        let previous_decree = found.decree.previous();
+        let has_predecessor = previous_decree <= self.executed
+            || self.unexecuted(previous_decree).is_some_and(|predecessor| vote.may_follow(predecessor));
+        if !has_predecessor {
             return Err(RestoreReason::NotNext { previous: Box::new(previous), found });
         }
-        // `unpassed` holds the votes before `accepted` that are not yet known to be chosen. Drop those that
-        // this vote replaces, and add the previous vote if this one follows it.
-        while self.unpassed.pop_back_if(|unpassed| unpassed.decree() >= found.decree).is_some() {}
+
+        // Drop the pending votes that this vote replaces, and add the previous vote if this one follows it.
+        while self.pending_votes.pop_back_if(|pending| pending.decree() >= found.decree).is_some() {}
         if found.decree.follows(previous.decree) && previous.decree > self.executed {
-            self.unpassed.push_back(self.accepted.clone());
+            self.pending_votes.push_back(self.accepted.clone());
         }
         // Execute the votes that this vote reports as chosen.
         let chosen = vote.chosen_before().min(self.limit);
         self.accepted = vote;
-        while let Some(next) = self.unpassed.pop_front_if(|next| next.decree() <= chosen) {
-            let save = self.execute(&next, target);
-            let after = self.unpassed.front().unwrap_or(&self.accepted).clone();
-            self.save_if_asked(save, &after, target, save_to);
+        while let Some(next) = self.pending_votes.pop_front_if(|next| next.decree() <= chosen) {
+            let asks_for_checkpoint = self.execute(&next, target);
+            let following = self.pending_votes.front().unwrap_or(&self.accepted).clone();
+            self.save_if_asked(asks_for_checkpoint, &following, target, save_to);
         }
         Ok(())
     }
@@ -55,55 +59,65 @@ impl Replay<'_> {
         log: &CurrentLog<'_>,
         offset: u64,
     ) -> Result<(), RestoreError> {
-        let is_other = self.unexecuted(vote.decree().previous()).is_some_and(|own| !vote.is_linked_to(own));
-        if !is_other || !self.logs_after_gap.is_empty() {
+        let Some(predecessor) = self.unexecuted(vote.decree().previous()) else { return Ok(()) };
+        let follows_gap = !self.logs_after_gap.is_empty();
+        if vote.is_linked_to(predecessor) || follows_gap {
             return Ok(());
         }
         let fail = |reason| RestoreError::at(log.path, offset, reason);
         self.check_copies(vote).map_err(fail)?;
-        self.replaced_before(vote, log.name, offset)?.map_or(Ok(()), |decree| {
-            Err(fail(RestoreReason::Damaged(format!(
-                "vote {} is not linked to the votes before it, and the directory holds another value for decree {decree}",
-                vote.position()
-            ))))
-        })
+        let Some(decree) = self.find_stale_vote(vote, log.name, offset)? else { return Ok(()) };
+        Err(fail(RestoreReason::Damaged(format!(
+            "vote {} is not linked to the votes before it, and the directory holds another value for decree {decree}",
+            vote.position()
+        ))))
     }
 
     /// Returns the accepted vote for `decree`, unless that decree is already executed.
     fn unexecuted(&self, decree: Decree) -> Option<&Vote> {
-        let mut tail = self.unpassed.iter().chain([&self.accepted]).rev();
-        if decree > self.executed { tail.find(|own| own.decree() == decree) } else { None }
+        if decree <= self.executed {
+            return None;
+        }
+        self.pending_votes.iter().chain([&self.accepted]).rfind(|vote| vote.decree() == decree)
     }
 
     /// Looks for a stale vote among the unexecuted votes before `vote`, and returns its decree. A vote is
     /// stale if the checkpoint or a later record has a different proposal for the same decree. A stale vote
     /// means that a disk page is in the wrong place, and that `vote` is on or after that page.
-    fn replaced_before(&self, vote: &Vote, log: Decree, offset: u64) -> Result<Option<Decree>, RestoreError> {
-        let before = vote.decree().previous();
+    fn find_stale_vote(&self, vote: &Vote, log: Decree, offset: u64) -> Result<Option<Decree>, RestoreError> {
+        let previous_decree = vote.decree().previous();
         let differs = |other: &Vote| {
-            other.decree() <= before
-                && self.unexecuted(other.decree()).is_some_and(|own| !own.same_proposal(other))
+            other.decree() <= previous_decree
+                && self.unexecuted(other.decree()).is_some_and(|logged| !logged.same_proposal(other))
         };
         let saved = self.checkpoint.as_ref().map(|loaded| &loaded.next_vote);
         if saved.is_some_and(|saved| vote.is_linked_to(saved) && differs(saved)) {
-            return Ok(Some(before));
+            return Ok(Some(previous_decree));
         }
         for &name in self.listing.logs.iter().filter(|name| **name >= log) {
             let path = self.path.join(FileName::Log(name).to_string());
             let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
             let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
             let mut scanner = LogScanner::new(&*file).map_err(failed)?;
-            // `None` continues the search. `Some` ends it, with the stale decree or without one.
-            let judge = |_, record: &Record| match record {
-                Record::Vote(later) if later.position() == vote.position() => None,
-                Record::Vote(later) if differs(later) => Some(Some(later.decree())),
-                // A chosen vote is never replaced, so stop once `before` is reported as chosen.
-                Record::Vote(later) if later.is_linked() && later.chosen_before() >= before => Some(None),
-                _ => None,
+            // The search ends with the stale decree, or without one.
+            let examine = |record: &Record| {
+                let Record::Vote(later) = record else { return ControlFlow::Continue(()) };
+                if later.position() == vote.position() {
+                    return ControlFlow::Continue(());
+                }
+                if differs(later) {
+                    return ControlFlow::Break(Some(later.decree()));
+                }
+                // A chosen vote is never replaced, so stop once the predecessor is reported as chosen.
+                if later.is_linked() && later.chosen_before() >= previous_decree {
+                    return ControlFlow::Break(None);
+                }
+                ControlFlow::Continue(())
             };
-            let from = if name == log { offset } else { 0 };
-            if let Some(replaced) = scanner.find_from(from, judge).map_err(failed)? {
-                return Ok(replaced);
+            let start = if name == log { offset } else { 0 };
+            let outcome = scanner.find_from(start, |_, record| examine(record).break_value());
+            if let Some(stale_decree) = outcome.map_err(failed)? {
+                return Ok(stale_decree);
             }
         }
         Ok(None)
@@ -114,21 +128,20 @@ impl Replay<'_> {
     /// deposed primary, and may never have been chosen. Their decrees can still be consecutive, so no gap
     /// reveals this case [V7-21].
     fn check_copies(&self, vote: &Vote) -> Result<(), RestoreReason> {
-        let before = vote.decree().previous();
+        let previous_decree = vote.decree().previous();
         let checkpoints = &self.listing.checkpoints;
         let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
-        let adjacent = known.find(|at| (before..=vote.decree()).contains(at));
+        let adjacent = known.find(|checkpoint| (previous_decree..=vote.decree()).contains(checkpoint));
         // Earlier releases wrote no marker file for a checkpoint that was copied from another member. So such
         // a checkpoint may have existed at any decree before the oldest remaining checkpoint.
-        let has_skipped = self.ignores_checkpoints || !self.unusable.is_empty();
-        let oldest = checkpoints.first().copied().filter(|at| *at > before && has_skipped);
-        adjacent.or(oldest).map_or(Ok(()), |needed| {
-            Err(RestoreReason::Damaged(format!(
-                "without {}, nothing proves that the log entries before {} were committed (see docs/RECOVERY.md#a-damaged-checkpoint)",
-                FileName::Checkpoint(needed),
-                vote.position()
-            )))
-        })
+        let has_skipped = self.ignores_checkpoints || !self.unusable_checkpoints.is_empty();
+        let oldest = checkpoints.first().copied().filter(|oldest| has_skipped && *oldest > previous_decree);
+        let Some(needed) = adjacent.or(oldest) else { return Ok(()) };
+        Err(RestoreReason::Damaged(format!(
+            "without {}, nothing proves that the log entries before {} were committed (see docs/RECOVERY.md#a-damaged-checkpoint)",
+            FileName::Checkpoint(needed),
+            vote.position()
+        )))
     }
 
     /// Returns the decree of the last checkpoint copied from another member, ignoring checkpoints newer than
@@ -139,17 +152,19 @@ impl Replay<'_> {
         if self.last_chosen == Decree::ZERO {
             return None;
         }
-        let marks = self.listing.copy_marks().filter(|mark| *mark <= loaded.info.decree);
-        marks.chain(loaded.copied.then_some(loaded.info.decree)).max()
+        if loaded.copied {
+            return Some(loaded.info.decree);
+        }
+        self.listing.copy_marks().filter(|mark| *mark <= loaded.info.decree).max()
     }
 
     /// Writes a marker file if the loaded checkpoint was copied from another member. The marker lets
     /// `check_copies` find the checkpoint's decree even after the checkpoint is deleted. Call this before
     /// appending to the log.
-    pub(super) fn mark_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
+    pub(super) fn mark_loaded_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
         let Some(loaded) = &self.checkpoint else { return Ok(()) };
         if loaded.copied && loaded.next_vote.is_linked() {
-            self.mark(directory, loaded.info.decree)?;
+            self.mark_as_copy(directory, loaded.info.decree)?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! The main evidence is the progress file, which records a decree that the log has reached. If it says 500
 //! and the log ends cleanly at 300, acknowledged votes are missing.
 
-use super::{Help, Replay};
+use super::{PeerRepair, Replay};
 use crate::format::{FileName, Progress, Promise};
 use crate::outcome::Note;
 use crate::types::{Ballot, Decree, RareBranch};
@@ -13,7 +13,7 @@ impl Replay<'_> {
     /// Passes the contents of the progress file to the replay.
     pub(crate) fn with_progress(mut self, progress: Progress) -> Self {
         self.progress = progress;
-        if !self.is_lost() {
+        if !self.has_lost_data() {
             // `progress.newest` is used only while the replica recovers from a data loss. No loss is recorded
             // now, so clear any value left over from an earlier recovery.
             self.progress.newest = None;
@@ -22,7 +22,7 @@ impl Replay<'_> {
     }
 
     /// Whether the member may have lost any of its promises or votes.
-    pub(crate) fn is_lost(&self) -> bool {
+    pub(crate) fn has_lost_data(&self) -> bool {
         self.relearn.and_then(Promise::lost_in).is_some()
     }
 
@@ -30,15 +30,16 @@ impl Replay<'_> {
     /// may have created that checkpoint from an older state, and the recorded progress then no longer
     /// applies.
     pub(super) fn drop_outdated_progress(&mut self) {
-        let is_earlier = self.state_configuration.number > self.progress.configuration;
-        if self.checkpoint.is_some() && is_earlier && !self.progress.is_damaged {
+        let is_from_older_configuration = self.state_configuration.number > self.progress.configuration;
+        let is_outdated = self.checkpoint.is_some() && is_from_older_configuration;
+        if is_outdated && !self.progress.is_damaged {
             self.progress = Progress::default();
         }
     }
 
     /// Compares the logs with what the other files prove.
-    pub(super) fn look_for_loss(&mut self) {
-        if self.help < Help::Checkpoints || self.is_lost() {
+    pub(super) fn detect_data_loss(&mut self) {
+        if self.peer_repair < PeerRepair::Checkpoints || self.has_lost_data() {
             return;
         }
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
@@ -47,11 +48,13 @@ impl Replay<'_> {
         // The replica may already know that it must fetch all decrees up to the one in the progress file. In
         // that case the logs are missing because the replica itself set them aside, so do not report a new
         // loss.
-        let is_explained = self.relearn.is_some_and(|missing| missing.decree >= proved);
-        let note = if self.lacks_logs(checkpoint) && (!is_explained || self.listing.logs.is_empty()) {
+        let is_loss_known = self.relearn.is_some_and(|missing| missing.decree >= proved);
+        let may_report_missing_logs = !is_loss_known || self.listing.logs.is_empty();
+        let ends_too_early = held < proved && !is_loss_known;
+        let note = if may_report_missing_logs && self.lacks_logs(checkpoint) {
             RareBranch::LogsMissing.reached();
             Note::LogsMissing { checkpoint }
-        } else if (held < proved && !is_explained) || self.lacks_newest_log() {
+        } else if ends_too_early || self.lacks_newest_log() {
             RareBranch::Shortfall.reached();
             Note::Shortfall { held, proved }
         } else {
@@ -66,6 +69,10 @@ impl Replay<'_> {
     /// that checkpoint, because a replica logs the next vote before it saves a checkpoint [XFER-34].
     fn lacks_logs(&self, checkpoint: Decree) -> bool {
         let has_history = checkpoint > Decree::ZERO || self.promised > Ballot::EMPTY;
+        if has_history && !self.has_log_from(Decree::ZERO) {
+            return true;
+        }
+
         // In protocol versions 1 and 2, the header does not say which member saved the checkpoint. So such a
         // checkpoint never counts as this replica's own.
         let is_own = self
@@ -73,8 +80,8 @@ impl Replay<'_> {
             .as_ref()
             .is_some_and(|loaded| !loaded.copied && loaded.version.has_configuration());
         // The next vote is rightly absent from the logs if it was replaced, or is only a placeholder.
-        let is_beyond = is_own && self.ahead && !self.has_replaced && self.accepted.ballot() != Ballot::EMPTY;
-        is_beyond || (has_history && !self.has_log_from(Decree::ZERO))
+        let is_absence_explained = self.has_replaced_votes || self.accepted.ballot() == Ballot::EMPTY;
+        is_own && self.is_checkpoint_ahead && !is_absence_explained
     }
 
     /// Whether the log that the progress file names, and every later one, is missing or empty.

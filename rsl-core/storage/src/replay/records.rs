@@ -1,12 +1,13 @@
 //! Reads the logs record by record [STOR-29] [STOR-60].
 //!
-//! Each record passes three steps. `next_record` checks it against its own file, and indexes it. `record`
-//! checks it against the history so far, and skips what the state already contains. `vote` and `decision`
-//! execute the earlier votes that it proves to be chosen.
+//! Each record passes three steps. `next_record` checks it against its own file, and indexes it.
+//! `replay_record` checks it against the history so far, and skips what the state already contains.
+//! `replay_vote` and `replay_decision` execute the earlier votes that it proves to be chosen.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use super::tail::PromiseScope;
 use super::{Replay, ScannedLog, empty_vote};
 use crate::directory::Directory;
 use crate::disk::OpenMode;
@@ -22,17 +23,17 @@ pub(super) struct CurrentLog<'a> {
     pub(super) path: &'a Path,
     pub(super) name: Decree,
     /// Whether the replay has used any Vote or Decision record of this log.
-    pub(super) used: bool,
+    pub(super) is_replayed: bool,
     /// Whether the log contained a vote so far.
     pub(super) has_votes: bool,
     /// Whether the part of the log read so far contains a linked vote, which is a vote that identifies its
     /// predecessor.
     pub(super) has_links: bool,
     /// Whether the log begins with a vote that an earlier log contains.
-    pub(super) repeats: bool,
+    pub(super) repeats_earlier_log: bool,
     /// The offset just after the last vote that raised the decree. Records after this offset may be stale
     /// disk pages that have overwritten newer votes.
-    pub(super) advanced_to: u64,
+    pub(super) end_of_last_advance: u64,
     /// The index of the votes read from this log so far.
     pub(super) indexed: IndexedLog,
     /// The highest ballot in this log's Vote and Prepare records so far.
@@ -62,27 +63,27 @@ impl Replay<'_> {
         } else {
             0
         };
-        let (earlier, selected) = listing.logs.split_at(first);
+        let (skipped, selected) = listing.logs.split_at(first);
         // A copied checkpoint may lack this member's promises, so take them from the skipped logs.
         if self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied) {
-            self.read_promises(earlier, false)?;
+            self.read_promises(skipped, PromiseScope::AllLogs)?;
         }
-        for (at, &name) in selected.iter().enumerate() {
+        for (index, &name) in selected.iter().enumerate() {
             if self.is_done() {
                 break;
             }
-            let later = &selected[at + 1..];
+            let later = &selected[index + 1..];
             let is_last = later.iter().all(|&log| listing.size(FileName::Log(log)) == 0);
             self.read_log(name, is_last, target, save_to)?;
-            if self.is_cut {
+            if self.stopped_at_damage {
                 break;
             }
         }
         // If the replayed logs are empty, the newest promise may be in the log before them.
         if self.checkpoint.is_some() && self.logs.iter().all(|log| log.end.offset == 0) {
-            self.read_promises(earlier, true)?;
+            self.read_promises(skipped, PromiseScope::NewestLog)?;
         }
-        if !self.logs_after_gap.is_empty() && !self.is_cut {
+        if !self.logs_after_gap.is_empty() && !self.stopped_at_damage {
             let name = |log: &Decree| self.path.join(FileName::Log(*log).to_string());
             let set_aside = self.logs_after_gap.iter().map(name).collect();
             self.notes.push(Note::HistoryEnds { last: self.accepted.position(), set_aside });
@@ -91,7 +92,7 @@ impl Replay<'_> {
     }
 
     /// Whether the next record of the log may have been written over preallocated zeroes.
-    pub(super) const fn is_over_zeroes(&self, log: &CurrentLog<'_>) -> bool {
+    pub(super) const fn may_be_preallocated(&self, log: &CurrentLog<'_>) -> bool {
         self.settings.zeroes_ahead > 0 || log.has_links
     }
 
@@ -117,33 +118,35 @@ impl Replay<'_> {
         let mut current = CurrentLog {
             path: &path,
             name,
-            used: false,
+            is_replayed: false,
             has_votes: false,
             has_links: false,
-            repeats: false,
-            advanced_to: 0,
+            repeats_earlier_log: false,
+            end_of_last_advance: 0,
             indexed,
             highest_ballot: Ballot::EMPTY,
         };
         let end = loop {
             // Only the last log can end in a torn write over zeroes, because a log is durable before the next
             // one begins.
-            scanner = scanner.over_zeroes(self.is_over_zeroes(&current) && is_last);
+            scanner = scanner.over_zeroes(self.may_be_preallocated(&current) && is_last);
             let offset = scanner.offset();
-            let reached = self.last_vote.max(Some(self.executed));
+            let decree_before = self.last_vote_decree.max(Some(self.executed));
             match self.next_record(&mut current, &mut scanner, target, save_to) {
                 Ok(None) if self.is_done() => return Ok(()),
-                Ok(None) if self.last_vote > reached => current.advanced_to = scanner.offset(),
+                Ok(None) if self.last_vote_decree > decree_before => {
+                    current.end_of_last_advance = scanner.offset()
+                }
                 Ok(None) => {}
                 Ok(Some(end)) => break end,
-                Err(error) => return self.end_history(error, current, offset),
+                Err(error) => return self.stop_at_damage(error, current, offset),
             }
         };
         if let Err(error) = self.check_end(&current, &*file, &end, is_last, &mut scanner) {
-            return self.end_history(error, current, end.offset);
+            return self.stop_at_damage(error, current, end.offset);
         }
-        if current.repeats {
-            self.repeating.push(name);
+        if current.repeats_earlier_log {
+            self.redundant_logs.push(name);
             self.notes.push(Note::RepeatingLog(path));
             return Ok(());
         }
@@ -168,7 +171,7 @@ impl Replay<'_> {
                 Step::End(end) => return Ok(Some(end)),
                 Step::Record { offset, record } => (offset, record),
             };
-        let vote = match &record {
+        let vote_position = match &record {
             Record::Vote(vote) => Some(vote.position()),
             Record::Prepare(_) | Record::Decision(_) => None,
         };
@@ -183,31 +186,32 @@ impl Replay<'_> {
             replaces = current.indexed.last() > Some(vote.decree());
             self.last_chosen = self.last_chosen.max(vote.chosen_before());
         }
-        if let Some(found) = vote
-            && !replaces
-            && !current.indexed.takes(found.decree)
-        {
-            let expected = self.last_vote.unwrap_or_default().next();
-            return Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }));
+        if let Some(found) = vote_position {
+            let is_in_order = replaces || current.indexed.takes(found.decree);
+            if !is_in_order {
+                let expected = self.last_vote_decree.unwrap_or_default().next();
+                return Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }));
+            }
         }
+
         let ballot = record.header().ballot;
-        let promises = !matches!(record, Record::Decision(_));
-        self.record(current, offset, record, target, save_to)?;
-        if promises {
+        let is_promise = !matches!(record, Record::Decision(_));
+        self.replay_record(current, offset, record, target, save_to)?;
+        if is_promise {
             current.highest_ballot = current.highest_ballot.max(ballot);
         }
-        if let Some(vote) = vote {
+        if let Some(Position { decree, .. }) = vote_position {
             // Update the index only after the record has passed all checks. If the record is rejected, the
             // repair of the log needs the index without that record.
-            current.indexed.cut(vote.decree.next());
-            assert!(current.indexed.note(vote.decree, offset), "the decree was checked");
-            self.highest_vote = self.highest_vote.max(vote.decree);
+            current.indexed.cut(decree.next());
+            assert!(current.indexed.note(decree, offset), "the decree was checked");
+            self.highest_vote_decree = self.highest_vote_decree.max(decree);
         }
         Ok(None)
     }
 
     /// Raises the promise to the record's ballot, checks the record's order, and replays it if it is new.
-    fn record(
+    fn replay_record(
         &mut self,
         current: &mut CurrentLog<'_>,
         offset: u64,
@@ -219,7 +223,8 @@ impl Replay<'_> {
         current.has_votes |= matches!(record, Record::Vote(_));
         let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
         current.has_links |= is_linked;
-        let fail = |reason| RestoreError::at(current.path, offset, reason);
+        let path = current.path;
+        let fail = |reason| RestoreError::at(path, offset, reason);
         let position = record.position();
         if position.ballot == Ballot::EMPTY {
             return Err(fail(RestoreReason::EmptyBallot));
@@ -228,34 +233,46 @@ impl Replay<'_> {
             // A promise counts for any decree, because it must not be forgotten [HARD-39] [HARD-368].
             self.promised = self.promised.max(position.ballot);
         }
+
         if !self.logs_after_gap.is_empty() {
             return self.record_after_gap(current, offset, record);
         }
-        if current.repeats {
-            return self.repeated(&record).map_err(fail);
+        if current.repeats_earlier_log {
+            return self.check_repeated_record(&record).map_err(fail);
         }
         if let Record::Vote(vote) = &record
-            && !self.follows(vote)
+            && !self.advance_if_in_order(vote)
         {
             // The vote is out of order: either this log repeats an earlier one, or decrees are missing.
-            if is_first_vote && position.decree <= self.executed && self.hidden.is_none() {
-                current.repeats = true;
+            let begins_with_executed_vote = is_first_vote && position.decree <= self.executed;
+            if begins_with_executed_vote && self.torn_vote.is_none() {
+                current.repeats_earlier_log = true;
                 return Ok(());
             }
-            let expected = self.last_vote.unwrap_or(self.executed).next();
-            return self.gap(current, offset, vote, expected);
+            let expected = self.last_vote_decree.unwrap_or(self.executed).next();
+            return self.handle_gap(current, offset, vote, expected);
         }
-        // Detect decree 0 in a replay that has no checkpoint. That decree counts as accepted, but is never
-        // executed [HARD-369].
-        let is_first = self.checkpoint.is_none() && position.decree == Decree::ZERO;
+        self.replay_ordered_record(current, record, target, save_to).map_err(fail)
+    }
+
+    /// Replays a record that is in order, unless the state already contains it.
+    fn replay_ordered_record(
+        &mut self,
+        current: &mut CurrentLog<'_>,
+        record: Record,
+        target: &mut dyn RestoreTarget,
+        save_to: Option<&Directory>,
+    ) -> Result<(), RestoreReason> {
+        let position = record.position();
+        let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
         // Skip a vote that was still in flight when its configuration ended. The loaded checkpoint already
         // belongs to a later configuration.
         if is_linked && record.header().configuration < self.state_configuration.number {
             if self.last_configuration > record.header().configuration {
                 let previous = Box::new(self.accepted.position());
-                return Err(fail(RestoreReason::NotNext { previous, found: position }));
+                return Err(RestoreReason::NotNext { previous, found: position });
             }
-            self.has_replaced |= position.decree > self.executed;
+            self.has_replaced_votes |= position.decree > self.executed;
             return Ok(());
         }
         match &record {
@@ -267,35 +284,39 @@ impl Replay<'_> {
             && is_linked
             && position.decree <= self.executed
         {
-            self.linked_vote_of_executed(vote, current.name).map_err(fail)?;
+            self.replay_linked_vote_of_executed(vote, current.name)?;
         }
-        // Skip what the state already contains.
-        if position.decree <= self.executed && !(is_first && self.executed == Decree::ZERO) {
+
+        // Skip what the state already contains. The initial state does not contain decree 0, which is
+        // accepted but never executed [HARD-369].
+        let is_initial_state = self.checkpoint.is_none() && self.executed == Decree::ZERO;
+        if position.decree <= self.executed && !is_initial_state {
             return Ok(());
         }
         match record {
             Record::Prepare(_) => Ok(()),
             Record::Decision(header) => {
-                current.used = true;
-                self.decision(&header, target).map_err(fail)
+                current.is_replayed = true;
+                self.replay_decision(&header, target)
             }
             Record::Vote(vote) => {
-                current.used = true;
-                self.vote(vote, target, save_to).map_err(fail)
+                current.is_replayed = true;
+                self.replay_vote(vote, target, save_to)
             }
         }
     }
 
     /// Handles a linked vote in `log` whose decree is already executed. It supersedes the unexecuted votes.
-    fn linked_vote_of_executed(&mut self, vote: &Vote, log: Decree) -> Result<(), RestoreReason> {
+    fn replay_linked_vote_of_executed(&mut self, vote: &Vote, log: Decree) -> Result<(), RestoreReason> {
         let repeats_last_executed = vote.decree() == self.executed && self.accepted.decree() >= self.executed;
         // This vote may replace votes in an earlier log that the replay has skipped. That can happen if the
         // checkpoint is ahead of the log, either because the checkpoint was copied or because the log was
         // repaired.
         let may_be_ahead =
             self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
-        if may_be_ahead && vote.decree() < self.executed && self.executed < log {
-            self.has_replaced = true;
+        let reaches_before_checkpoint = vote.decree() < self.executed && self.executed < log;
+        if may_be_ahead && reaches_before_checkpoint {
+            self.has_replaced_votes = true;
         }
         if self.accepted.decree() > self.executed {
             self.replace_accepted()?;
@@ -306,28 +327,32 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Whether the decree of `vote` may come next in the log. If so, it becomes `last_vote`. After a torn
-    /// vote, the next vote must repeat the torn vote's decree [STOR-17].
-    fn follows(&mut self, vote: &Vote) -> bool {
+    /// Whether the decree of `vote` may come next in the log. If so, it becomes `last_vote_decree`. After a
+    /// torn vote, the next vote must repeat the torn vote's decree [STOR-17].
+    fn advance_if_in_order(&mut self, vote: &Vote) -> bool {
         let decree = vote.decree();
-        let in_order = match self.last_vote {
+        let in_order = match self.last_vote_decree {
             Some(last) => {
                 let replaces = vote.is_linked() && decree < last && decree >= self.last_chosen;
                 decree == last || decree.follows(last) || replaces
             }
             None => decree <= self.executed.next(),
         };
-        let hidden = self.hidden.as_ref().is_some_and(|hidden| hidden.decree != decree);
-        if in_order && !hidden {
-            self.last_vote = Some(decree);
-            self.hidden = None;
-            return true;
+        let skips_torn_vote = self.torn_vote.as_ref().is_some_and(|torn| torn.decree != decree);
+        if !in_order || skips_torn_vote {
+            return false;
         }
-        false
+        self.last_vote_decree = Some(decree);
+        self.torn_vote = None;
+        true
     }
 
     /// Replays a Decision record: executes the accepted reconfiguration, and begins its configuration.
-    fn decision(&mut self, header: &Header, target: &mut dyn RestoreTarget) -> Result<(), RestoreReason> {
+    fn replay_decision(
+        &mut self,
+        header: &Header,
+        target: &mut dyn RestoreTarget,
+    ) -> Result<(), RestoreReason> {
         let decided = self.accepted.decree() == header.decree && self.accepted.ballot() >= header.ballot;
         if !decided || self.accepted.reconfiguration().is_none() {
             return Err(RestoreReason::DecisionWithoutVote(header.position()));
@@ -344,7 +369,7 @@ impl Replay<'_> {
         empty_vote(self.settings.version, self.settings.member, decree.next(), 0)
     }
 
-    fn vote(
+    fn replay_vote(
         &mut self,
         vote: Vote,
         target: &mut dyn RestoreTarget,
@@ -352,7 +377,7 @@ impl Replay<'_> {
     ) -> Result<(), RestoreReason> {
         let previous = self.accepted.position();
         if vote.is_linked() {
-            return self.linked_vote(vote, target, save_to);
+            return self.replay_linked_vote(vote, target, save_to);
         }
         if previous != Position::default() {
             let found = vote.position();
@@ -363,8 +388,8 @@ impl Replay<'_> {
             if found.decree != previous.decree {
                 // A vote for the next decree under the same ballot proves that the previous vote was chosen
                 // [STOR-60].
-                let save = self.execute_accepted(target);
-                self.save_if_asked(save, &vote, target, save_to);
+                let asks_for_checkpoint = self.execute_accepted(target);
+                self.save_if_asked(asks_for_checkpoint, &vote, target, save_to);
             }
         }
         assert!(vote.ballot() <= self.promised, "every ballot read raises the promise");
@@ -404,7 +429,7 @@ impl Replay<'_> {
         assert!(decree.follows(self.executed), "decrees are executed in order: {decree}");
         self.executed = decree;
         self.state_version = vote.version();
-        let save = target.execute(vote);
+        let asks_for_checkpoint = target.execute(vote);
         if let Some(members) = vote.reconfiguration() {
             // Use the vote's configuration number if it is higher than the replay's. A replay that starts at
             // the first decree may not know the right number, because the checkpoint with which the set was
@@ -417,7 +442,7 @@ impl Replay<'_> {
             };
             target.reconfigured(&self.state_configuration);
         }
-        save
+        asks_for_checkpoint
     }
 }
 

@@ -4,13 +4,51 @@
 use std::path::Path;
 
 use super::records::{CurrentLog, promise_of_next_configuration};
-use super::{Hidden, Replay};
+use super::{Replay, TornVote};
 use crate::disk::OpenMode;
 use crate::format::{
     FileName, LogEnd, LogScanner, PAGE, Promise, ReadAt, Record, RecordId, Tail, TailRecord,
 };
 use crate::outcome::{Note, RestoreError, RestoreReason};
 use crate::types::{Ballot, Decree, Position, RareBranch};
+
+/// Which of the logs that are not replayed are searched for promises.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PromiseScope {
+    AllLogs,
+    /// Only the newest log that has a record. This covers a legacy replica that restarted after its first
+    /// checkpoint: it creates an empty log, and never reads the previous log again [HARD-371].
+    NewestLog,
+}
+
+/// What the records that cannot be replayed show of the replica's votes and promises.
+struct DroppedRecords {
+    /// The position up to which the replica must fetch votes again.
+    relearn: Position,
+    promised: Ballot,
+    /// Whether the votes are linked.
+    are_linked: bool,
+}
+
+impl DroppedRecords {
+    fn add(&mut self, id: RecordId, position: Position) {
+        self.promised = self.promised.max(position.ballot);
+        if id == RecordId::Decision {
+            self.promised = promise_of_next_configuration(self.promised);
+        }
+
+        let Position { decree, ballot, .. } = self.relearn;
+        // The decree is compared first, because the ballot of a damaged header may be too high.
+        let is_later = (position.decree, position.ballot) > (decree, ballot);
+        if id == RecordId::Vote && self.are_linked {
+            // The highest decree and the highest ballot may be in different records. The replica must catch
+            // up to both.
+            self.relearn = Position::new(decree.max(position.decree), ballot.max(position.ballot));
+        } else if id != RecordId::Prepare && is_later {
+            self.relearn = position;
+        }
+    }
+}
 
 impl Replay<'_> {
     /// Handles what follows the last intact record of a log.
@@ -30,10 +68,10 @@ impl Replay<'_> {
             let reason = RestoreReason::DamagedTail(record.header.position());
             return Err(RestoreError::at(path, end.offset, reason));
         }
-        if log.repeats {
+        if log.repeats_earlier_log {
             return self.check_repeated_end(path, end.offset, scanner);
         }
-        self.tail(path, end, is_last)?;
+        self.handle_tail(path, end, is_last)?;
         let damaged = match &end.tail {
             Tail::Torn(damaged) | Tail::Damaged(damaged) => Some(damaged),
             Tail::Headless => None,
@@ -43,7 +81,7 @@ impl Replay<'_> {
     }
 
     /// Handles the bytes after the last intact record of a log [STOR-30].
-    fn tail(&mut self, path: &Path, end: &LogEnd, is_last: bool) -> Result<(), RestoreError> {
+    fn handle_tail(&mut self, path: &Path, end: &LogEnd, is_last: bool) -> Result<(), RestoreError> {
         let offset = end.offset;
         let path = path.to_owned();
         match &end.tail {
@@ -53,7 +91,7 @@ impl Replay<'_> {
                 return Err(RestoreError::at(path, offset, RestoreReason::PartialPage));
             }
             Tail::Torn(tail) => {
-                self.hide(&path, offset, tail, is_last);
+                self.note_torn_vote(&path, offset, tail, is_last);
                 self.notes.push(Note::TornTail { path, offset, position: Some(tail.header.position()) });
             }
             Tail::Headless => self.notes.push(Note::TornTail { path, offset, position: None }),
@@ -62,7 +100,7 @@ impl Replay<'_> {
                 if self.settings.refuse_damaged_tail {
                     return Err(RestoreError::at(path, offset, RestoreReason::DamagedTail(position)));
                 }
-                self.hide(&path, offset, tail, is_last);
+                self.note_torn_vote(&path, offset, tail, is_last);
                 self.notes.push(Note::DamagedTail { path, offset, position });
             }
         }
@@ -96,60 +134,56 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let path = log.path;
         let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).position();
-        // `reached` is the decree of the last vote read or of the loaded checkpoint, whichever is higher.
-        // `known` is the maximum of `reached` and the decrees of the unusable checkpoints.
-        let reached = accepted.decree.max(self.executed);
-        let known = self.unusable.iter().map(|(decree, _)| *decree).max().unwrap_or_default().max(reached);
-        // `prove` raises these two for each record found: the position to fetch again, and the promise.
-        let mut last = accepted;
-        let mut promised = self.promised;
+        // The decree of the last vote read or of the loaded checkpoint, whichever is higher.
+        let replayed_decree = accepted.decree.max(self.executed);
+        let unusable_decrees = self.unusable_checkpoints.iter().map(|checkpoint| checkpoint.decree);
+        let highest_known = unusable_decrees.fold(replayed_decree, Decree::max);
+        let are_linked = self.accepted.is_linked();
+        let mut dropped = DroppedRecords { relearn: accepted, promised: self.promised, are_linked };
+
         // 1. Use the damaged record's header if such a record could have come next in this log.
-        let believed = damaged.filter(|damaged| {
-            let own = damaged.header.position();
-            let fits = own.decree >= reached && own.decree <= known.next();
-            match damaged.id {
-                RecordId::Vote => fits && own.is_higher(&accepted),
-                RecordId::Prepare => fits,
-                RecordId::Decision => own.decree == accepted.decree,
-            }
-        });
-        let is_linked = self.accepted.is_linked();
-        let prove = |id, position: Position, last: &mut Position, promised: &mut Ballot| {
-            let known = *last;
-            prove(id, position, last, promised);
-            if is_linked && id == RecordId::Vote {
-                // With linked votes, the highest decree and the highest ballot may be in different records.
-                // The replica must catch up to both.
-                *last = Position::new(known.decree.max(position.decree), known.ballot.max(position.ballot));
+        let could_come_next = |record: &TailRecord| {
+            let position = record.header.position();
+            let is_in_range = (replayed_decree..=highest_known.next()).contains(&position.decree);
+            match record.id {
+                RecordId::Vote => is_in_range && position.is_higher(&accepted),
+                RecordId::Prepare => is_in_range,
+                RecordId::Decision => position.decree == accepted.decree,
             }
         };
-        if let Some(damaged) = believed {
-            prove(damaged.id, damaged.header.position(), &mut last, &mut promised);
+        let plausible = damaged.filter(|record| could_come_next(record));
+        if let Some(record) = plausible {
+            dropped.add(record.id, record.header.position());
         }
+
         // 2. Scan the rest of the file for complete records.
-        let mut found = None;
-        let mut end = offset + PAGE;
-        let mut is_more_damaged = false;
-        let beyond = |at: u64, record: &Record| {
-            is_more_damaged |= at > end;
-            end = at + record.padded_len();
+        let mut last_found = None;
+        let mut expected_offset = offset + PAGE;
+        let mut has_more_damage = false;
+        let may_go_back = are_linked || log.has_links;
+        let examine = |record_offset: u64, record: &Record| {
+            has_more_damage |= record_offset > expected_offset;
+            expected_offset = record_offset + record.padded_len();
             let position = record.position();
             // Each record takes at least one page, so the file offset limits how high the decree can be. An
-            // apparent record above that limit is only data inside a request.
-            let furthest = known.max(self.highest_vote).0.saturating_add(1 + (at - log.advanced_to) / PAGE);
-            // A Prepare may have a decree above `furthest`, because it carries the candidate's decree and not
-            // this member's. In a log with linked votes, a record may have a decree below `reached`.
-            let is_near = position.decree.0 <= furthest || record.id() == RecordId::Prepare;
-            if is_near && (position.decree >= reached || is_linked || log.has_links) {
-                found = Some(position);
-                prove(record.id(), position, &mut last, &mut promised);
+            // apparent record above that limit is only data inside a request. The limit does not apply to a
+            // Prepare, which carries the candidate's decree.
+            let pages = (record_offset - log.end_of_last_advance) / PAGE;
+            let max_decree = highest_known.max(self.highest_vote_decree).0.saturating_add(1 + pages);
+            let is_too_high = position.decree.0 > max_decree && record.id() != RecordId::Prepare;
+            let is_too_low = position.decree < replayed_decree && !may_go_back;
+            if is_too_high || is_too_low {
+                return;
             }
+            last_found = Some(position);
+            dropped.add(record.id(), position);
         };
         scanner
-            .records_from(offset + PAGE, beyond)
+            .records_from(offset + PAGE, examine)
             .map_err(|error| RestoreError::at(path, offset, RestoreReason::Io(error)))?;
+
         // 3. Without such records, the write was merely torn. With them, fail or note what was lost.
-        let Some(found) = found else { return Ok(()) };
+        let Some(found) = last_found else { return Ok(()) };
         let Some(damaged) = damaged else {
             // Without a header, the damaged record could be anything, even a promise with a higher ballot
             // than all later records [PROTO-14].
@@ -162,18 +196,18 @@ impl Replay<'_> {
         if self.settings.refuse_damaged_tail {
             return Err(RestoreError::at(path, offset, RestoreReason::DamagedTail(found)));
         }
-        if believed.is_none() && last == accepted {
+        if plausible.is_none() && dropped.relearn == accepted {
             // Assume that the damaged record was a vote for the next decree.
-            last = Position::new(reached.next(), accepted.ballot);
+            dropped.relearn = Position::new(replayed_decree.next(), accepted.ballot);
         }
-        self.promised = promised;
-        if is_more_damaged {
-            let remains = self.read_remains(log.name, offset)?;
-            self.progress.chosen = self.progress.chosen.max(remains.chosen);
-            self.progress.configuration = self.progress.configuration.max(remains.configuration);
-            self.require_relearning(Promise::all_lost(remains.configuration));
-        } else if last != accepted {
-            self.require_relearning(last);
+        self.promised = dropped.promised;
+        if has_more_damage {
+            let after_damage = self.read_after_damage(log.name, offset)?;
+            self.progress.chosen = self.progress.chosen.max(after_damage.chosen);
+            self.progress.configuration = self.progress.configuration.max(after_damage.configuration);
+            self.require_relearning(Promise::all_lost(after_damage.configuration));
+        } else if dropped.relearn != accepted {
+            self.require_relearning(dropped.relearn);
         }
         RareBranch::RecordsAfterTorn.reached();
         self.records_after_torn = true;
@@ -183,38 +217,34 @@ impl Replay<'_> {
 
     /// Raises the promised ballot from logs that are not replayed. A promise applies to all
     /// decrees [HARD-368]. Everything else in these logs is ignored [STOR-63].
-    ///
-    /// With `newest_only`, reads only the newest log that has a record. This covers a legacy replica that
-    /// restarted after its first checkpoint: it creates an empty log, and never reads the previous log
-    /// again [HARD-371].
-    pub(super) fn read_promises(&mut self, logs: &[Decree], newest_only: bool) -> Result<(), RestoreError> {
-        let known = self.promised;
+    pub(super) fn read_promises(&mut self, logs: &[Decree], scope: PromiseScope) -> Result<(), RestoreError> {
+        let promised_before = self.promised;
         for &name in logs.iter().rev() {
             let path = self.path.join(FileName::Log(name).to_string());
             let failed = |error| RestoreError::new(&path, RestoreReason::Io(error));
             let file = self.disk.open(&path, OpenMode::Read).map_err(failed)?;
-            let mut found = false;
-            let promises = |_, record: &Record| {
-                found = true;
+            let mut has_records = false;
+            let raise_promise = |_, record: &Record| {
+                has_records = true;
                 if !matches!(record, Record::Decision(_)) {
                     self.promised = self.promised.max(record.position().ballot);
                 }
             };
             let mut scanner = LogScanner::new(&*file).map_err(failed)?;
-            scanner.records_from(0, promises).map_err(failed)?;
-            if found && newest_only {
+            scanner.records_from(0, raise_promise).map_err(failed)?;
+            if has_records && scope == PromiseScope::NewestLog {
                 break;
             }
         }
-        self.promise_only_in_old_logs |= self.promised > known;
+        self.promise_only_in_old_logs |= self.promised > promised_before;
         Ok(())
     }
 
     /// Remembers a bad vote at the end of an older log, because the next log must repeat its decree.
-    fn hide(&mut self, path: &Path, offset: u64, tail: &TailRecord, is_last: bool) {
+    fn note_torn_vote(&mut self, path: &Path, offset: u64, tail: &TailRecord, is_last: bool) {
         if !is_last && tail.id == RecordId::Vote {
             let decree = tail.header.decree;
-            self.hidden = Some(Hidden { path: path.to_owned(), offset, decree });
+            self.torn_vote = Some(TornVote { path: path.to_owned(), offset, decree });
         }
     }
 
@@ -229,7 +259,8 @@ impl Replay<'_> {
         let mut result = Ok(());
         let check = |at, record: &Record| {
             if result.is_ok() {
-                result = self.repeated(record).map_err(|reason| RestoreError::at(path, at, reason));
+                result =
+                    self.check_repeated_record(record).map_err(|reason| RestoreError::at(path, at, reason));
             }
         };
         scanner
@@ -240,7 +271,7 @@ impl Replay<'_> {
 
     /// Checks a record in a log that duplicates an earlier log. A record that the replayed state already
     /// includes is skipped, as in the legacy library. A new record is an error.
-    pub(super) fn repeated(&self, record: &Record) -> Result<(), RestoreReason> {
+    pub(super) fn check_repeated_record(&self, record: &Record) -> Result<(), RestoreReason> {
         let found = record.position();
         let is_known = match record {
             Record::Prepare(_) => true,
@@ -251,18 +282,5 @@ impl Replay<'_> {
             return Ok(());
         }
         Err(RestoreReason::Gap { expected: self.accepted.decree().next(), found })
-    }
-}
-
-/// Takes note of a record that cannot be replayed. Raises `promised` to the record's ballot. Also raises
-/// `last` to the record's position, unless the record is a Prepare.
-fn prove(id: RecordId, position: Position, last: &mut Position, promised: &mut Ballot) {
-    *promised = (*promised).max(position.ballot);
-    // The decree is compared first, because the ballot of a damaged header may be too high.
-    if id != RecordId::Prepare && (last.decree, last.ballot) < (position.decree, position.ballot) {
-        *last = position;
-    }
-    if id == RecordId::Decision {
-        *promised = promise_of_next_configuration(*promised);
     }
 }

@@ -47,9 +47,13 @@ impl Directory {
         if LegacyBarrier::in_record(record).is_some() {
             return self.guarded(write);
         }
-        let known = read_record(&*self.disk, self.path()).ok().flatten();
+        let previous = read_record(&*self.disk, self.path()).ok().flatten();
+        let needed_guard = previous.as_ref().and_then(LegacyBarrier::in_record).is_some();
         write()?;
-        known.as_ref().and_then(LegacyBarrier::in_record).map_or(Ok(()), |_| self.update_guard())
+        if needed_guard {
+            self.update_guard()?;
+        }
+        Ok(())
     }
 
     /// Assigns the directory to another replica set while no replica uses it. An operator needs this to
@@ -129,7 +133,9 @@ pub(crate) fn write_lineage(disk: &Arc<dyn Disk>, directory: &Path, lineage: &Li
 /// Returns a checksum of `bytes` and the member ids. The order of `members` does not affect it.
 pub(crate) fn checksum_of_ids(bytes: &[u8], members: &[Node]) -> u64 {
     let ids: BTreeSet<&[u8]> = members.iter().map(|node| node.id.as_bytes()).collect();
-    checksum(&ids.into_iter().chain([bytes]).collect::<Vec<_>>().join(&0))
+    let mut parts = Vec::from_iter(ids);
+    parts.push(bytes);
+    checksum(&parts.join(&0))
 }
 
 fn read<T>(
@@ -137,12 +143,13 @@ fn read<T>(
     directory: &Path,
     decode: impl FnOnce(&Bytes) -> Result<Option<T>, IdentityError>,
 ) -> io::Result<Option<T>> {
-    match read_file(disk, &directory.join(IDENTITY_FILE), MAX_IDENTITY_FILE)
-        .map(|bytes| decode(&bytes.into()))
-    {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Ok(Err(IdentityError::NoDirectory)) => Ok(None),
-        read => read?.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
+    let bytes = match read_file(disk, &directory.join(IDENTITY_FILE), MAX_IDENTITY_FILE) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read?,
+    };
+    match decode(&bytes.into()) {
+        Err(IdentityError::NoDirectory) => Ok(None),
+        decoded => decoded.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
     }
 }
 

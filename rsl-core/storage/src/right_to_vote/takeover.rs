@@ -97,28 +97,13 @@ impl Takeover {
             }
             LastWriter::This | LastWriter::Unknown => {}
         }
-        // A checkpoint that a tool has made counts only if it is intact, and no log continues from it.
-        let is_continued = |made: &Decree| {
-            listing.logs.iter().any(|log| log > made && listing.size(FileName::Log(*log)) > 0)
-        };
-        // Skip a directory that was restored from a backup, because a restored set must wait for all its
-        // members. The identity file is needed to detect this case. By its header alone, the backup of a
-        // state on disk looks like a checkpoint that an operator created.
-        let is_restored = || matches!(IdentityAtStart::read(disk, dir), IdentityAtStart::NewSet(_));
-        let made = unmarked_made_checkpoint(disk, dir, &listing)?.filter(|_| !is_restored());
-        let is_whole = |made: &Decree| {
-            let opened = CheckpointReader::open(disk, &dir.join(FileName::Checkpoint(*made).to_string()));
-            opened.and_then(|mut reader| reader.verify_rest()).is_ok()
-        };
-        found.extend(made.filter(|made| !is_continued(made) && is_whole(made)).map(Takeover::MadeCheckpoint));
-        // A provisional identity file is valid only with the checkpoint whose fingerprint it holds.
-        let is_unbound = |record: DirectoryRecord| {
-            record.is_provisional
-                && record.checkpoint != checkpoint_fingerprint(disk, dir, listing.checkpoints.last().copied())
-        };
-        if !found.iter().any(|takeover| takeover.voids_progress())
-            && read_record(disk, dir).ok().flatten().is_some_and(is_unbound)
+        if let Some(decree) = unmarked_made_checkpoint(disk, dir, &listing)?
+            && is_new_starting_point(disk, dir, &listing, decree)
         {
+            found.push(Takeover::MadeCheckpoint(decree));
+        }
+        let is_progress_void = found.iter().any(|takeover| takeover.voids_progress());
+        if !is_progress_void && expects_other_checkpoint(disk, dir, &listing) {
             found.push(Takeover::OtherCheckpoint);
         }
         Ok(found)
@@ -159,6 +144,28 @@ impl Takeover {
     }
 }
 
+/// Whether an operator wants the replica to start from the checkpoint of `decree`, which a tool has made.
+/// That checkpoint must be intact, and no log may continue from it.
+fn is_new_starting_point(disk: &dyn Disk, dir: &Path, listing: &Listing, decree: Decree) -> bool {
+    // Skip a directory that was restored from a backup, because a restored set must wait for all its members.
+    // The identity file is needed to detect this case. By its header alone, the backup of a state on disk
+    // looks like a checkpoint that an operator created.
+    let is_restored = matches!(IdentityAtStart::read(disk, dir), IdentityAtStart::NewSet(_));
+    let is_continued = listing.logs.iter().any(|log| *log > decree && listing.size(FileName::Log(*log)) > 0);
+    if is_restored || is_continued {
+        return false;
+    }
+    let opened = CheckpointReader::open(disk, &dir.join(FileName::Checkpoint(decree).to_string()));
+    opened.and_then(|mut reader| reader.verify_rest()).is_ok()
+}
+
+/// Whether the identity file is provisional, and holds the fingerprint of another checkpoint than the newest.
+fn expects_other_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
+    let Ok(Some(record)) = read_record(disk, dir) else { return false };
+    let newest = listing.checkpoints.last().copied();
+    record.is_provisional && record.checkpoint != checkpoint_fingerprint(disk, dir, newest)
+}
+
 /// Returns a fingerprint that distinguishes checkpoints of the same decree, or 0 if the checkpoint is missing
 /// or unreadable. The fingerprint covers the file's size and its first and last bytes. Those bytes include
 /// the next vote and the checksum of the last block.
@@ -167,16 +174,16 @@ pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree
     let read = |decree| -> io::Result<u64> {
         let file = disk.open(&dir.join(FileName::Checkpoint(decree).to_string()), OpenMode::Read)?;
         let size = file.size()?;
-        let mut end =
+        let mut sample =
             vec![0; usize::try_from(size).map_or(FINGERPRINT_BYTES, |size| size.min(FINGERPRINT_BYTES))];
         let mut sum = Checksum::new();
         sum.update(&size.to_le_bytes());
-        for offset in [0, size - end.len() as u64] {
-            read_exact_at(&*file, offset, &mut end)?;
+        for offset in [0, size - sample.len() as u64] {
+            read_exact_at(&*file, offset, &mut sample)?;
             // Reverse the bytes before checksumming them. In file order, a block and its stored checksum
             // would cancel each other out in `sum`.
-            end.reverse();
-            sum.update(&end);
+            sample.reverse();
+            sum.update(&sample);
         }
         Ok(sum.value())
     };
@@ -186,38 +193,44 @@ pub fn checkpoint_fingerprint(disk: &dyn Disk, dir: &Path, decree: Option<Decree
 /// Returns whether the newest log contains a ballot above every ballot that this library has recorded.
 /// Another program must then have written the log. Returns false if a file cannot be read.
 fn has_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> bool {
+    find_foreign_ballot(disk, dir, listing).is_some()
+}
+
+fn find_foreign_ballot(disk: &dyn Disk, dir: &Path, listing: &Listing) -> Option<Ballot> {
     let open = |name: FileName| disk.open(&dir.join(name.to_string()), OpenMode::Read).ok();
-    let find = || {
-        let record = read_record(disk, dir).ok()??;
-        let mut own = record.past.highest_ballot?.max(read_promise(disk, dir).ok()?.promised.id);
-        if let Some(newest) = listing.checkpoints.last() {
-            // If the checkpoint was copied from another member, its ballots are no sign of another program. A
-            // replica logs those ballots itself when it starts from that checkpoint.
-            let file = open(FileName::Checkpoint(*newest))?;
-            let (header, _) = read_header(&*file, file.size().ok()?).ok()?;
-            if header.member != record.identity.member {
-                own = own.max(header.promised.id).max(header.next_vote.ballot().id);
-            }
+    let record = read_record(disk, dir).ok()??;
+    let recorded = record.past.highest_ballot?;
+    let promise = read_promise(disk, dir).ok()?;
+    let mut highest_known = recorded.max(promise.promised.id);
+    if let Some(newest) = listing.checkpoints.last() {
+        // If the checkpoint was copied from another member, its ballots are no sign of another program. A
+        // replica logs those ballots itself when it starts from that checkpoint.
+        let file = open(FileName::Checkpoint(*newest))?;
+        let (header, _) = read_header(&*file, file.size().ok()?).ok()?;
+        if header.member != record.identity.member {
+            highest_known = highest_known.max(header.promised.id).max(header.next_vote.ballot().id);
         }
-        let mut logs = listing.logs.iter().map(|log| FileName::Log(*log));
-        let file = open(logs.rfind(|log| listing.size(*log) > 0)?)?;
-        let mut scanner = LogScanner::new(&*file).ok()?;
-        while let Step::Record { record, .. } = scanner.step().ok()? {
-            if record.position().ballot.id > own {
-                return Some(());
-            }
+    }
+
+    let mut logs = listing.logs.iter().map(|log| FileName::Log(*log));
+    let newest_log = open(logs.rfind(|log| listing.size(*log) > 0)?)?;
+    let mut scanner = LogScanner::new(&*newest_log).ok()?;
+    while let Step::Record { record, .. } = scanner.step().ok()? {
+        let ballot = record.position().ballot;
+        if ballot.id > highest_known {
+            return Some(ballot);
         }
-        None
-    };
-    find().is_some()
+    }
+    None
 }
 
 /// Returns the decree of the newest checkpoint if a tool created that checkpoint and no replica has seen it
 /// yet. A replica marks such a checkpoint as a copy on first sight, so it is reported only once.
 fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> io::Result<Option<Decree>> {
-    let Some(&decree) = listing.checkpoints.last().filter(|decree| !listing.has(&copy_mark(**decree))) else {
+    let Some(&decree) = listing.checkpoints.last() else { return Ok(None) };
+    if listing.has(&copy_mark(decree)) {
         return Ok(None);
-    };
+    }
     // An unreadable checkpoint is reported later during startup.
     let header = disk
         .open(&dir.join(FileName::Checkpoint(decree).to_string()), OpenMode::Read)
@@ -241,11 +254,8 @@ impl Directory {
             if let Ok(Some(mut record)) = read_record(disk, dir) {
                 takeover.correct(&mut record);
                 if record.is_provisional && *takeover != Takeover::EarlierRelease {
-                    record.checkpoint = checkpoint_fingerprint(
-                        disk,
-                        dir,
-                        Listing::read(disk, dir)?.checkpoints.last().copied(),
-                    );
+                    let newest = Listing::read(disk, dir)?.checkpoints.last().copied();
+                    record.checkpoint = checkpoint_fingerprint(disk, dir, newest);
                 }
                 self.write_record(&record)?;
             }

@@ -72,7 +72,7 @@ fn no_more_is_unsynced_than_a_restart_writes_anew() {
     let disk = disk();
     let directory = open(&disk);
     let mut restored = restore(&directory, &settings(), &mut App::default()).unwrap();
-    let most = super::super::log_writer::MOST_UNSYNCED;
+    let most = super::super::log_writer::MAX_UNSYNCED;
     let before = disk.changes();
     for decree in 0..5 {
         restored.log.append(&big_vote(decree, 1, most / 2), None).unwrap();

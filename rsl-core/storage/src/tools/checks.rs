@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::Usable;
 use crate::format::{JOURNAL_FILE, Progress, TEMP_DIRECTORY};
 use crate::history::{owner, settings};
-use crate::plan::{SimulatedApplication, plan_for};
-use crate::replay::Help;
+use crate::plan::{SimulatedApplication, plan_with_target};
+use crate::replay::PeerRepair;
 use crate::right_to_vote::progress::read_progress;
 use crate::types::{MemberId, MemberSet, ProtocolVersion};
 use crate::{Disk, IdentityAtStart, Listing, Note, Plan, RestoreSettings, Takeover, missing_from_logs};
@@ -41,7 +41,10 @@ pub fn plan_start(
     // checkpoint. This prediction ignores those promises.
     let settings =
         RestoreSettings { initial_members, zeroes_ahead, ..settings(MemberId::EMPTY, ProtocolVersion::V6) };
-    plan_for(disk, dir, &settings, (Help::None, Progress::default()), &mut SimulatedApplication { usable }).0
+    let mut target = SimulatedApplication { usable };
+    let (plan, _) =
+        plan_with_target(disk, dir, &settings, PeerRepair::None, Progress::default(), &mut target);
+    plan
 }
 
 /// Returns a message for the operator if the directory has lost decrees that it once held. A replica would
@@ -51,14 +54,19 @@ pub fn plan_start(
 /// When the disk fails.
 pub fn shortfall(disk: &Arc<dyn Disk>, dir: &Path, usable: Usable<'_>) -> io::Result<Option<Note>> {
     let progress = read_progress(&**disk, dir)?;
-    if Takeover::find(&**disk, dir)?.into_iter().any(Takeover::voids_progress)
-        || progress == Progress::default()
-    {
+    let is_progress_void = Takeover::find(&**disk, dir)?.into_iter().any(Takeover::voids_progress);
+    if is_progress_void || progress == Progress::default() {
         return Ok(None);
     }
     let settings = settings(owner(&**disk, dir), ProtocolVersion::V6);
-    let (plan, _) =
-        plan_for(disk, dir, &settings, (Help::Checkpoints, progress), &mut SimulatedApplication { usable });
+    let (plan, _) = plan_with_target(
+        disk,
+        dir,
+        &settings,
+        PeerRepair::Checkpoints,
+        progress,
+        &mut SimulatedApplication { usable },
+    );
     Ok(plan.notes.into_iter().find(|note| matches!(note, Note::Shortfall { .. } | Note::LogsMissing { .. })))
 }
 

@@ -55,13 +55,13 @@ pub fn read_chosen(
         let damage = replay.notes.iter().find(|note| matches!(note, Note::RecordsBeyondTorn { .. }));
         let problem = failure.or(damage.map(Note::to_string));
         let is_unproved = |vote: &&Vote| vote.decree() > replay.executed && vote.ballot() != Ballot::EMPTY;
-        let unproved = replay.unpassed.iter().chain([&replay.accepted]).filter(is_unproved).cloned();
+        let unproved = replay.pending_votes.iter().chain([&replay.accepted]).filter(is_unproved).cloned();
         Ok(ChosenEnd {
             last: replay.executed,
             unproved: unproved.collect(),
             problem,
             promised: replay.promised,
-            newest: replay.last_vote,
+            newest: replay.last_vote_decree,
         })
     };
     read().unwrap_or_else(|error| ChosenEnd {

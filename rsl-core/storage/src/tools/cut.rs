@@ -79,29 +79,31 @@ impl LogsAfter {
         let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: 0 };
         let mut time = self.time.unwrap_or(0);
         // Set from the first batch on that a cut by time excludes.
-        let mut is_too_late = false;
-        let mut last_count = 0;
+        let mut is_past_cut = false;
+        let mut last_request_count = 0;
         let end = read_chosen(&self.disk, &self.dir, self.backup, limit, &mut |vote| {
             if self.time.is_some() {
                 time = (self.timekeeping.after)(time, vote);
             }
-            is_too_late |= excludes(until, time);
-            if is_too_late {
+            is_past_cut |= excludes(until, time);
+            if is_past_cut {
                 return;
             }
             let mut requests: Vec<Bytes> = vote.requests().collect();
             cut.position = CommandPosition::after(vote.decree());
-            last_count = vote.request_count();
-            if let Until::Position(at) = until
-                && at.decree == vote.decree()
-                && at.index < last_count
+            last_request_count = vote.request_count();
+            if let Until::Position(position) = until
+                && position.decree == vote.decree()
+                && position.index < last_request_count
             {
-                cut.position = at;
-                requests.truncate(at.index as usize);
+                cut.position = position;
+                requests.truncate(position.index as usize);
                 // Preserve the batch's timestamp by appending a request that carries nothing else. The kept
                 // requests were applied with that timestamp, but the request that supplied it may just have
                 // been dropped.
-                requests.extend((time > 0).then(|| (self.timekeeping.alarm)(time)));
+                if time > 0 {
+                    requests.push((self.timekeeping.alarm)(time));
+                }
             }
             if let Some(members) = vote.reconfiguration() {
                 cut.cookie = Some(members.cookie.clone());
@@ -110,15 +112,16 @@ impl LogsAfter {
         });
         // Check that the logs have reached the requested cut.
         match until {
-            Until::Position(_) if end.last < limit => Err(self.too_short(&end)),
-            Until::Position(at) if at.index > last_count => {
-                Err(format!("there is no position {at}: decree {} has {last_count} requests", at.decree))
-            }
+            Until::Position(_) if end.last < limit => Err(self.cut_not_reached(&end)),
+            Until::Position(position) if position.index > last_request_count => Err(format!(
+                "there is no position {position}: decree {} has {last_request_count} requests",
+                position.decree
+            )),
             Until::Time(_) if time == 0 && end.problem.is_none() => Err(NO_TIME.to_owned()),
-            Until::Time(_) if !is_too_late => Err(self.too_short(&end)),
+            Until::Time(_) if !is_past_cut => Err(self.cut_not_reached(&end)),
             Until::End => {
                 let unproved = end.unproved.iter().map(|vote| u64::from(vote.request_count())).sum();
-                self.require_whole(&end).map(|()| Cut { unproved, ..cut })
+                self.require_complete_logs(&end).map(|()| Cut { unproved, ..cut })
             }
             Until::Position(_) | Until::Time(_) => Ok(cut),
         }
@@ -126,7 +129,7 @@ impl LogsAfter {
 
     /// Returns the last decree to read for `until`, or the maximum decree if the end is not known in advance.
     fn last_needed(&self, until: Until) -> Result<Decree, String> {
-        let is_before = matches!(until, Until::Position(at) if at.decree <= self.backup);
+        let is_before = matches!(until, Until::Position(position) if position.decree <= self.backup);
         if is_before || self.time.is_some_and(|time| excludes(until, time)) {
             return Err(format!(
                 "the cut is before the backup, which has the state after decree {}: use an earlier backup",
@@ -134,12 +137,12 @@ impl LogsAfter {
             ));
         }
         match until {
-            Until::Position(at) if at.index == 0 => Ok(at.decree.previous()),
+            Until::Position(position) if position.index == 0 => Ok(position.decree.previous()),
             Until::Position(_) if self.time.is_none() => {
                 Err("only the log of a `Replicated` service can be cut inside a decree: name a decree"
                     .to_owned())
             }
-            Until::Position(at) => Ok(at.decree),
+            Until::Position(position) => Ok(position.decree),
             Until::Time(_) if self.time.is_none() => Err(NO_TIME.to_owned()),
             Until::Time(_) | Until::End => Ok(Decree(u64::MAX)),
         }
@@ -150,7 +153,7 @@ impl LogsAfter {
         journal_problem(&*self.disk, &self.dir).or_else(|| end.problem.clone())
     }
 
-    fn too_short(&self, end: &ChosenEnd) -> String {
+    fn cut_not_reached(&self, end: &ChosenEnd) -> String {
         format!(
             "the logs do not reach the cut: they prove no decree after {} to be chosen{}. Use the directory of another member, or \
              cut at decree {} or before",
@@ -162,7 +165,7 @@ impl LogsAfter {
 
     /// Fails if the logs could not be read to their end, or if they end before the backup. Requests may be
     /// dropped only if the operator explicitly gives a restore point.
-    fn require_whole(&self, end: &ChosenEnd) -> Result<(), String> {
+    fn require_complete_logs(&self, end: &ChosenEnd) -> Result<(), String> {
         match (self.problem(end), end.newest.filter(|newest| *newest < self.backup)) {
             (Some(problem), _) => Err(format!(
                 "the logs cannot be followed after decree {} ({problem}). Use the directory of another member, or give up the \
@@ -181,5 +184,6 @@ impl LogsAfter {
 
 /// Returns whether `until` excludes a batch with the timestamp `time` from the restore.
 fn excludes(until: Until, time: u64) -> bool {
-    matches!(until, Until::Time(cut) if Duration::from_micros(time) >= cut.duration_since(UNIX_EPOCH).unwrap_or_default())
+    let Until::Time(cut) = until else { return false };
+    Duration::from_micros(time) >= cut.duration_since(UNIX_EPOCH).unwrap_or_default()
 }

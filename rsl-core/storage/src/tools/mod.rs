@@ -74,7 +74,8 @@ pub fn vouch(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         .ok()
         .flatten()
         .is_some_and(|record| record.past.has_lost_identity);
-    if !is_empty && !lacks_identity && read_promise(disk, directory)?.relearn.is_none() {
+    let has_reason_to_wait = is_empty || lacks_identity || read_promise(disk, directory)?.relearn.is_some();
+    if !has_reason_to_wait {
         return Err(io::Error::other(
             "its replica has found nothing missing, so there is nothing to vouch for",
         ));

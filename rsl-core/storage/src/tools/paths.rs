@@ -7,7 +7,7 @@ use crate::types::MemberId;
 use crate::{CheckpointReader, DirEntry, DirectoryError, Disk, data_directory};
 
 /// The extensions of the files that a replica or a journal reads, writes or deletes in its directory.
-const ENDINGS: [&str; 15] = [
+const RESERVED_EXTENSIONS: [&str; 15] = [
     "codex",
     "copied",
     "dat",
@@ -31,14 +31,12 @@ const ENDINGS: [&str; 15] = [
 /// # Errors
 /// When the id does not name a directory under `into`.
 pub fn member_directory(into: &Path, member: MemberId) -> Result<PathBuf, DirectoryError> {
-    let mut names = member
-        .as_bytes()
-        .split(|byte| matches!(byte, b'/' | b'\\'))
-        .filter(|name| !name.is_empty())
-        .peekable();
+    let parts = member.as_bytes().split(|byte| matches!(byte, b'/' | b'\\'));
+    let names: Vec<&[u8]> = parts.filter(|name| !name.is_empty()).collect();
     // Reject every path component that consists only of dots and spaces, because Windows strips those
     // characters from the end of a name.
-    if names.peek().is_none() || names.any(|name| name.iter().all(|byte| matches!(byte, b'.' | b' '))) {
+    let is_dots_and_spaces = |name: &&[u8]| name.iter().all(|byte| matches!(byte, b'.' | b' '));
+    if names.is_empty() || names.iter().any(is_dots_and_spaces) {
         return Err(DirectoryError::MemberId(member));
     }
     data_directory(into, member, true)
@@ -52,34 +50,34 @@ pub fn is_replica_file(disk: &dyn Disk, path: &Path) -> bool {
     let name = name.to_string_lossy().to_lowercase();
     let is_reserved = name == VOUCH_FILE
         || name.eq_ignore_ascii_case(TEMP_DIRECTORY)
-        || name.rsplit_once('.').is_some_and(|(_, ending)| ENDINGS.contains(&ending));
+        || name.rsplit_once('.').is_some_and(|(_, ending)| RESERVED_EXTENSIONS.contains(&ending));
     // A file exists there, and is not an earlier backup.
-    let is_taken =
+    let holds_other_file =
         || disk.open(path, crate::OpenMode::Read).is_ok() && CheckpointReader::open(disk, path).is_err();
     // The store of the member directory `X` is `X.store`.
-    let is_store = |above: &Path| {
-        above.extension().is_some_and(|ending| ending == "store")
-            && has_replica(disk, &above.with_extension(""))
+    let is_store = |ancestor: &Path| {
+        ancestor.extension().is_some_and(|ending| ending == "store")
+            && has_replica(disk, &ancestor.with_extension(""))
     };
     if has_replica(disk, directory) {
-        is_reserved || is_taken()
-    } else if directory.ends_with(TEMP_DIRECTORY)
-        && directory.parent().is_some_and(|own| has_replica(disk, own))
-    {
-        true
-    } else {
-        directory.ancestors().any(is_store) && is_taken()
+        return is_reserved || holds_other_file();
     }
+    let is_in_temp = directory.ends_with(TEMP_DIRECTORY)
+        && directory.parent().is_some_and(|member| has_replica(disk, member));
+    if is_in_temp {
+        return true;
+    }
+    directory.ancestors().any(is_store) && holds_other_file()
 }
 
 /// Whether a replica or a journal has used this directory. A legacy replica leaves only logs and checkpoints.
 fn has_replica(disk: &dyn Disk, directory: &Path) -> bool {
-    let is_sign = |entry: &DirEntry| {
+    let is_replica_sign = |entry: &DirEntry| {
         let is_log =
             matches!(FileName::parse(&entry.name), Some(FileName::Log(_))) && entry.size.is_multiple_of(PAGE);
         is_log || [LOCK_FILE, IDENTITY_FILE].contains(&&*entry.name)
     };
-    disk.list(directory).is_ok_and(|entries| entries.iter().any(is_sign))
+    disk.list(directory).is_ok_and(|entries| entries.iter().any(is_replica_sign))
 }
 
 #[cfg(test)]

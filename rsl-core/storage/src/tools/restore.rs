@@ -111,9 +111,9 @@ pub fn restore_with_token(
     // be one of them.
     let was_interrupted = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
     let is_tolerated = |entry: &str| {
-        let is_left = [&*format!("{name}.tmp"), SCRATCH].contains(&entry)
+        let is_left_over = [&*format!("{name}.tmp"), SCRATCH].contains(&entry)
             || (entry == IDENTITY_FILE && was_interrupted);
-        entry == "lost+found" || (is_left && !backup.ends_with(entry))
+        entry == "lost+found" || (is_left_over && !backup.ends_with(entry))
     };
     if !disk.list(own).map_err(failed(own))?.iter().all(|entry| is_tolerated(&entry.name)) {
         return Err(BackupError::NotEmpty(own.to_owned()));

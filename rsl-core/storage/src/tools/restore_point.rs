@@ -47,11 +47,11 @@ pub struct RestorePoint {
     /// The commands before the restore point that the old set has skipped.
     repairs: Repairs,
     /// The requests of the first decree after the backup, or `None` if that decree is not restored.
-    first: Option<Vec<Bytes>>,
-    /// `state` is the checksum of the backup's state, and `requests` is the checksum of the restored
-    /// requests.
-    state: u64,
-    requests: u64,
+    first_requests: Option<Vec<Bytes>>,
+    /// The checksum of the backup's state.
+    state_checksum: u64,
+    /// The checksum of the restored requests.
+    requests_checksum: u64,
 }
 
 /// Describes the member of a new set for which a directory is created.
@@ -84,7 +84,7 @@ impl RestorePoint {
         timekeeping: Timekeeping,
     ) -> Result<RestorePoint, BackupError> {
         let refused = |reason| BackupError::Logs { path: dir.to_owned(), reason };
-        let (file, mut reader, state) = open_backup(&**disk, backup)?;
+        let (file, mut reader, state_checksum) = open_backup(&**disk, backup)?;
         reader.rewind().map_err(failed(backup))?;
         let time = (timekeeping.of_state)(&mut reader);
         let header = reader.header().clone();
@@ -103,12 +103,12 @@ impl RestorePoint {
         let mut sum = Checksum::new();
         let mut first = None;
         let mut keep = |decree, requests: Vec<Bytes>| {
-            add(&mut sum, decree, &requests);
+            add_to_checksum(&mut sum, decree, &requests);
             first.get_or_insert(requests);
         };
         let cut = logs.walk(until, &mut keep).map_err(refused)?;
         let backup_path = backup.to_owned();
-        let requests = sum.value();
+
         let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?;
         // Also collect the skipped commands from the logs, because an archive may lack the file that lists
         // those commands. Read the logs to their end, because the entry that skips a command may come after
@@ -130,9 +130,9 @@ impl RestorePoint {
             source,
             cut,
             repairs,
-            first,
-            state,
-            requests,
+            first_requests: first,
+            state_checksum,
+            requests_checksum: sum.value(),
         })
     }
 
@@ -181,17 +181,18 @@ impl RestorePoint {
     /// fails.
     pub fn make(&self, own: &Path, member: NewMember<'_>) -> Result<SetId, BackupError> {
         let disk = &self.logs.disk;
-        let stranger = || failed(own)(io::Error::other(format!("{} is not among the members", member.id)));
-        let node = member.members.get(member.id).ok_or_else(stranger)?;
+        let not_a_member =
+            || failed(own)(io::Error::other(format!("{} is not among the members", member.id)));
+        let node = member.members.get(member.id).ok_or_else(not_a_member)?;
         let mut header = changed_header(&self.header, None, member.members.clone())?;
         let votes = NewVotes::after(&header);
         // The checkpoint's header must store the first vote of the new log as its next vote.
-        let first = match self.first.clone() {
+        let first = match self.first_requests.clone() {
             Some(requests) => votes.with_requests(header.executed.next(), requests),
             None => votes.change(header.executed.next(), member.members),
         };
         header.next_vote = first.map_err(RewriteError::from)?;
-        header.promised = votes.0.ballot;
+        header.promised = votes.template.ballot;
 
         let checkpoint = own.join(FileName::Checkpoint(header.executed).to_string());
         let unfinished = with_suffix(&checkpoint, ".tmp");
@@ -227,21 +228,23 @@ impl RestorePoint {
     /// because two members may have logged the same decree under different ballots [V7-45].
     fn set_id(&self, member: &NewMember<'_>) -> SetId {
         let CommandPosition { decree, index } = self.cut();
-        let log = [self.requests, decree.0, index.into()].map(u64::to_le_bytes);
+        let log = [self.requests_checksum, decree.0, index.into()].map(u64::to_le_bytes);
         let skips = self.repairs.encode();
         let bytes =
             [self.header.next_vote.encoded(), log.as_flattened(), &skips, member.token.as_bytes()].concat();
-        SetId::derived(self.state, checksum_of_ids(&bytes, &member.members.nodes))
+        SetId::derived(self.state_checksum, checksum_of_ids(&bytes, &member.members.nodes))
     }
 
     /// Returns whether the directory `own` is empty, or holds only files left by an interrupted restore.
     fn is_free(&self, own: &Path, unfinished: &Path) -> io::Result<bool> {
         let listing = Listing::read(&*self.logs.disk, own)?;
-        let has_begun = listing.entries.iter().any(|entry| unfinished.ends_with(&entry.name))
-            && !self.backup_path.ends_with(unfinished.file_name().unwrap_or_default());
-        let is_ours = has_begun && listing.history().all(|name| name == self.log_name());
+        let has_unfinished = listing.entries.iter().any(|entry| unfinished.ends_with(&entry.name));
+        // The backup itself may have the name of that temporary file.
+        let may_be_the_backup = self.backup_path.ends_with(unfinished.file_name().unwrap_or_default());
+        let has_begun = has_unfinished && !may_be_the_backup;
+        let is_left_over = has_begun && listing.history().all(|name| name == self.log_name());
         // Ignore `lost+found`, which exists at the root of a volume.
-        Ok(is_ours || listing.entries.iter().all(|entry| entry.name == "lost+found"))
+        Ok(is_left_over || listing.entries.iter().all(|entry| entry.name == "lost+found"))
     }
 
     fn log_name(&self) -> String {
@@ -283,10 +286,10 @@ impl RestorePoint {
     fn check_log(&self, own: &Path, change: Decree) -> io::Result<()> {
         let mut sum = Checksum::new();
         let end = read_chosen(&self.logs.disk, own, self.header.executed, change, &mut |vote| {
-            add(&mut sum, vote.decree(), &vote.requests().collect::<Vec<_>>());
+            add_to_checksum(&mut sum, vote.decree(), &vote.requests().collect::<Vec<_>>());
         });
         require_equal("the last chosen decree", end.last, change)?;
-        require_equal("the checksum of the requests", sum.value(), self.requests)
+        require_equal("the checksum of the requests", sum.value(), self.requests_checksum)
     }
 }
 
@@ -313,7 +316,7 @@ fn examine_source(
     Ok((names, record))
 }
 
-fn add(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
+fn add_to_checksum(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
     for request in requests {
         sum.update([decree.0, checksum(request)].map(u64::to_le_bytes).as_flattened());
     }
@@ -321,7 +324,9 @@ fn add(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
 
 /// The header template for the votes of a restored log. The votes carry no links to their predecessors and
 /// share one ballot, so each vote proves that the previous vote was chosen [STOR-60].
-struct NewVotes(Header);
+struct NewVotes {
+    template: Header,
+}
 
 impl NewVotes {
     fn after(checkpoint: &CheckpointHeader) -> NewVotes {
@@ -332,11 +337,13 @@ impl NewVotes {
         // Add 2 so that the ballot is never 1. A starting replica takes ballot 1 as a sign that an operator
         // created the checkpoint [V7-48].
         let ballot = Ballot::new(checkpoint.next_vote.ballot().id.saturating_add(2), owner);
-        NewVotes(Header::new(checkpoint.version, owner, Decree::ZERO, configuration.number, ballot))
+        NewVotes {
+            template: Header::new(checkpoint.version, owner, Decree::ZERO, configuration.number, ballot),
+        }
     }
 
     const fn header(&self, decree: Decree) -> Header {
-        Header { decree, ..self.0 }
+        Header { decree, ..self.template }
     }
 
     fn with_requests(&self, decree: Decree, requests: Vec<Bytes>) -> Result<Vote, EncodeError> {

@@ -35,38 +35,38 @@ pub fn order_skip(
     without: &[MemberId],
 ) -> io::Result<()> {
     let (directory, mut repairs) = open(disk, path)?;
-    let refused = |why: String| Err(io::Error::other(why));
+    let refuse = |why: String| Err(io::Error::other(why));
     if repairs.skips.contains(&position) {
         return Ok(());
-    } else if let Some(Repair::TakeState(source)) = repairs.pending {
-        return refused(format!(
+    }
+    if let Some(Repair::TakeState(source)) = repairs.pending {
+        return refuse(format!(
             "this member is taking the state of member {source}, and applies nothing before that"
         ));
-    } else if let Some(saved) =
-        Listing::read(&**disk, path)?.checkpoints.last().filter(|saved| **saved >= position.decree)
+    }
+    if let Some(saved) = Listing::read(&**disk, path)?.checkpoints.last()
+        && *saved >= position.decree
     {
-        return refused(format!(
-            "this member has applied the command: it has a checkpoint of decree {saved}"
-        ));
+        return refuse(format!("this member has applied the command: it has a checkpoint of decree {saved}"));
     }
     let note = read_execution(&**disk, path)?;
+    if note.applied >= position.decree {
+        return refuse(format!(
+            "this member has applied the command in an earlier run, which got to decree {}: start a version of the service that \
+             can apply it",
+            note.applied
+        ));
+    }
     match note.unfinished {
-        _ if note.applied >= position.decree => {
-            return refused(format!(
-                "this member has applied the command in an earlier run, which got to decree {}: start a version of the service that \
-                 can apply it",
-                note.applied
-            ));
-        }
         Some(unfinished) if unfinished.covers(position) => {}
         Some(unfinished) => {
-            return refused(format!("this member has ended in {unfinished}, not at position {position}"));
+            return refuse(format!("this member has ended in {unfinished}, not at position {position}"));
         }
         // This member has not recorded that it stopped while applying a command. Refuse the skip even if the
         // command is not in this member's log, because a member may apply and answer a command before logging
         // it.
         None => {
-            return refused(format!(
+            return refuse(format!(
                 "this member has not ended at position {position}, so it may have applied the command \
                  (see docs/RECOVERY.md#a-poison-command)"
             ));
