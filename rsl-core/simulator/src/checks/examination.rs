@@ -168,12 +168,11 @@ impl World<'_> {
             return Ok(());
         }
         // The clients may have submitted far more than the set can commit in any given time. So that backlog
-        // only has to shrink. The request for a digest, which readiness needs, is queued after the requests
-        // of all members.
-        let awaits_digest = task == Task::BeReady && self.plan.service.has_digest;
-        let queued_at = if awaits_digest { 0..self.nodes.len() } else { node..node + 1 };
+        // only has to shrink. Readiness waits for the requests of all members: the request for a digest is
+        // queued after them, and they may fill the retained logs while a member loads a copy.
+        let queued_at = if task == Task::BeReady { 0..self.nodes.len() } else { node..node + 1 };
         let backlog: usize = queued_at.map(|node| self.checker.open_requests(node).count()).sum();
-        let awaits_backlog = task == Task::EndRequests || awaits_digest;
+        let awaits_backlog = matches!(task, Task::EndRequests | Task::BeReady);
         if awaits_backlog && backlog < examination.backlog {
             self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
             return Ok(());
