@@ -282,7 +282,7 @@ impl Administration {
         let (configuration, members) = self.replica.configuration();
         let status = &reading.status;
         let now = shared.clock.now();
-        let max_vote_age = shared.config.election_delay.max(2 * shared.config.heartbeat_interval);
+        let max_vote_age = shared.max_vote_age();
         let votes =
             status.votes.iter().filter(|(_, vote)| status.is_primary && now.since(vote.at) < max_vote_age);
 

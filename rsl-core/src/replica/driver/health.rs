@@ -58,7 +58,7 @@ impl Driver {
         if status.role != Role::Primary {
             return Vec::new();
         }
-        let max_vote_age = self.shared.election_delay().max(2 * self.shared.config.heartbeat_interval);
+        let max_vote_age = self.shared.max_vote_age();
         let votes: BTreeMap<_, _> = status.votes.iter().copied().collect();
         let acknowledges = |member| votes.get(&member).is_some_and(|vote| now.since(vote.at) < max_vote_age);
         self.net.links().into_iter().map(|link| (link.member, acknowledges(link.member))).collect()

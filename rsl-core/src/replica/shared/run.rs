@@ -190,6 +190,11 @@ impl Shared {
         self.changed_delay.lock().unwrap_or(self.config.election_delay)
     }
 
+    /// How long after its last acknowledgement a secondary still counts as following the primary.
+    pub(crate) fn max_vote_age(&self) -> Duration {
+        self.election_delay().max(2 * self.config.heartbeat_interval)
+    }
+
     fn with_lock(setup: &Setup, callbacks: CallbackLock) -> Shared {
         let config = &setup.config;
         let clock = Clock::start();
