@@ -83,13 +83,13 @@ impl Opaque {
 
 /// Calls a callback that can fail.
 pub(super) fn checked(name: &str, callback: impl FnOnce() -> i32) -> io::Result<()> {
-    match Inside::State.call(callback) {
-        0 => Ok(()),
-        code => {
-            let why = FAILURE.try_with(Cell::take).ok().flatten();
-            Err(io::Error::other(why.unwrap_or_else(|| format!("the callback {name} has returned {code}"))))
-        }
+    let code = Inside::State.call(callback);
+    // The reason is taken after a success too, so that no later failure reports it.
+    let why = FAILURE.try_with(Cell::take).ok().flatten();
+    if code == 0 {
+        return Ok(());
     }
+    Err(io::Error::other(why.unwrap_or_else(|| format!("the callback {name} has returned {code}"))))
 }
 
 /// Records why the callback that is running on this thread has failed. Returns the value that the callback
@@ -275,6 +275,16 @@ pub unsafe extern "C" fn rsl_input_read(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_does_not_report_the_reason_of_an_earlier_callback() {
+        let recovers = || {
+            FAILURE.set(Some("the first attempt".to_owned()));
+            0
+        };
+        assert!(checked("save", recovers).is_ok());
+        assert_eq!(checked("load", || 7).unwrap_err().to_string(), "the callback load has returned 7");
+    }
 
     /// A load that takes the failure for the end would continue with a part of its state.
     #[test]
