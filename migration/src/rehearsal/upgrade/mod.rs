@@ -274,8 +274,13 @@ impl Args {
         if let Some(seconds) = self.swap_seconds {
             command += &format!(" --swap-seconds {seconds}");
         }
+        if self.tls {
+            command += " --tls";
+        }
 
+        let certificate = self.certificate.as_ref().map(|file| file.to_string_lossy().into_owned());
         let mut options = vec![("--old", &self.old), ("--new", &self.new)];
+        options.extend(certificate.iter().map(|file| ("--certificate", file)));
         options.extend(self.old_dir_map.iter().map(|map| ("--old-dir-map", map)));
         options.extend(self.new_dir_map.iter().map(|map| ("--new-dir-map", map)));
         for (name, text) in options {
@@ -333,4 +338,26 @@ fn with_dir_maps(
     maps.iter()
         .try_fold(template, |template, map| template.with_dir_map(map))
         .map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
+    use super::*;
+
+    /// Parses a command line that begins with `rsl upgrade`.
+    fn parse(line: &str) -> Args {
+        let words = shlex::split(line).unwrap().into_iter().skip(1);
+        let matches = Args::augment_args(clap::Command::new("upgrade")).get_matches_from(words);
+        Args::from_arg_matches(&matches).unwrap()
+    }
+
+    #[test]
+    fn a_soak_is_replayed_with_its_options() {
+        let first =
+            parse("rsl upgrade soak --seconds 9 --seed 4 --protocol 3 --tls --certificate 'my key.pem'");
+        let again = parse(&first.replay(4));
+        assert_eq!(format!("{again:?}"), format!("{first:?}"));
+    }
 }
