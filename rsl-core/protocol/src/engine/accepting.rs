@@ -17,6 +17,9 @@ use crate::format::Record;
 use crate::types::{Ballot, Decree, Instant, Position, RareBranch};
 use crate::wire::{Header, Prepare, Vote};
 
+/// Stands in for the application's vote payload, in a refusal that carries none.
+const NO_PAYLOAD: u64 = 0;
+
 impl Engine {
     /// Accepts or refuses the cached votes, as one batch [PROTO-77..84].
     pub(super) fn on_cached_votes(&mut self) {
@@ -30,6 +33,7 @@ impl Engine {
         }
         let mut batch = self.acceptor.take_cached_votes();
         if self.proposer.is_relinquishing() || self.cx.stopped {
+            // The votes are dropped.
             return;
         }
 
@@ -90,7 +94,7 @@ impl Engine {
     /// Refuses an old vote only if its sender is outdated. A vote for the previous decree may just be late.
     fn on_old_vote(&mut self, from: &Origin, position: Position) {
         if position.ballot < self.cx.promised || position.decree.next() < self.cx.accepted.decree() {
-            self.out.answer_not_accepted(&self.cx, from, 0);
+            self.out.answer_not_accepted(&self.cx, from, NO_PAYLOAD);
         }
     }
 
@@ -142,7 +146,7 @@ impl Engine {
 
     /// Makes an election due now, or after the head start of a named successor.
     pub(super) fn schedule_election_after_relinquish(&mut self) {
-        match self.handover.head_start(&self.cx) {
+        match self.handover.successors_head_start(&self.cx) {
             Some(wait) => self.leadership.set_timer(
                 &self.cx,
                 &self.subscription,
@@ -155,7 +159,7 @@ impl Engine {
     /// Handles a Prepare (phase 1a): promises its ballot, or refuses [PROTO-87..91].
     pub(super) fn on_prepare(&mut self, from: &Origin, prepare: Prepare) {
         let position = prepare.header.position();
-        let decree = self.cx.accepted.decree();
+        let own_decree = self.cx.accepted.decree();
         if !self.may_answer_candidate(&prepare.header) {
             return;
         }
@@ -182,7 +186,8 @@ impl Engine {
             PositiveAnswer::Promise { to: *from, prepare: position, newest },
             question,
         );
-        if position.decree > decree { self.initialize() } else { self.become_secondary() }
+        let candidate_is_ahead = position.decree > own_decree;
+        if candidate_is_ahead { self.initialize() } else { self.become_secondary() }
     }
 
     /// Whether the Prepare with this header deserves a promise or a refusal. Otherwise it is ignored.
@@ -203,7 +208,7 @@ impl Engine {
         // Without pipelining, a candidate that is exactly one decree behind gets no answer [HARD-326].
         let is_far_behind = prepare.decree.next() < self.cx.accepted.decree();
         if is_far_behind || has_low_ballot || newest.is_linked {
-            self.out.answer_not_accepted(&self.cx, from, 0);
+            self.out.answer_not_accepted(&self.cx, from, NO_PAYLOAD);
         }
     }
 
@@ -317,7 +322,7 @@ impl Engine {
         );
         if vote.decree() > self.cx.accepted.decree() {
             if !is_linked {
-                self.pass(self.cx.accepted.clone(), Vec::new(), None);
+                self.pass_without_tokens(self.cx.accepted.clone());
             }
             self.leadership.cancel_take_over();
             self.leadership.set_timer(
@@ -328,7 +333,7 @@ impl Engine {
         }
         let chosen = vote.chosen_before();
         if is_linked {
-            self.window.make_room(&self.cx, vote.position());
+            self.window.prepare_to_accept(&self.cx, vote.position());
         }
         self.log_vote(vote, received_at);
         if is_linked {
@@ -357,12 +362,9 @@ impl Engine {
             // invalid. So write it twice, to survive the loss of a disk page [V7-21].
             seq = self.append(Record::Vote(vote.clone()), None);
         }
-        self.membership.note_defunct(
-            &self.cx,
-            &mut self.out,
-            vote.header().configuration.saturating_sub(1),
-            Some(seq),
-        );
+        // Any vote of this configuration retires the previous one.
+        let previous_configuration = vote.header().configuration.saturating_sub(1);
+        self.membership.note_defunct(&self.cx, &mut self.out, previous_configuration, Some(seq));
         let ballot = vote.ballot();
         self.cx.accepted = vote;
         self.acceptor.note_accepted(received_at);
@@ -435,10 +437,16 @@ impl Engine {
         }
     }
 
+    /// Commits a vote for which the proposer holds no waiting calls.
+    #[inline]
+    fn pass_without_tokens(&mut self, vote: Vote) {
+        self.pass(vote, Vec::new(), None);
+    }
+
     /// Commits the accepted votes before `decree`, except the newest vote.
     pub(super) fn pass_before(&mut self, decree: Decree) {
         while let Some(vote) = self.window.take_before(decree) {
-            self.pass(vote, Vec::new(), None);
+            self.pass_without_tokens(vote);
         }
     }
 
@@ -461,7 +469,7 @@ impl Engine {
         if newest_is_chosen && is_ordinary_vote && !self.checkpoints.save_is_due(&self.cx, &self.subscription)
         {
             RareBranch::ChosenByAnswer.reached();
-            self.pass(self.cx.accepted.clone(), Vec::new(), None);
+            self.pass_without_tokens(self.cx.accepted.clone());
         }
     }
 }

@@ -41,6 +41,7 @@ impl Engine {
                     && !self.learner.avoids(&self.cx, header.member);
                 let is_idle = self.acceptor.cache().is_empty() && !self.learner.is_busy();
                 if is_one_ahead && is_trusted && is_idle {
+                    // The backoff limits the fetches after a wrong report. A fetch with progress ends it.
                     let claim = Claim::Position(self.cx.newest_in(&header).position);
                     self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Position, claim);
                     self.start_learning(source);
@@ -94,9 +95,10 @@ impl Engine {
             // A member reports that it is ahead, so wait for the next status round.
             return;
         }
-        if let Some(waited) = self.wait_for_votes_in_flight() {
+        if let Some(waited) = self.time_waited_for_missing_votes() {
             RareBranch::AwaitedDisks.reached();
-            return self.leadership.hasten_round(&self.cx, waited);
+            // The pause equals the time waited so far, so the rounds back off exponentially.
+            return self.leadership.schedule_round_within(&self.cx, waited);
         }
 
         let age = self.learner.newest_vote_age();
@@ -107,7 +109,7 @@ impl Engine {
     /// Returns how long this replica has waited for the votes that are missing before its first cached vote,
     /// or `None` if it should stop waiting. Fetching them at once may not work, because other members serve
     /// only votes that they have persisted. An election ends the wait [PROTO-79].
-    fn wait_for_votes_in_flight(&self) -> Option<Duration> {
+    fn time_waited_for_missing_votes(&self) -> Option<Duration> {
         let first = self.acceptor.cache().first()?;
         let follows_gap =
             first.vote.is_linked() && self.window.place_of(&self.cx, &first.vote) == Place::Later;
@@ -123,7 +125,9 @@ impl Engine {
     /// Copies a checkpoint that replaces the state of this replica [XFER-24].
     pub(super) fn copy_state(&mut self, source: Source) {
         let checkpoint = self.checkpoints.newest_decree();
-        if checkpoint > Decree::ZERO && self.cx.accepted.decree().follows(checkpoint) {
+        let has_nothing_beyond_checkpoint =
+            checkpoint > Decree::ZERO && self.cx.accepted.decree().follows(checkpoint);
+        if has_nothing_beyond_checkpoint {
             self.out.report(Report::CopiesAgain);
         }
         self.learner.start_copy(&self.cx, &mut self.out, source);
@@ -141,7 +145,7 @@ impl Engine {
             &mut self.out,
             &self.acceptor,
             source,
-            self.window.learns_from(&self.cx),
+            self.window.first_decree_to_fetch(&self.cx),
         );
     }
 
@@ -156,7 +160,7 @@ impl Engine {
                     self.out.push(Effect::CancelFetch(fetch));
                     self.end_learning(FetchEnd::CaughtUp);
                 }
-                Learned::Unproved => {
+                Learned::NeedsCheckpoint => {
                     RareBranch::LearnedOverCheckpoint.reached();
                     self.out.push(Effect::CancelFetch(fetch));
                     self.end_learning(FetchEnd::NoUsableRecords);
@@ -201,7 +205,9 @@ impl Engine {
             Err(outcome) => return outcome,
         };
         for vote in votes {
-            self.accept(vote, None);
+            // A fetched vote has no time at which it was received from a primary.
+            let received_at = None;
+            self.accept(vote, received_at);
         }
 
         // If the local log may be incomplete, this replica may not accept the cached votes yet. So keep
@@ -214,7 +220,7 @@ impl Engine {
             // replica knows which of its requests to answer [V7-37].
             return Learned::Done;
         }
-        self.learner.learned(&self.acceptor, decree)
+        self.learner.check_goal(&self.acceptor, decree)
     }
 
     /// Handles the end of a fetch of votes, of a checkpoint that replaces this replica's state, or of a

@@ -40,10 +40,14 @@ struct PendingSave {
     /// Save the state after this decree or a later one.
     decree: Decree,
     /// The application requested this checkpoint, so an election does not cancel it [XFER-40].
-    requested: bool,
+    is_explicit: bool,
 }
 
 /// What the engine knows about checkpoints.
+///
+/// A checkpoint can be wanted in three ways: `pending` by the engine or the application, `ordered` by the
+/// node or an operator, and `copy_decree` by a primary, which copies it from a secondary instead of saving
+/// it.
 #[derive(Debug)]
 pub(super) struct Checkpointing {
     /// The newest usable checkpoint (CK in the specification).
@@ -102,7 +106,7 @@ pub(super) struct Checkpointing {
     /// preferred.
     copy_source: Option<SocketAddrV4>,
     /// The earliest time at which the next copy of a checkpoint may start.
-    copy_after: Instant,
+    copy_not_before: Instant,
     /// The free space on the disk, as last reported.
     free_space: u64,
     /// When the next time-based checkpoint is due.
@@ -148,7 +152,7 @@ impl Checkpointing {
             copying: None,
             copy_failures: 0,
             copy_source: None,
-            copy_after: now,
+            copy_not_before: now,
             free_space: u64::MAX,
             timed_checkpoint_at,
         }
@@ -196,13 +200,14 @@ impl Checkpointing {
 
     /// Sets what this replica offers in place of damaged files. If the newest checkpoint is among them, also
     /// requests a new one.
-    pub(super) fn substitute(&mut self, cx: &Context, offer: Option<LogRange>) {
+    pub(super) fn set_substitute(&mut self, cx: &Context, offer: Option<LogRange>) {
         self.substitute = offer;
         // A candidate may be a primary whose state holds uncommitted changes [V7-42].
         if !self.newest_is_damaged() || cx.role == Role::Preparing {
             return;
         }
-        // The same decree is enough, and a set without a majority has no later one.
+        // A replacement of the same decree is enough. Asking for a later one could fail, because a set
+        // without a majority commits nothing.
         let decree = self.newest_decree().max(Decree(1));
         if !self.copies_checkpoints(cx) {
             self.ordered.get_or_insert(decree);
@@ -211,7 +216,7 @@ impl Checkpointing {
         }
     }
 
-    pub(super) const fn allow(&mut self, allowed: bool) {
+    pub(super) const fn set_allowed(&mut self, allowed: bool) {
         self.allowed = allowed;
     }
 
@@ -250,13 +255,13 @@ impl Checkpointing {
 
     /// Cancels a pending save because of an election, unless the application requested that save [XFER-40].
     pub(super) fn cancel_automatic_save(&mut self) {
-        self.pending.take_if(|pending| !pending.requested);
+        self.pending.take_if(|pending| !pending.is_explicit);
     }
 
     /// Schedules a checkpoint after `decree`, because a client request asked for one. The application pauses
     /// after that decree [XFER-35].
     pub(super) fn on_client_request(&mut self, decree: Decree) {
-        self.pending = Some(PendingSave { decree, requested: true });
+        self.pending = Some(PendingSave { decree, is_explicit: true });
         self.paused_after = Some(decree);
     }
 
@@ -279,7 +284,7 @@ impl Checkpointing {
         self.substitute.unwrap_or_else(|| self.log_range(cx))
     }
 
-    pub(super) const fn offer(&mut self, offered: Option<LogRange>) {
+    pub(super) const fn set_offered(&mut self, offered: Option<LogRange>) {
         self.offered = offered;
     }
 
@@ -318,20 +323,21 @@ impl Checkpointing {
         }
     }
 
-    pub(super) const fn on_saves_aside(&mut self) {
+    pub(super) const fn on_save_in_background(&mut self) {
         self.saves_in_background = true;
     }
 
     /// Returns true if the primary must propose another vote, even an empty one, so that a checkpoint or a
     /// new log file can start.
     pub(super) fn needs_vote(&self, cx: &Context, subscription: &Subscription) -> bool {
+        // A timed checkpoint begins with a new log file, which only a vote can start.
         let has_timed_checkpoints = !cx.settings.max_checkpoint_interval.is_zero();
         let can_start_save =
             self.wanted_save(cx.now).is_some() && !self.is_saving() && !self.waits_for_turn(cx, subscription);
         // Each log file is named after a decree, and the names must ascend. The current file may be named
         // after an uncommitted vote of an earlier term. In that case, the next decree may be too low to serve
         // as the name of a new file.
-        let can_start_log = cx.log.is_full() && cx.log.may_start(cx.accepted.decree().next());
+        let can_start_log = cx.log.is_full() && cx.log.may_start_file(cx.accepted.decree().next());
         has_timed_checkpoints || can_start_save || can_start_log
     }
 
@@ -339,7 +345,7 @@ impl Checkpointing {
     pub(super) fn new_log_is_due(&self, cx: &Context, decree: Decree, accepted: Decree) -> bool {
         // Decree 1 never starts a new log file. Otherwise this replica would no longer serve decree 0 after a
         // restart, and a legacy member that is still at decree 0 could not catch up [HARD-397].
-        if decree == Decree(1) || !decree.follows(accepted) || !cx.log.may_start(decree) {
+        if decree == Decree(1) || !decree.follows(accepted) || !cx.log.may_start_file(decree) {
             return false;
         }
         cx.log.is_full() || (is_due(self.timed_checkpoint_at, cx.now) && self.covers_earlier_logs(cx))
@@ -347,7 +353,7 @@ impl Checkpointing {
 
     /// Whether the newest checkpoint covers all decrees before the current log file.
     fn covers_earlier_logs(&self, cx: &Context) -> bool {
-        cx.log.newest_first_vote().is_some_and(|first| self.newest_decree().next() >= first)
+        cx.log.first_vote_of_newest_file().is_some_and(|first| self.newest_decree().next() >= first)
     }
 
     pub(super) const fn set_free_space(&mut self, bytes: u64) {
@@ -360,9 +366,9 @@ impl Checkpointing {
     }
 
     /// Returns true if the checkpoint should be postponed, because too little was logged between the last
-    /// checkpoint and decree `first`. Postponing requires enough disk space for both a checkpoint and a
-    /// longer log [V7-64].
-    fn is_too_early(&self, cx: &Context, first: Decree) -> bool {
+    /// checkpoint and decree `new_log_start`. Postponing requires enough disk space for both a checkpoint and
+    /// a longer log [V7-64].
+    fn is_too_early(&self, cx: &Context, new_log_start: Decree) -> bool {
         if !cx.settings.spaces_checkpoints || cx.settings.stores_state {
             return false;
         }
@@ -370,27 +376,28 @@ impl Checkpointing {
             return false;
         }
         let has_disk_space = self.free_space / 2 > self.newest_size();
-        has_disk_space && cx.log.len_between(self.newest_decree().next(), first) < self.newest_size() / 2
+        has_disk_space
+            && cx.log.len_between(self.newest_decree().next(), new_log_start) < self.newest_size() / 2
     }
 
     /// Schedules a checkpoint if a new log file has started since the last checkpoint. A secondary saves its
     /// own checkpoint, whereas a primary copies one from another member [XFER-29].
     pub(super) fn start_if_due(&mut self, cx: &Context) {
-        let Some(first) = cx.log.newest_first_vote() else { return };
+        let Some(new_log_start) = cx.log.first_vote_of_newest_file() else { return };
         let is_scheduled = self.pending.is_some() || self.copy_decree.is_some();
         if self.covers_earlier_logs(cx) || is_scheduled {
             return;
         }
-        if cx.role == Role::Preparing || self.is_too_early(cx, first) {
+        if cx.role == Role::Preparing || self.is_too_early(cx, new_log_start) {
             return;
         }
 
-        let decree = first.previous();
+        let decree = new_log_start.previous();
         let copies_keep_failing = self.copy_failures >= COPY_ATTEMPTS && cx.log.files().count() > MAX_LOGS;
         if self.copies_checkpoints(cx) && !copies_keep_failing {
             self.schedule_copy(cx, decree);
         } else {
-            self.pending = Some(PendingSave { decree, requested: false });
+            self.pending = Some(PendingSave { decree, is_explicit: false });
         }
     }
 
@@ -475,32 +482,40 @@ impl Checkpointing {
     /// Handles the end of the oldest running save. Returns the new checkpoint if the save succeeded.
     pub(super) fn end_save(&mut self, cx: &Context, outcome: SaveOutcome) -> Option<CheckpointInfo> {
         self.saving.pop_front();
-        let began = std::mem::replace(&mut self.saving_since, cx.now);
+        let duration = cx.now.since(self.saving_since);
+        // The next save, if one is queued, begins now.
+        self.saving_since = cx.now;
         self.saves_in_background = false;
-        self.gives_turn_back = std::mem::take(&mut self.has_turn);
+        self.gives_turn_back = self.has_turn;
+        self.has_turn = false;
         match outcome {
             SaveOutcome::Done { decree, size } => {
-                self.last_save_duration = cx.now.since(began);
+                self.last_save_duration = duration;
                 self.pending.take_if(|pending| pending.decree <= decree);
-                return Some(CheckpointInfo { decree, size });
+                Some(CheckpointInfo { decree, size })
             }
             SaveOutcome::Refused => {
                 self.allowed = false;
                 self.ordered = None;
+                None
             }
-            SaveOutcome::Failed => self.retry_at = Some(cx.now + SAVE_RETRY),
+            SaveOutcome::Failed => {
+                self.retry_at = Some(cx.now + SAVE_RETRY);
+                None
+            }
         }
-        None
     }
 
     /// Makes the durable `checkpoint` the current checkpoint, unless the current one is newer.
     pub(super) fn adopt(&mut self, cx: &Context, prng: &mut Prng, checkpoint: CheckpointInfo) {
-        if self.current.is_none_or(|current| checkpoint.decree > current.decree) {
+        let is_newer = self.current.is_none_or(|current| checkpoint.decree > current.decree);
+        if is_newer {
             self.current = Some(checkpoint);
             self.timed_checkpoint_at =
                 next_timed_checkpoint(&cx.settings, NEXT_CHECKPOINT_PERCENT, prng, cx.now);
         }
-        if checkpoint.decree == self.newest_decree() && self.substitute.is_some() {
+        let replaces_damaged_files = checkpoint.decree == self.newest_decree() && self.substitute.is_some();
+        if replaces_damaged_files {
             self.substitute = None;
             // The file may have replaced a damaged one of another size.
             self.current = Some(checkpoint);
@@ -522,7 +537,7 @@ impl Checkpointing {
             return;
         }
         if cx.role == Role::Primary && self.copy_decree.is_some() {
-            if cx.now >= self.copy_after + cx.settings.checkpoint_query_interval {
+            if cx.now >= self.copy_not_before + cx.settings.checkpoint_query_interval {
                 // No other member has replied, so allow another copy from the source that was tried last.
                 self.copy_source = None;
             }

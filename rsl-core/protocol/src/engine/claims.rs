@@ -182,6 +182,7 @@ impl Claims {
         member: MemberId,
         configuration: u32,
     ) -> bool {
+        // A replica without a configuration has no other way into a running set, so it has no limit.
         if cx.configuration.number == 0 {
             return true;
         }
@@ -227,7 +228,7 @@ impl Claims {
         else {
             return false;
         };
-        let asked_at = match cx.role {
+        let awaits_majority_since = match cx.role {
             Role::Primary => proposed_at,
             Role::Preparing => Some(first_objection_at),
             Role::Inactive | Role::Secondary | Role::Initializing => None,
@@ -237,7 +238,7 @@ impl Claims {
         } else {
             OBJECTION_TIMEOUT
         };
-        asked_at.is_some_and(|at| cx.now.since(at) >= timeout)
+        awaits_majority_since.is_some_and(|since| cx.now.since(since) >= timeout)
     }
 
     /// Discards the objections that were received up to `proposed_at`. A majority has disproved them by
@@ -246,8 +247,8 @@ impl Claims {
         if self.objections.is_empty() {
             return;
         }
-        let refuted = self.objections.extract_if(.., |_, objection| objection.received_at <= proposed_at);
-        let refuted: Vec<(MemberId, Objection)> = refuted.collect();
+        let refuted: Vec<(MemberId, Objection)> =
+            self.objections.extract_if(.., |_, objection| objection.received_at <= proposed_at).collect();
         for (member, Objection { claim, .. }) in refuted {
             match claim {
                 // Do not penalize the member. It may really have promised a higher ballot, which would

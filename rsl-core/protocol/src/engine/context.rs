@@ -204,8 +204,8 @@ impl Context {
     /// The members of the configuration in the order of their ids.
     fn members(&self) -> impl Iterator<Item = MemberId> + '_ {
         let me = self.settings.member;
-        let (before, after): (Vec<_>, Vec<_>) = self.peers.keys().copied().partition(|member| *member < me);
-        before.into_iter().chain([me]).chain(after)
+        let (lower, higher): (Vec<_>, Vec<_>) = self.peers.keys().copied().partition(|member| *member < me);
+        lower.into_iter().chain([me]).chain(higher)
     }
 
     /// Whether this primary has received an acknowledgement from `member` within the activity window.

@@ -129,8 +129,8 @@ impl Engine {
                 log: LogBook::new(disk.logs, log_limit),
             },
         };
-        engine.window.keep_unpassed(&engine.cx, votes);
-        engine.admission.note_proved(progress);
+        engine.window.restore_unpassed(&engine.cx, votes);
+        engine.admission.note_recorded_progress(progress);
         engine
     }
 

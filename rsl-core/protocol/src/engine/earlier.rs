@@ -238,8 +238,8 @@ impl Engine {
 #[deprecated = "use `Engine::open` and `Engine::handle`"]
 #[rustfmt::skip]
 impl Engine {
-    pub fn restore_votes(&mut self, votes: Vec<Vote>) { self.window.keep_unpassed(&self.cx, votes) }
-    pub const fn restore_progress(&mut self, progress: Progress) { self.admission.note_proved(progress) }
+    pub fn restore_votes(&mut self, votes: Vec<Vote>) { self.window.restore_unpassed(&self.cx, votes) }
+    pub const fn restore_progress(&mut self, progress: Progress) { self.admission.note_recorded_progress(progress) }
     pub const fn set_majority_timeout(&mut self, limit: Duration) { self.cx.settings.majority_timeout = Some(limit) }
     pub const fn step_down_in_place(&mut self, yes: bool) { self.cx.settings.steps_down_in_place = yes }
     pub const fn set_window(&mut self, window: Window) { self.cx.settings.window = window }
@@ -248,9 +248,9 @@ impl Engine {
     pub fn copy_checkpoint_at(&mut self, at: Decree) { self.notice(Notice::CopyCheckpoint(at)) }
     pub const fn renew_files(&mut self) { self.cx.log.end_file() }
     pub const fn allow_pipelining(&mut self, yes: bool) { self.window.permit_pipelining(yes) }
-    pub const fn vouch(&mut self) { self.admission.on_vouched() }
+    pub const fn vouch(&mut self) { self.admission.record_vouch() }
     pub fn introduce(&mut self, answer: &StatusResponse) { self.notice(Notice::Newcomer(answer)) }
     pub const fn note_chosen(&mut self, chosen: Position) { self.window.set_chosen(chosen) }
-    pub const fn take_reads(&mut self) -> Option<(ReadToken, Decree)> { self.reads.take_found() }
+    pub const fn take_reads(&mut self) -> Option<(ReadToken, Decree)> { self.reads.take_ready() }
     pub fn take_progress(&mut self) -> Option<Progress> { self.admission.progress_to_note(&self.cx) }
 }

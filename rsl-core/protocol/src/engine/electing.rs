@@ -126,6 +126,7 @@ impl Engine {
 
     /// The facts from other parts of the engine that help to decide whether this replica may vote.
     pub(super) fn circumstances(&self) -> Circumstances {
+        // A directory starts either without any vote, or from a checkpoint with the one vote that follows it.
         let is_at_start = if self.cx.accepted.ballot() == Ballot::EMPTY {
             // Invitations to a configuration stop with its first vote, which retires the previous
             // configuration. So while this replica still sends invitations, it knows of no such vote.
@@ -224,6 +225,7 @@ impl Engine {
                 return self.leadership.ask_to_lead(&mut self.out);
             }
         }
+        // Something prevents the election now, so it is tried again later.
         self.leadership.defer_election(&self.cx, &self.subscription, granted_lease_until);
         self.become_secondary();
     }
@@ -244,7 +246,7 @@ impl Engine {
     /// accepts no more requests, or if it has recently failed as primary [HARD-322].
     fn leaves_election_to_others(&self) -> bool {
         let is_draining = self.proposer.is_draining() && !self.cx.decides_alone();
-        is_draining || self.leadership.yields(&self.cx, self.learner.is_alone_ahead(&self.cx))
+        is_draining || self.leadership.stays_out_of_elections(&self.cx, self.learner.is_alone_ahead(&self.cx))
     }
 
     /// If another candidate's Prepare has already arrived and that candidate's log is not behind, answers the
@@ -320,8 +322,8 @@ impl Engine {
             self.out.send(&self.cx, Destination::AllPeers, Named::Prepare(prepare.clone()));
         }
         self.log_promise(prepare.clone());
-        let is_in_place = self.proposer.is_primary() && !self.cx.decides_alone();
-        self.leadership.begin_candidacy(&self.cx, prepare, is_in_place);
+        let is_reelection = self.proposer.is_primary() && !self.cx.decides_alone();
+        self.leadership.begin_candidacy(&self.cx, prepare, is_reelection);
     }
 
     pub(super) fn check_promises(&mut self) {
@@ -359,7 +361,7 @@ impl Engine {
     /// true.
     pub(super) fn on_objection(&mut self, member: MemberId, claim: Claim) {
         if self.claims.note_objection(&self.cx, member, claim)
-            || self.claims.objections_are_confirmed(&self.cx, self.proposer.waits_since())
+            || self.claims.objections_are_confirmed(&self.cx, self.proposer.oldest_proposed_at())
         {
             self.initialize();
         }
@@ -414,7 +416,8 @@ impl Engine {
         if !self.handover.may_begin(&self.cx, &self.proposer, member) {
             return;
         }
-        let sends_heartbeats = self.cx.version.has_primary_cookie() && self.proposer.holds_office();
+        // Heartbeats travel in the primary cookie, which version 1 lacks.
+        let sends_heartbeats = self.cx.version.has_primary_cookie() && self.proposer.should_signal_liveness();
         if cause == Cause::Ordered && sends_heartbeats {
             self.handover.begin_catch_up(&self.cx, member);
             // The successor answers heartbeats even if it has not asked for them.

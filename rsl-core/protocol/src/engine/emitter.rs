@@ -103,18 +103,21 @@ impl Emitter {
     }
 
     /// Resends a message to each voting peer that has not replied [PROTO-106]. A resend is due one retry
-    /// interval after the last send to the peer, or one interval after `waits_since`, the time of the last
+    /// interval after the last send to the peer, or one interval after `broadcast_at`, the time of the last
     /// broadcast of this message.
     pub(super) fn resend(
         &mut self,
         cx: &Context,
         message: &Named,
-        retry: Duration,
-        waits_since: Instant,
+        retry_interval: Duration,
+        broadcast_at: Instant,
         has_answered: impl Fn(&MemberId) -> bool,
     ) {
         for (member, peer) in cx.peers.iter() {
-            if peer.is_voting && !has_answered(member) && resend_is_due(cx, peer, retry, waits_since) {
+            if peer.is_voting
+                && !has_answered(member)
+                && resend_is_due(cx, peer, retry_interval, broadcast_at)
+            {
                 self.send(cx, Destination::Peer(*member), message.clone());
             }
         }
@@ -198,24 +201,24 @@ fn has_unsent_packets(peer: &Peer) -> bool {
     peer.link.is_some_and(|link| link.unsent > 0)
 }
 
-/// Whether it is time to resend a message to `peer`. `retry` is the interval for a peer that is not
+/// Whether it is time to resend a message to `peer`. `retry_interval` applies to a peer that is not
 /// connected.
-fn resend_is_due(cx: &Context, peer: &Peer, retry: Duration, waits_since: Instant) -> bool {
+fn resend_is_due(cx: &Context, peer: &Peer, retry_interval: Duration, broadcast_at: Instant) -> bool {
     if has_unsent_packets(peer) {
         return false;
     }
     let is_connected = peer.link.is_some_and(|link| link.connected);
-    let interval = if is_connected { cx.settings.receive_timeout } else { retry };
+    let interval = if is_connected { cx.settings.receive_timeout } else { retry_interval };
 
     // Back off before resending a long message: wait as long as all earlier attempts took together. Otherwise
     // a member that never replies would keep the link busy for ever.
     if let Some(progress_at) = peer.long_message_progress_at {
-        let backoff = interval.max(progress_at.since(waits_since));
+        let backoff = interval.max(progress_at.since(broadcast_at));
         if cx.now.since(progress_at) < backoff {
             return false;
         }
     }
 
     let Some(last_send) = peer.link.and_then(|link| link.last_send) else { return true };
-    cx.now.since(last_send) >= interval || cx.now.since(waits_since) >= interval
+    cx.now.since(last_send) >= interval || cx.now.since(broadcast_at) >= interval
 }

@@ -10,24 +10,27 @@
 //! A primary that steps down voluntarily tells each sender which batches it has not proposed. Those batches
 //! can safely go to the next primary.
 
-use std::collections::btree_map::Entry;
+mod recognition;
+
 use std::collections::{BTreeMap, VecDeque};
+use std::mem;
 use std::time::Duration;
-use std::{iter, mem};
 
 use bytes::Bytes;
 
-use super::context::{Context, Role, Term};
+use self::recognition::Occurrences;
+use super::context::{Context, Role, Term, is_due};
 use super::effect::{Destination, RequestToken};
 use super::emitter::Emitter;
 use super::proposer::Proposer;
 use super::subscription::Subscription;
-use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
-use crate::wire::{BatchId, Forward, Named, Placement, Vote, checksum};
+use crate::wire::{BatchId, Forward, Named, Placement};
 
 /// The shortest time between two searches for expired requests.
-const SWEEP: Duration = Duration::from_millis(5);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// The bytes that each request adds to the size of a batch, beside its payload.
+const REQUEST_OVERHEAD: usize = 8;
 
 /// A request to forward to the current primary.
 #[derive(Debug)]
@@ -52,147 +55,156 @@ pub enum Fate {
     Unknown,
 }
 
+/// Requests that were sent to the primary in one `Forward` message.
 #[derive(Debug)]
 struct Batch {
     /// The requests of the batch. An entry is `None` once its caller has stopped waiting.
     writes: Vec<Option<Write>>,
+    /// The payload of each entry of `writes`. It outlasts its caller, because a resent batch must not change.
     payloads: Vec<Bytes>,
-    /// The checksum of each payload. The checksums are computed lazily, when another caller's request is
-    /// first committed.
+    /// The checksum of each payload. The list is empty until another caller's request is committed.
     checksums: Vec<u64>,
     /// The last decree that this replica knew to be committed when it first sent the batch.
-    after: Decree,
+    committed_before_send: Decree,
     /// Whether the primary is known to have received the batch.
-    has_arrived: bool,
+    is_confirmed: bool,
     /// Whether the batch was sent more than once.
     was_resent: bool,
-    /// The decree in which the primary has placed the batch, and the index of the batch's first request in
-    /// that decree.
-    place: Option<(Decree, usize)>,
+    /// Where the primary has proposed the batch, once its `ForwardPlaced` message has arrived.
+    place: Option<Place>,
 }
 
+/// The position of a batch in the log.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    decree: Decree,
+    /// The index of the batch's first request among the requests of that decree.
+    first_index: usize,
+}
+
+/// One request of a batch that the forwarder no longer tracks.
+struct RemovedRequest {
+    /// `None` if the caller has stopped waiting.
+    write: Option<Write>,
+    /// Whether a request with the same bytes was committed after the batch was sent.
+    may_be_committed: bool,
+}
+
+/// The requests that this replica forwards, from their submission until their outcome is known.
 #[derive(Debug, Default)]
 pub(super) struct Forwarder {
     /// The requests that wait to be sent to a primary.
     waiting: VecDeque<Write>,
     /// The batches of requests that were forwarded to the primary of `term`, keyed by batch number.
     sent: BTreeMap<u64, Batch>,
+    /// The term of the batches in `sent`. It lags behind the replica's term until their outcome is final.
     term: Term,
-    /// The number of the last batch of `term`.
-    last: u64,
+    /// The number of the last batch of `term`. The first batch has number 1.
+    last_number: u64,
     /// The term whose primary has reported that it accepts no more forwarded requests.
-    ended: Option<Term>,
+    ended_term: Option<Term>,
+    /// When the unconfirmed batches are sent again.
     resend_at: Instant,
-    /// Detects whether a forwarded request may have been committed. The key is the request's checksum. The
-    /// value holds the number of sent requests with that checksum, and the last committed decree with a
-    /// matching request of unknown origin. A checksum collision is safe: at worst, a request's outcome is
-    /// reported as unknown.
-    occurrences: BTreeMap<u64, (usize, Decree)>,
+    occurrences: Occurrences,
     /// The highest decree that may have been fetched from another member's log. A fetched vote may carry a
     /// different ballot than it was proposed with.
-    learned: Decree,
+    fetched_through: Decree,
     /// No request expires before this time.
     expires_at: Option<Instant>,
     /// The requests that have ended without a result, until the driver takes them.
     returned: Vec<(Write, Fate)>,
-    /// Whether new requests have arrived since the last call of the engine.
-    has_news: bool,
+    /// Whether requests have arrived since the last call of `run`.
+    has_new_writes: bool,
 }
 
 impl Forwarder {
     pub(super) fn add(&mut self, writes: Vec<Write>) {
-        self.expires_at = writes.iter().map(|write| write.until).chain(self.expires_at).min();
+        for write in &writes {
+            if self.expires_at.is_none_or(|expires_at| write.until < expires_at) {
+                self.expires_at = Some(write.until);
+            }
+        }
         self.waiting.extend(writes);
-        self.has_news = true;
+        self.has_new_writes = true;
     }
 
     pub(super) fn has_writes(&self) -> bool {
         !self.waiting.is_empty() || !self.sent.is_empty()
     }
 
-    /// Forgets a batch. Returns each of its requests, with a flag that is true if a request with the same
-    /// bytes was committed after the batch was sent.
-    fn remove(&mut self, number: u64) -> Vec<(Option<Write>, bool)> {
+    /// Forgets a batch, and returns its requests in order.
+    fn remove(&mut self, number: u64) -> Vec<RemovedRequest> {
         let Some(batch) = self.sent.remove(&number) else { return Vec::new() };
-        let was_seen = |checksum: u64| {
-            let Entry::Occupied(mut entry) = self.occurrences.entry(checksum) else {
-                unreachable!("every checksum of a batch is counted")
+        let mut removed = Vec::with_capacity(batch.writes.len());
+        for (index, write) in batch.writes.into_iter().enumerate() {
+            let may_be_committed = match batch.checksums.get(index) {
+                Some(&checksum) => self.occurrences.unwatch(checksum) > batch.committed_before_send,
+                // The batch has no checksums, so no request of unknown origin was committed since it was
+                // sent.
+                None => false,
             };
-            entry.get_mut().0 -= 1;
-            let (_, seen) = if entry.get().0 == 0 { entry.remove() } else { *entry.get() };
-            seen > batch.after
-        };
-        batch
-            .writes
-            .into_iter()
-            .zip(batch.checksums.into_iter().map(was_seen).chain(iter::repeat(false)))
-            .collect()
+            removed.push(RemovedRequest { write, may_be_committed });
+        }
+        removed
     }
 
-    fn give_back(&mut self, number: u64, fate: Fate) {
-        let writes = self.remove(number).into_iter().filter_map(|(write, _)| write);
-        self.returned.extend(writes.map(|write| (write, fate)));
+    /// The numbers of the sent batches that fulfil `condition`, oldest first.
+    fn numbers_where(&self, condition: impl Fn(&Batch) -> bool) -> Vec<u64> {
+        self.sent.iter().filter(|(_, batch)| condition(batch)).map(|(number, _)| *number).collect()
     }
 
-    /// Fails the requests whose deadline has passed at `now`, and queues them to be handed back to their
-    /// callers.
+    /// Forgets a batch, and reports `fate` to the callers that still wait.
+    fn fail_batch(&mut self, number: u64, fate: Fate) {
+        for request in self.remove(number) {
+            if let Some(write) = request.write {
+                self.returned.push((write, fate));
+            }
+        }
+    }
+
+    /// Fails the requests whose deadline has passed at `now`, and schedules the next check.
     fn expire(&mut self, now: Instant) {
-        let is_late = |write: &Write| write.until <= now;
-        let (late, waiting): (VecDeque<_>, _) = mem::take(&mut self.waiting).into_iter().partition(is_late);
-        self.waiting = waiting;
-        self.returned.extend(late.into_iter().map(|write| (write, Fate::NotTaken)));
-        let sent = self.sent.values_mut().flat_map(|batch| &mut batch.writes);
-        let late = sent.filter_map(|write| write.take_if(|write| is_late(write)));
-        self.returned.extend(late.map(|write| (write, Fate::Unknown)));
-        let left = self.sent.values().flat_map(|batch| &batch.writes).flatten().chain(&self.waiting);
-        self.expires_at = left.map(|write| write.until.max(now + SWEEP)).min();
+        for write in mem::take(&mut self.waiting) {
+            if write.until <= now {
+                self.returned.push((write, Fate::NotTaken));
+            } else {
+                self.waiting.push_back(write);
+            }
+        }
+        for entry in self.sent.values_mut().flat_map(|batch| &mut batch.writes) {
+            if let Some(write) = entry.take_if(|write| write.until <= now) {
+                self.returned.push((write, Fate::Unknown));
+            }
+        }
+
+        let sent_writes = self.sent.values().flat_map(|batch| &batch.writes).flatten();
+        let next_deadline = sent_writes.chain(&self.waiting).map(|write| write.until).min();
+        self.expires_at = next_deadline.map(|deadline| deadline.max(now + EXPIRY_CHECK_INTERVAL));
     }
 
-    /// Forgets the batches of forwarded requests whose callers have all stopped waiting. A batch that has not
-    /// reached the primary is kept, because the primary accepts batches only in order.
+    /// Forgets the batches whose callers have all stopped waiting. A batch that has not reached the primary
+    /// is kept, because the primary accepts batches only in order.
     fn forget_abandoned(&mut self) {
-        let is_over = |batch: &Batch| batch.has_arrived && batch.writes.iter().all(Option::is_none);
-        let over: Vec<u64> =
-            self.sent.iter().filter(|(_, batch)| is_over(batch)).map(|(number, _)| *number).collect();
-        for number in over {
+        let is_abandoned = |batch: &Batch| batch.is_confirmed && batch.writes.iter().all(Option::is_none);
+        for number in self.numbers_where(is_abandoned) {
             self.remove(number);
         }
     }
 
-    /// Fails each forwarded batch with `Fate::Unknown` if this replica cannot tell whether it was committed.
-    /// That is the case if one of its requests equals a committed request, but the `ForwardPlaced` message
-    /// with the batch's position in the log was lost.
-    fn give_up_unplaced(&mut self) {
-        let has_passed =
-            |batch: &Batch| batch.checksums.iter().any(|checksum| self.occurrences[checksum].1 > batch.after);
-        // Fail a batch only if messages may have been lost. The primary confirms receipt of a long batch as
-        // soon as the batch is queued. The `ForwardPlaced` message, which gives the batch's position in the
-        // log, may still arrive after that confirmation.
-        let has_missed = |batch: &Batch| batch.was_resent || self.learned > batch.after;
-        let is_lost = |batch: &Batch| {
-            batch.has_arrived && batch.place.is_none() && has_missed(batch) && has_passed(batch)
-        };
-        let lost: Vec<u64> =
-            self.sent.iter().filter(|(_, batch)| is_lost(batch)).map(|(number, _)| *number).collect();
-        for number in lost {
-            self.give_back(number, Fate::Unknown);
-        }
-    }
-
     /// The numbers of the batches that the primary may not have received, newest first.
-    fn open(&self) -> impl Iterator<Item = u64> + '_ {
-        self.sent.iter().rev().take_while(|(_, batch)| !batch.has_arrived).map(|(number, _)| *number)
+    fn unconfirmed(&self) -> impl Iterator<Item = u64> + '_ {
+        self.sent.iter().rev().take_while(|(_, batch)| !batch.is_confirmed).map(|(number, _)| *number)
     }
 
     fn has_room(&self, cx: &Context) -> bool {
-        self.open().count() < cx.settings.limits.forwarded_batches
+        self.unconfirmed().count() < cx.settings.limits.forwarded_batches
     }
 
     /// Marks this batch and all earlier ones as received, because the primary accepts batches only in order.
-    fn arrived(&mut self, number: u64) {
-        let earlier = self.sent.range_mut(..=number).rev().take_while(|(_, batch)| !batch.has_arrived);
-        for (_, batch) in earlier {
-            batch.has_arrived = true;
+    fn confirm_through(&mut self, number: u64) {
+        let unconfirmed = self.sent.range_mut(..=number).rev().take_while(|(_, batch)| !batch.is_confirmed);
+        for (_, batch) in unconfirmed {
+            batch.is_confirmed = true;
         }
     }
 
@@ -202,6 +214,7 @@ impl Forwarder {
         self.resend_at = cx.now;
     }
 
+    /// Fails all requests, as if every deadline had passed.
     pub(super) fn shut_down(&mut self) {
         self.expire(Instant(u64::MAX));
     }
@@ -210,40 +223,19 @@ impl Forwarder {
         returned.append(&mut self.returned);
     }
 
-    /// Raises `learned` above every decree in the fetched log records. Call this before the engine accepts
-    /// `records`, because accepting a record can commit it.
-    pub(super) fn before_learning(&mut self, records: &[Record]) {
-        let newest = records.iter().map(|record| record.position().decree.next()).max();
-        self.learned = self.learned.max(newest.unwrap_or_default());
-    }
-
-    /// After catching up, limits `learned` (the highest decree that may have been fetched from another
-    /// member) to the decree of the newest accepted vote.
-    pub(super) fn after_learning(&mut self, cx: &Context) {
-        self.learned = self.learned.min(cx.accepted.decree());
-    }
-
-    /// Whether the newest vote, which was fetched, may hold a batch whose `ForwardPlaced` is still on its
-    /// way.
-    pub(super) fn awaits_place(&self, cx: &Context, subscription: &Subscription) -> bool {
-        let may_hold = |batch: &Batch| {
-            batch.place.is_none() && cx.accepted.request_slices().any(|request| batch.payloads[0] == request)
-        };
-        self.term == cx.term() && hears_primary(cx, subscription) && self.sent.values().any(may_hold)
-    }
-
     pub(super) fn deadline(
         &self,
         cx: &Context,
         proposer: &Proposer,
         subscription: &Subscription,
     ) -> Option<Instant> {
+        let next_run = if self.has_new_writes { Some(cx.now) } else { None };
         if !self.has_writes() {
-            return self.has_news.then_some(cx.now);
+            return next_run;
         }
-        let is_current = self.can_send(cx, proposer, subscription);
-        let resend = (is_current && self.open().next().is_some()).then_some(self.resend_at);
-        [self.has_news.then_some(cx.now), resend, self.expires_at].into_iter().flatten().min()
+        let may_resend = self.can_send(cx, proposer, subscription) && self.unconfirmed().next().is_some();
+        let resend_at = if may_resend { Some(self.resend_at) } else { None };
+        [next_run, resend_at, self.expires_at].into_iter().flatten().min()
     }
 
     /// Returns true if `run` can make progress: either another batch can be sent, or the outcome of the
@@ -256,7 +248,8 @@ impl Forwarder {
     ) -> bool {
         if !self.has_writes() {
             return false;
-        } else if self.term != cx.term() {
+        }
+        if self.term != cx.term() {
             return self.is_term_settled(cx, proposer, subscription);
         }
         !self.waiting.is_empty() && self.can_send(cx, proposer, subscription) && self.has_room(cx)
@@ -271,10 +264,9 @@ impl Forwarder {
         proposer: &mut Proposer,
         subscription: &Subscription,
     ) {
-        self.has_news = false;
-        // A new primary may have replaced fetched votes and shortened the log, so lower `learned` (the
-        // highest fetched decree) to match.
-        self.after_learning(cx);
+        self.has_new_writes = false;
+        // A new primary may have replaced fetched votes and shortened the log.
+        self.limit_fetched_to_log(cx);
         if cx.stopped {
             return self.shut_down();
         }
@@ -282,44 +274,66 @@ impl Forwarder {
             self.expires_at = None;
             return;
         }
+
         if self.term != cx.term() && self.is_term_settled(cx, proposer, subscription) {
             self.close_term(cx);
         }
-        if self.expires_at.is_some_and(|at| at <= cx.now) {
+        if is_due(self.expires_at, cx.now) {
             self.expire(cx.now);
             self.forget_abandoned();
         }
         if !self.can_send(cx, proposer, subscription) {
             return;
         }
-        let open: Vec<u64> = self.open().collect();
-        // A batch is not sent again while a long message is being transmitted between this replica and the
-        // primary.
-        let moved_at = cx.peers.get(&cx.promised.member).and_then(|primary| primary.long_message_progress_at);
-        self.resend_at = moved_at.map_or(self.resend_at, |at| self.resend_at.max(at + cx.election_delay));
-        if cx.now >= self.resend_at {
-            for number in open.into_iter().rev() {
-                self.sent.entry(number).and_modify(|batch| batch.was_resent = true);
-                self.send_batch(cx, out, proposer, number);
-            }
-        }
+
+        self.resend_if_due(cx, out, proposer);
         while !self.waiting.is_empty() && self.has_room(cx) {
             let number = self.make_batch(cx);
             self.send_batch(cx, out, proposer, number);
         }
     }
 
-    fn can_send(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
-        self.term == cx.term() && self.ended != Some(self.term) && can_forward(cx, proposer, subscription)
+    /// Sends the unconfirmed batches again, oldest first, if the resend timer has expired.
+    fn resend_if_due(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer) {
+        // A batch is not sent again while a long message is being transmitted between this replica and the
+        // primary.
+        if let Some(primary) = cx.peers.get(&cx.promised.member)
+            && let Some(progress_at) = primary.long_message_progress_at
+        {
+            self.resend_at = self.resend_at.max(progress_at + cx.election_delay);
+        }
+        if cx.now < self.resend_at {
+            return;
+        }
+        let newest_first: Vec<u64> = self.unconfirmed().collect();
+        for number in newest_first.into_iter().rev() {
+            if let Some(batch) = self.sent.get_mut(&number) {
+                batch.was_resent = true;
+            }
+            self.send_batch(cx, out, proposer, number);
+        }
     }
 
-    /// Requeues the requests of all batches numbered above `last`, so that they go to the next primary.
-    fn take_back(&mut self, last: u64) {
-        while let Some(number) = self.sent.keys().next_back().copied().filter(|number| *number > last) {
+    fn can_send(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
+        let term_is_open = self.term == cx.term() && self.ended_term != Some(self.term);
+        term_is_open && has_live_primary(cx, proposer, subscription)
+    }
+
+    fn newest_sent(&self) -> Option<u64> {
+        self.sent.keys().next_back().copied()
+    }
+
+    /// Requeues the requests of all batches after `last_proposed`, so that they go to the next primary. They
+    /// keep their order, ahead of the requests that wait.
+    fn requeue_after(&mut self, last_proposed: u64) {
+        while let Some(number) = self.newest_sent()
+            && number > last_proposed
+        {
             RareBranch::ForwardTakenBack.reached();
-            let writes = self.remove(number).into_iter().rev().filter_map(|(write, _)| write);
-            for write in writes {
-                self.waiting.push_front(write);
+            for request in self.remove(number).into_iter().rev() {
+                if let Some(write) = request.write {
+                    self.waiting.push_front(write);
+                }
             }
         }
     }
@@ -336,65 +350,76 @@ impl Forwarder {
     /// Moves to the current term. Each unanswered request is queued again, unless a request with the same
     /// bytes was committed.
     fn close_term(&mut self, cx: &Context) {
-        let term = cx.term();
-        while let Some(number) = self.sent.keys().next_back().copied() {
-            for (write, was_seen) in self.remove(number).into_iter().rev() {
-                match write {
-                    Some(write) if was_seen => self.returned.push((write, Fate::Unknown)),
-                    Some(write) => {
-                        RareBranch::ForwardedAgain.reached();
-                        self.waiting.push_front(write);
-                    }
-                    None => {}
+        while let Some(number) = self.newest_sent() {
+            for request in self.remove(number).into_iter().rev() {
+                let Some(write) = request.write else { continue };
+                if request.may_be_committed {
+                    self.returned.push((write, Fate::Unknown));
+                } else {
+                    RareBranch::ForwardedAgain.reached();
+                    self.waiting.push_front(write);
                 }
             }
         }
-        self.term = term;
-        self.last = 0;
+        self.term = cx.term();
+        self.last_number = 0;
     }
 
+    /// The number of waiting requests that go into the next batch. The first one does, whatever its size.
+    fn next_batch_count(&self, cx: &Context) -> usize {
+        let half_a_vote = usize::try_from(cx.vote_limit / 2).unwrap_or(usize::MAX);
+        let max_bytes = cx.settings.limits.forwarded_bytes.min(half_a_vote);
+        let mut bytes = 0;
+        let mut count = 0;
+        for write in &self.waiting {
+            bytes += REQUEST_OVERHEAD + write.payload.len();
+            if bytes > max_bytes {
+                break;
+            }
+            count += 1;
+        }
+        count.max(1)
+    }
+
+    /// Moves the oldest waiting requests into a new batch, and returns its number.
     fn make_batch(&mut self, cx: &Context) -> u64 {
-        let mut len = 0;
-        let most =
-            cx.settings.limits.forwarded_bytes.min(usize::try_from(cx.vote_limit / 2).unwrap_or(usize::MAX));
-        let fits = |write: &&Write| {
-            len += 8 + write.payload.len();
-            len <= most
-        };
-        let count = self.waiting.iter().take_while(fits).count().max(1);
+        let count = self.next_batch_count(cx);
         let writes: Vec<_> = self.waiting.drain(..count).map(Some).collect();
         let payloads: Vec<Bytes> = writes.iter().flatten().map(|write| write.payload.clone()).collect();
-        self.last += 1;
+        self.last_number += 1;
         let batch = Batch {
             writes,
             payloads,
             checksums: Vec::new(),
-            after: cx.passed,
-            has_arrived: false,
+            committed_before_send: cx.passed,
+            is_confirmed: false,
             was_resent: false,
             place: None,
         };
-        self.sent.insert(self.last, batch);
-        self.last
+        self.sent.insert(self.last_number, batch);
+        self.last_number
     }
 
     fn send_batch(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer, number: u64) {
         let Some(batch) = self.sent.get(&number) else { return };
-        let batch = Forward { id: BatchId { run: cx.run, number }, requests: batch.payloads.clone() };
+        let forward = Forward { id: BatchId { run: cx.run, number }, requests: batch.payloads.clone() };
         // The resend timer runs for the oldest unconfirmed batch.
-        if self.open().last() == Some(number) {
+        let oldest_unconfirmed = self.unconfirmed().last();
+        if oldest_unconfirmed == Some(number) {
             self.resend_at = cx.now + cx.election_delay;
         }
         if cx.role == Role::Primary {
-            self.arrived(number);
-            if let Some(receipt) = proposer.on_forward(cx, cx.settings.member, batch) {
+            // A primary hands the batch to its own proposer, so the batch cannot be lost.
+            self.confirm_through(number);
+            if let Some(receipt) = proposer.on_forward(cx, cx.settings.member, forward) {
                 self.on_receipt(cx, receipt);
             }
         } else {
-            out.send(cx, Destination::Peer(cx.promised.member), Named::Forward(cx.term_header(), batch));
+            out.send(cx, Destination::Peer(cx.promised.member), Named::Forward(cx.term_header(), forward));
         }
     }
 
+    /// On a primary, reports on forwarded batches to their sender `member`, which may be this replica.
     pub(super) fn send_receipt(&mut self, cx: &Context, out: &mut Emitter, member: MemberId, receipt: Named) {
         if member == cx.settings.member {
             self.on_receipt(cx, receipt)
@@ -405,100 +430,45 @@ impl Forwarder {
 
     /// Handles a message in which the primary of the present term reports on forwarded batches.
     pub(super) fn on_receipt(&mut self, cx: &Context, receipt: Named) {
-        let run = cx.run;
-        let is_current = self.term == cx.term();
+        let sent_in_this_term = self.term == cx.term();
         match receipt {
-            Named::ForwardsEnded(_, proposed) => {
-                self.ended = Some(cx.term());
-                if is_current {
-                    self.take_back(proposed.iter().find(|id| id.run == run).map_or(0, |id| id.number));
+            Named::ForwardsEnded(_, last_proposed) => {
+                self.ended_term = Some(cx.term());
+                if sent_in_this_term {
+                    // Without an entry for this process, the primary has proposed none of its batches.
+                    let own_entry = last_proposed.iter().find(|id| id.run == cx.run);
+                    self.requeue_after(own_entry.map_or(0, |id| id.number));
                 }
             }
-            _ if !is_current => return,
-            Named::ForwardPlaced(_, Placement { decree, batches }) => {
-                for (id, index) in batches.into_iter().filter(|(id, _)| id.run == run) {
-                    self.arrived(id.number);
-                    // A committed decree has already gone to the application, without this batch's tokens.
-                    if decree <= cx.passed {
-                        self.give_back(id.number, Fate::Unknown);
-                    } else if let Some(batch) = self.sent.get_mut(&id.number) {
-                        batch.place = Some((decree, index as usize));
-                    }
-                }
-            }
-            Named::ForwardRepeated(_, id) if id.run == run => {
-                self.arrived(id.number);
+            _ if !sent_in_this_term => return,
+            Named::ForwardPlaced(_, placement) => self.on_placed(cx, placement),
+            Named::ForwardRepeated(_, id) if id.run == cx.run => {
+                self.confirm_through(id.number);
                 self.forget_abandoned();
-                self.give_up_unplaced();
+                self.fail_unplaced_batches();
             }
-            Named::ForwardRefused(_, id) if id.run == run => {
-                self.arrived(id.number);
-                self.give_back(id.number, Fate::Busy);
+            Named::ForwardRefused(_, id) if id.run == cx.run => {
+                self.confirm_through(id.number);
+                self.fail_batch(id.number, Fate::Busy);
             }
+            // The message concerns the batches of another process of this member.
             _ => return,
         }
+        // The primary is answering, so the resend timer starts again.
         self.resend_at = cx.now + cx.election_delay;
     }
 
-    /// Records which of this replica's forwarded requests have the same bytes as one of `requests`. The
-    /// `requests` are those that other callers submitted and that were committed in `decree`.
-    fn note_occurrences<'a>(&mut self, decree: Decree, requests: impl Iterator<Item = &'a [u8]>) {
-        let mut requests = requests.peekable();
-        if self.sent.is_empty() || requests.peek().is_none() {
-            return;
-        }
-        for batch in self.sent.values_mut().rev().take_while(|batch| batch.checksums.is_empty()) {
-            batch.checksums.extend(batch.payloads.iter().map(|payload| checksum(payload)));
-            for checksum in &batch.checksums {
-                self.occurrences.entry(*checksum).or_default().0 += 1;
+    /// Records where the primary has proposed batches of this process.
+    fn on_placed(&mut self, cx: &Context, placement: Placement) {
+        let Placement { decree, batches } = placement;
+        for (id, first_index) in batches.into_iter().filter(|(id, _)| id.run == cx.run) {
+            self.confirm_through(id.number);
+            // A committed decree has already gone to the application, without this batch's tokens.
+            if decree <= cx.passed {
+                self.fail_batch(id.number, Fate::Unknown);
+            } else if let Some(batch) = self.sent.get_mut(&id.number) {
+                batch.place = Some(Place { decree, first_index: first_index as usize });
             }
-        }
-        for request in requests {
-            if let Some((_, seen)) = self.occurrences.get_mut(&checksum(request)) {
-                *seen = decree;
-            }
-        }
-    }
-
-    /// Finds this replica's forwarded requests in a newly committed vote, and puts their tokens into
-    /// `tokens`.
-    pub(super) fn claim_requests(&mut self, cx: &Context, vote: &Vote, tokens: &mut Vec<RequestToken>) {
-        let decree = vote.decree();
-        if self.sent.is_empty() {
-            return;
-        }
-        let requests: Vec<&[u8]> = vote.request_slices().collect();
-        let term = Term { configuration: vote.header().configuration, ballot: vote.ballot() };
-        // Only a later primary can put another caller's equal request in the place of a batch, and a fetched
-        // vote may hide that under the old ballot [V7-39].
-        let may_be_replaced = decree <= self.learned && cx.term() != self.term;
-        let is_proposal = term == self.term && !may_be_replaced;
-        // Check each batch that was placed in this decree against the requests that are really there.
-        let placed = self.sent.iter().filter_map(|(number, batch)| Some((*number, batch.place?)));
-        let placed: Vec<_> = placed.filter(|(_, (at, _))| *at == decree).collect();
-        tokens.resize_with(requests.len(), || RequestToken::OTHER);
-        for (number, (_, first)) in placed {
-            let payloads = &self.sent[&number].payloads;
-            if requests.get(first..first.saturating_add(payloads.len())).is_none_or(|there| payloads != there)
-            {
-                // Another primary has used this decree for other requests. Leave the batch for `close_term`
-                // to resolve.
-            } else if is_proposal {
-                for (token, (write, _)) in tokens[first..].iter_mut().zip(self.remove(number)) {
-                    *token = write.map_or(RequestToken::OTHER, |write| write.token);
-                }
-            } else {
-                self.give_back(number, Fate::Unknown);
-            }
-        }
-        let of_others = requests.iter().zip(&*tokens).filter(|(_, token)| **token == RequestToken::OTHER);
-        self.note_occurrences(decree, of_others.map(|(request, _)| *request));
-        // A fetched vote counts too, because in an idle set no further vote follows it.
-        if cx.role != Role::Primary && term == self.term {
-            self.give_up_unplaced();
-        }
-        if tokens.iter().all(|token| *token == RequestToken::OTHER) {
-            tokens.clear();
         }
     }
 }
@@ -506,23 +476,23 @@ impl Forwarder {
 /// Returns the fence of the current term, which is the last decree at which an earlier primary's proposal can
 /// still be committed. The fence is known as soon as the current primary accepts forwarded requests.
 fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Option<Decree> {
-    proposer.fence(cx).or_else(|| {
-        subscription
-            .last_heartbeat(cx)
-            .map(|(heartbeat, _)| heartbeat.fence)
-            .filter(|fence| *fence > Decree::ZERO)
-    })
+    if let Some(own_fence) = proposer.fence(cx) {
+        return Some(own_fence);
+    }
+    let (heartbeat, _) = subscription.last_heartbeat(cx)?;
+    // A primary that does not know its fence yet sends 0.
+    if heartbeat.fence > Decree::ZERO { Some(heartbeat.fence) } else { None }
 }
 
-/// Returns true if there is a live primary to forward requests to. If its connection has closed or its
-/// heartbeats have stopped, the primary may be dead or stalled. Forwarded requests would then wait a long
-/// time, and sending long batches would make the primary look alive.
-fn can_forward(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
+/// Returns true if there is a live primary to forward requests to, which may be this replica. If its
+/// connection has closed or its heartbeats have stopped, the primary may be dead or stalled. Forwarded
+/// requests would then wait a long time, and sending long batches would make the primary look alive.
+fn has_live_primary(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
     let follows = cx.role == Role::Secondary && hears_primary(cx, subscription) && cx.has_usable_state();
     fence(cx, proposer, subscription).is_some() && (follows || proposer.takes_writes(cx))
 }
 
 fn hears_primary(cx: &Context, subscription: &Subscription) -> bool {
-    !subscription.is_closed()
-        && subscription.last_heartbeat(cx).is_some_and(|(_, at)| cx.now.since(at) < cx.election_delay)
+    let Some((_, received_at)) = subscription.last_heartbeat(cx) else { return false };
+    !subscription.is_closed() && cx.now.since(received_at) < cx.election_delay
 }

@@ -122,6 +122,7 @@ fn is_spread_primary(cx: &Context) -> bool {
     spread_primary(&cx.configuration.members) == Some(cx.settings.member)
 }
 
+/// The member for which the primary holds back requests, in the second phase of a handover.
 #[derive(Debug)]
 struct Successor {
     member: MemberId,
@@ -141,11 +142,13 @@ impl Successor {
     /// Sends `TakeOver` once for each newest vote, and repeats it for the length of one round trip.
     fn send_take_over(&mut self, cx: &Context, out: &mut Emitter, is_repeat_due: bool) {
         let newest = cx.accepted.position();
-        if self.take_over_for != Some(newest) {
+        let is_repeat = self.take_over_for == Some(newest);
+        if is_repeat && !is_repeat_due {
+            return;
+        }
+        if !is_repeat {
             self.take_over_for = Some(newest);
             self.first_take_over_at = cx.now;
-        } else if !is_repeat_due {
-            return;
         }
 
         let next_at = cx.now + TAKE_OVER_INTERVAL;
@@ -245,7 +248,7 @@ impl Handover {
     /// Returns how long this replica delays its election if the primary has named another member as
     /// successor. The delay lets the successor win, because simultaneous candidates can hold each other
     /// up [V7-57].
-    pub(super) fn head_start(&self, cx: &Context) -> Option<Duration> {
+    pub(super) fn successors_head_start(&self, cx: &Context) -> Option<Duration> {
         let AnnouncedSuccessor { term, member } = self.announced_successor?;
         let is_other_voter = cx.is_voter(member) && member != cx.settings.member;
         if term != cx.term() || !is_other_voter {
@@ -256,7 +259,7 @@ impl Handover {
 
     /// Records when the primary told this replica to take over, which counts as an operator's order. Nothing
     /// is recorded if the automatic choice of a primary (`spread_primary`) is this replica anyway.
-    pub(super) fn on_named(&mut self, cx: &Context) {
+    pub(super) fn on_take_over(&mut self, cx: &Context) {
         self.ordered_to_lead_at = if is_spread_primary(cx) { None } else { Some(cx.now) };
     }
 
@@ -298,15 +301,13 @@ impl Handover {
     /// Requests leadership if `spread_primary` picks this replica. The requests have a growing backoff, which
     /// is forgotten after a while.
     fn ask_if_spread_primary(&mut self, cx: &Context, out: &mut Emitter) {
-        let mut last_backoff = STABLE_PRIMARY_TIME;
-        if let Some(last) = self.last_spread_request
-            && cx.now.since(last.sent_at) < 2 * MAX_SPREAD_BACKOFF
-        {
-            if cx.now < last.sent_at + last.backoff {
-                return;
-            }
-            last_backoff = last.backoff;
-        }
+        let remembered =
+            self.last_spread_request.filter(|last| cx.now.since(last.sent_at) < 2 * MAX_SPREAD_BACKOFF);
+        let last_backoff = match remembered {
+            Some(last) if cx.now < last.sent_at + last.backoff => return,
+            Some(last) => last.backoff,
+            None => STABLE_PRIMARY_TIME,
+        };
         if is_spread_primary(cx) {
             let backoff = MAX_SPREAD_BACKOFF.min(2 * last_backoff);
             self.last_spread_request = Some(SpreadRequest { sent_at: cx.now, backoff });
@@ -396,7 +397,10 @@ impl Handover {
         checkpoints: &Checkpointing,
     ) {
         if cx.role == Role::Secondary {
-            self.ordered_to_lead_at.take_if(|at| cx.now.since(*at) >= TRANSFER_TIMEOUT);
+            // An order to take over lapses if this replica is still a secondary after the handover's timeout.
+            if self.ordered_to_lead_at.is_some_and(|at| cx.now.since(at) >= TRANSFER_TIMEOUT) {
+                self.ordered_to_lead_at = None;
+            }
             if cx.settings.prefers_to_lead || cx.settings.spreads_primaries {
                 self.ask_if_preferred(cx, out, checkpoints);
             }

@@ -26,6 +26,7 @@ struct Subscriber {
     announced: Decree,
     /// The decree of the newest vote that contains requests that this member forwarded.
     forwarded_decree: Decree,
+    /// Until when the primary may rely on the read lease that this member has granted.
     lease_until: Instant,
 }
 
@@ -51,7 +52,7 @@ pub(super) struct Heartbeats {
 
 impl Heartbeats {
     /// Records that the decrees up to `passed` were announced as chosen in a newly proposed vote.
-    pub(super) const fn proposed(&mut self, passed: Decree) {
+    pub(super) const fn on_proposal(&mut self, passed: Decree) {
         self.announced_to_all = passed;
         self.announce_at = None;
     }
@@ -109,7 +110,9 @@ impl Heartbeats {
             self.repeat_within(period.max(MIN_HEARTBEAT_PERIOD));
         }
         if !response.wants_to_save {
-            self.save_turn.take_if(|holder| *holder == member);
+            if self.save_turn == Some(member) {
+                self.save_turn = None;
+            }
         } else if self.save_turn.is_none() {
             self.save_turn = Some(member);
             self.next_at = cx.now;
@@ -118,7 +121,7 @@ impl Heartbeats {
     }
 
     /// Records that the vote for `decree` contains requests forwarded by `member`.
-    pub(super) fn note_awaited(&mut self, member: MemberId, decree: Decree) {
+    pub(super) fn note_forwarded(&mut self, member: MemberId, decree: Decree) {
         if let Some(subscriber) = self.subscribers.get_mut(&member) {
             subscriber.forwarded_decree = decree;
         }
@@ -140,7 +143,7 @@ impl Heartbeats {
 
     /// Makes the next heartbeat due at once, because the primary has new information for the members that
     /// receive heartbeats.
-    pub(super) const fn hasten(&mut self, cx: &Context) {
+    pub(super) const fn make_due_now(&mut self, cx: &Context) {
         self.next_at = cx.now;
     }
 
@@ -150,7 +153,7 @@ impl Heartbeats {
     }
 
     pub(super) fn due_at(&self, proposer: &Proposer) -> Option<Instant> {
-        proposer.holds_office().then_some(self.next_at)
+        if proposer.should_signal_liveness() { Some(self.next_at) } else { None }
     }
 
     pub(super) fn deadline(&self, cx: &Context, proposer: &Proposer) -> Option<Instant> {
@@ -173,7 +176,9 @@ impl Heartbeats {
         let now = cx.now;
         let window = cx.activity_window();
         self.subscribers.retain(|_, subscriber| now.since(subscriber.heard_at) < window);
-        self.save_turn.take_if(|holder| !self.subscribers.contains_key(holder));
+        if self.save_turn.is_some_and(|holder| !self.subscribers.contains_key(&holder)) {
+            self.save_turn = None;
+        }
         // The timestamp identifies the heartbeat, so it must rise even if the clock has not.
         self.last_sent_at = now.max(Instant(self.last_sent_at.0 + 1));
         self.next_at = now + cx.heartbeat_period();

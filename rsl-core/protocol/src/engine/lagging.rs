@@ -16,6 +16,9 @@ use super::report::Report;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, InquiryResponse, Named};
 
+/// The number of the inquiries with which `poll` asks the lagging members.
+const POLL_NUMBER: u64 = 0;
+
 #[derive(Debug, Default)]
 pub(super) struct LaggingMembers {
     /// The first decree that each lagging member may ask this replica for.
@@ -28,7 +31,7 @@ pub(super) struct LaggingMembers {
 
 impl LaggingMembers {
     pub(super) fn deadline(&self) -> Option<Instant> {
-        (!self.first_needed_decrees.is_empty()).then_some(self.poll_at)
+        if self.first_needed_decrees.is_empty() { None } else { Some(self.poll_at) }
     }
 
     /// Marks the sender of a status query as lagging if its log ends at or before this replica's checkpoint.
@@ -65,8 +68,7 @@ impl LaggingMembers {
     /// Updates a lagging member's position from its reply, even if that member is in another configuration.
     pub(super) fn on_response(&mut self, cx: &Context, from: &Origin, response: &InquiryResponse) {
         let header = &response.status.header;
-        // The inquiries of `poll` have the number 0.
-        if response.number != 0 || !cx.is_peer(header.member, from) {
+        if response.number != POLL_NUMBER || !cx.is_peer(header.member, from) {
             return;
         }
         let caught_up_roles = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
@@ -92,7 +94,8 @@ impl LaggingMembers {
         self.first_needed_decrees
             .retain(|member, _| cx.role != Role::Inactive && cx.peers.contains_key(member));
         if is_full {
-            self.drop_members_beyond(cx, out, checkpoints, 0);
+            let max_kept_bytes = 0;
+            self.drop_members_beyond(cx, out, checkpoints, max_kept_bytes);
         }
         is_full
     }
@@ -103,7 +106,11 @@ impl LaggingMembers {
         if !cx.stopped && is_due(self.deadline(), cx.now) {
             self.poll_at = cx.now + cx.settings.initialize_retry_interval;
             for member in self.first_needed_decrees.keys() {
-                out.send(cx, Destination::Peer(*member), Named::Inquiry(Header::anonymous(cx.version), 0));
+                out.send(
+                    cx,
+                    Destination::Peer(*member),
+                    Named::Inquiry(Header::anonymous(cx.version), POLL_NUMBER),
+                );
             }
         }
     }

@@ -34,8 +34,8 @@ const PROMOTION_RETRY: Duration = Duration::from_millis(100);
 const MIN_ROUND_PAUSE: Duration = Duration::from_millis(2);
 
 /// The maximum time for which a failed primary stays out of elections, as a multiple of the minimum time (see
-/// `yields`). The limit applies even if the failed primary still has log entries that no other member has
-/// fetched.
+/// `stays_out_of_elections`). The limit applies even if the failed primary still has log entries that no
+/// other member has fetched.
 const MAX_YIELD_FACTOR: u32 = 16;
 
 /// A pending call of `AttemptPromotion`, which asks this replica to become primary. The call stays valid for
@@ -126,10 +126,12 @@ impl Leadership {
     /// Requests an immediate election, with retries until the time `timeout` has passed [PROTO-122].
     pub(super) fn attempt_promotion(&mut self, cx: &Context, timeout: Duration) {
         let is_listed_as_voter = cx.configuration.members.voters().any(|node| node.id == cx.settings.member);
-        if cx.is_member() && !is_listed_as_voter {
+        let is_non_voting_member = cx.is_member() && !is_listed_as_voter;
+        if is_non_voting_member {
             return;
         }
         self.is_forced = true;
+        // A candidate or a primary needs no retries.
         if !matches!(cx.role, Role::Preparing | Role::Primary) {
             let retry_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
             self.promotion = Some(Promotion { retry_at, expires_at: cx.now + timeout, is_take_over: false });
@@ -172,7 +174,7 @@ impl Leadership {
     /// waits at least until the other members' election timers have expired. It waits longer if no majority
     /// holds its last proposals, because those undelivered entries would let it win every election. The
     /// longer wait applies only if the other members can form a majority without this replica [V7-57].
-    pub(super) fn yields(&self, cx: &Context, is_alone_ahead: bool) -> bool {
+    pub(super) fn stays_out_of_elections(&self, cx: &Context, is_alone_ahead: bool) -> bool {
         let Some(failed_at) = self.failed_at else { return false };
         if self.is_forced || cx.decides_alone() {
             return false;
@@ -200,7 +202,9 @@ impl Leadership {
         if cx.role != Role::Secondary {
             return;
         }
-        self.promotion.take_if(|promotion| promotion.expires_at <= cx.now);
+        if self.promotion.as_ref().is_some_and(|promotion| promotion.expires_at <= cx.now) {
+            self.promotion = None;
+        }
         if self.promotion.as_ref().is_some_and(|promotion| promotion.retry_at <= cx.now) {
             let retry_at = cx.now + self.next_pause(cx, PROMOTION_RETRY);
             if let Some(promotion) = &mut self.promotion {
@@ -278,7 +282,7 @@ impl Leadership {
     }
 
     /// Schedules the next round of status queries after `pause`, unless a round is already due earlier.
-    pub(super) fn hasten_round(&mut self, cx: &Context, pause: Duration) {
+    pub(super) fn schedule_round_within(&mut self, cx: &Context, pause: Duration) {
         let round_at = cx.now + pause.max(MIN_ROUND_PAUSE);
         self.status_round_at =
             Some(self.status_round_at.map_or(round_at, |scheduled| scheduled.min(round_at)));

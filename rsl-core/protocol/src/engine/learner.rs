@@ -94,7 +94,7 @@ struct Learning {
     fetch: FetchId,
     source: MemberId,
     /// The decree of the newest checkpoint of the member that this replica fetches from.
-    checkpoint: Decree,
+    source_checkpoint: Decree,
     /// The vote that the member being fetched from holds for this replica's last committed decree.
     source_base: Option<Vote>,
     /// The decree of the last fetched vote that has a `Link` to its predecessor.
@@ -192,14 +192,14 @@ impl Learner {
         if source == candidate {
             return false;
         }
-        self.silent.give_up(cx, source);
+        self.silent.add_cancelled(cx, source);
         self.abandon_transfer(out);
         true
     }
 
     /// Whether this replica may now act on an invitation from `member` to join a configuration.
     pub(super) fn takes_invitation(&self, cx: &Context, member: MemberId) -> bool {
-        !self.is_busy() && !self.silent.ignores(cx, member)
+        !self.is_busy() && !self.silent.ignores_invitation_from(cx, member)
     }
 
     /// Returns true if the log of `source` may still hold the entries that this replica needs.
@@ -277,8 +277,8 @@ impl Learner {
         );
     }
 
-    /// Fetches the votes after the newest accepted one (LEARN in the specification) [XFER-14]. The replica
-    /// remains Initializing until the transfer ends [XFER-21].
+    /// Fetches the votes from `decree` on (LEARN in the specification) [XFER-14]. The replica remains
+    /// Initializing until the transfer ends [XFER-21].
     pub(super) fn learn_from(
         &mut self,
         cx: &Context,
@@ -287,16 +287,16 @@ impl Learner {
         source: Source,
         decree: Decree,
     ) {
-        let Source { member: source, learn_address: from, log } = source;
+        let Source { member, learn_address: from, log } = source;
         assert!(!self.is_busy(), "one transfer at a time");
         assert_eq!(cx.role, Role::Initializing, "learning replicas are initializing");
-        self.silent.remove(source);
+        self.silent.remove(member);
         let fetch = out.new_fetch();
         let header = Header { decree, ..cx.own_header(cx.accepted.ballot()) };
         self.learning = Some(Learning {
             fetch,
-            source,
-            checkpoint: log.checkpointed_decree,
+            source: member,
+            source_checkpoint: log.checkpointed_decree,
             source_base: None,
             last_linked: None,
             goal: acceptor.cache().first_decree(),
@@ -307,7 +307,7 @@ impl Learner {
             pending: VecDeque::new(),
             pending_len: 0,
         });
-        tracing::info!(%source, %from, decree = %header.decree, "learning");
+        tracing::info!(source = %member, %from, decree = %header.decree, "learning");
         out.push(Effect::Fetch { fetch, from, request: Message::FetchVotes(header), kind: FetchKind::Votes });
     }
 
@@ -327,8 +327,8 @@ impl Learner {
         // If an old log file of the source is damaged or gone, each transfer ends at the same decree. The
         // replica then has to copy the source's checkpoint instead [XFER-54].
         let has_delivered = learning.last_unlinked.is_some() || learning.last_linked.is_some();
-        let stopped_before_checkpoint = has_delivered && cx.accepted.decree() < learning.checkpoint;
-        let has_timed_out = self.silent.has(learning.source);
+        let stopped_before_checkpoint = has_delivered && cx.accepted.decree() < learning.source_checkpoint;
+        let has_timed_out = self.silent.contains(learning.source);
         let is_stuck = cx.settings.stores_state && stopped_before_checkpoint && !has_timed_out;
         if has_advanced {
             self.empty_fetches.clear();

@@ -57,8 +57,9 @@ impl Lease {
         self.last_void_heartbeat = heartbeat;
     }
 
-    /// Returns the time until which the primary may rely on the lease granted in `response`.
-    pub(super) fn end_of(
+    /// Returns the time until which the primary may rely on the lease granted in `response`. For an invalid
+    /// lease, that time is in the past.
+    pub(super) fn expiry_of(
         &self,
         cx: &Context,
         heartbeats: &Heartbeats,

@@ -141,20 +141,20 @@ impl LogBook {
     }
 
     /// Returns the decree of the first vote in the newest log file, or `None` if that file holds no vote.
-    pub(super) fn newest_first_vote(&self) -> Option<Decree> {
+    pub(super) fn first_vote_of_newest_file(&self) -> Option<Decree> {
         self.files.back().and_then(|file| file.votes).map(|(first, _)| first)
     }
 
     /// Returns true if a log file may be created with the decree `name` as its name. All existing files must
     /// be named after lower decrees. If a crash has left an empty log file, that file is reused for the next
     /// record, whatever the record's decree [HARD-371].
-    pub(super) fn may_start(&self, name: Decree) -> bool {
+    pub(super) fn may_start_file(&self, name: Decree) -> bool {
         self.files.back().is_none_or(|file| file.name < name)
     }
 
     /// Starts a file for the next vote.
     pub(super) fn rotate(&mut self, name: Decree, size_limit: u64) {
-        assert!(self.may_start(name), "each log file has a higher name than the last");
+        assert!(self.may_start_file(name), "each log file has a higher name than the last");
         self.files.push_back(LogFileInfo { name, votes: None, len: 0 });
         // A limit of 0 comes from `end_file`.
         if self.size_limit == 0 {
@@ -212,13 +212,13 @@ impl LogBook {
         self.files.front().map_or(Decree::ZERO, |file| file.name)
     }
 
-    /// Returns how many more bytes of log files must be kept to serve the log from `early` instead of from
-    /// `late`.
-    pub(super) fn len_between(&self, early: Decree, late: Decree) -> u64 {
+    /// Returns how many more bytes of log files must be kept to serve the log from `earlier` instead of from
+    /// `later`.
+    pub(super) fn len_between(&self, earlier: Decree, later: Decree) -> u64 {
         self.files
             .iter()
-            .take(self.droppable_files(late))
-            .skip(self.droppable_files(early))
+            .take(self.droppable_files(later))
+            .skip(self.droppable_files(earlier))
             .map(|file| file.len)
             .sum()
     }

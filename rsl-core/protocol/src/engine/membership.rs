@@ -176,7 +176,7 @@ impl Membership {
     }
 
     pub(super) fn deadline(&self, cx: &Context) -> Option<Instant> {
-        (self.invites_members(cx) && !cx.has_diverged).then_some(self.invite_at)
+        if self.invites_members(cx) && !cx.has_diverged { Some(self.invite_at) } else { None }
     }
 
     /// Invites the members of a new configuration to join it [PROTO-150] [WIRE-105].
@@ -195,7 +195,8 @@ impl Membership {
         // An added member whose process id is known gets its own invitation first, which lets it vote at
         // once.
         for member in cx.peers.keys().copied() {
-            if admission.run_of(member) != 0 {
+            let knows_its_process = admission.run_of(member) != 0;
+            if knows_its_process {
                 let join = invitation(cx, admission, checkpoints, member);
                 out.send(cx, Destination::Peer(member), Named::Join(join));
             }
@@ -219,9 +220,11 @@ impl Membership {
         checkpoints: &Checkpointing,
         member: MemberId,
     ) {
-        let is_due = match cx.role {
+        let needs_invitation = match cx.role {
             Role::Initializing => {
-                self.stall.take_if(|stall| stall.passed != cx.passed);
+                if self.stall.is_some_and(|stall| stall.passed != cx.passed) {
+                    self.stall = None;
+                }
                 let stall = self.stall.get_or_insert(Stall { since: cx.now, passed: cx.passed });
                 cx.now.since(stall.since) >= 2 * cx.election_delay
             }
@@ -232,7 +235,7 @@ impl Membership {
             }
             Role::Inactive | Role::Preparing | Role::Primary => false,
         };
-        if is_due {
+        if needs_invitation {
             let join = invitation(cx, admission, checkpoints, member);
             out.send(cx, Destination::Peer(member), Named::Join(join));
         }
@@ -258,6 +261,7 @@ pub(super) fn on_join_request(
 /// message includes the random id of the member's process, if this replica knew that id before the
 /// configuration changed [V7-29].
 fn invitation(cx: &Context, admission: &Admission, checkpoints: &Checkpointing, to: MemberId) -> Join {
+    // The header names the last decree of the previous configuration.
     let decree = Decree(cx.configuration.initial_decree.0.wrapping_sub(1));
     let header = Header::new(cx.version, cx.settings.member, decree, cx.configuration.number, Ballot::EMPTY);
     Join { header, learn_port: cx.settings.learn_port, log: checkpoints.offered_to_newcomer(cx) }

@@ -17,8 +17,10 @@ use crate::types::{Decree, Instant, MemberId, RareBranch};
 
 /// While writes are throttled, each proposed vote costs the primary this many credits.
 const VOTE_COST: u64 = 2;
-/// The credits that the primary earns for each decree that the pace-setting secondary executes.
+/// The credits that the primary earns for each decree that the pace-setting secondary executes, while that
+/// secondary is far behind.
 const CREDIT_WHEN_FAR: u64 = 1;
+/// The same, once it has nearly caught up.
 const CREDIT_WHEN_NEAR: u64 = 4;
 
 /// The state of write throttling. One secondary sets the pace: each decree that it applies earns the primary
@@ -26,6 +28,7 @@ const CREDIT_WHEN_NEAR: u64 = 4;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Throttle {
     member: MemberId,
+    /// Whether the member has nearly caught up.
     is_near: bool,
     credit: u64,
 }
@@ -108,7 +111,8 @@ pub(super) struct Pace {
 
 impl Pace {
     /// Returns true if this primary's execution is stalled while another member is ahead. A member is assumed
-    /// to be ahead if it still acknowledges votes but has stopped reporting its progress in this term.
+    /// to be ahead if it still acknowledges votes but has stopped reporting its progress in this term. Each
+    /// call also records this primary's own progress.
     pub(super) fn hangs(&mut self, cx: &Context, answers_heartbeats: impl Fn(MemberId) -> bool) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
             self.own = Execution { executed: cx.executed, progress_at: cx.now };
@@ -161,6 +165,7 @@ impl Pace {
         let successor = next_in_turn.or_else(|| candidates.next())?;
 
         self.last_asked = Some(successor);
+        // Start measuring afresh, so that the next member is asked only after another timeout.
         self.committed.0.clear();
         Some(successor)
     }
@@ -192,6 +197,7 @@ impl Pace {
         // A member is near if it has applied what this primary had applied an election delay ago.
         let near_from = self.applied.as_of(cx.now, cx.election_delay).unwrap_or(Decree::ZERO);
         let was_holding = self.holds_requests();
+        // Throttling ends, unless it is renewed below.
         let unspent = self.throttle.take().map_or(0, |throttle| throttle.credit);
         if cx.excuses_lag {
             return;
@@ -223,7 +229,7 @@ impl Pace {
         best
     }
 
-    pub(super) const fn release(&mut self) {
+    pub(super) const fn stop_throttling(&mut self) {
         self.throttle = None;
     }
 
@@ -238,7 +244,7 @@ impl Pace {
 
     /// While writes are throttled, charges the cost of proposing one queued vote against the primary's
     /// credit.
-    pub(super) const fn spend(&mut self) {
+    pub(super) const fn charge_for_vote(&mut self) {
         if let Some(throttle) = &mut self.throttle {
             throttle.spend();
         }

@@ -8,10 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use self::forwarded::Taken;
-use self::queue::{Queue, QueuedVote};
+use self::forwarded::ReceivedBatches;
+use self::queue::{Queue, QueuedVote, envelope_len};
 use super::checkpointing::Checkpointing;
 use super::claims::Claims;
 use super::context::{Context, RESEND_INTERVAL, Role, SHORT_VOTE, is_due};
@@ -22,10 +20,10 @@ use super::leadership::Tenure;
 use super::report::Report;
 use super::subscription::Subscription;
 use super::window::LogWindow;
-use crate::types::{Ballot, Decree, Instant, MemberId, MemberMap, MemberSet, Position, ProtocolVersion};
+use crate::types::{Ballot, Decree, Instant, MemberId, MemberMap, MemberSet, Position};
 use crate::wire::{EncodeError, Header, Named, Placement, PrimaryCookie, Vote, VoteContent};
 
-pub(super) use forwarded::Share;
+pub(super) use forwarded::BatchInVote;
 
 /// The tokens of the application's calls that are waiting for one vote to be committed.
 #[derive(Debug, Default)]
@@ -45,8 +43,22 @@ pub(super) struct Outstanding {
     /// The sequence number of the append operation that writes the vote to the local log.
     seq: AppendSeq,
     pub(super) proposed_at: Instant,
-    /// The cumulative size in bytes: the size of this vote plus the `total` of the previous vote in flight.
-    total: u64,
+    /// The size of this vote in bytes, plus the `cumulative_len` of the previous vote in flight.
+    cumulative_len: u64,
+}
+
+impl Outstanding {
+    /// Whether the vote ends this configuration or this leadership.
+    fn ends_term(&self) -> bool {
+        self.vote.reconfiguration().is_some() || self.vote.relinquish()
+    }
+}
+
+/// A vote that is ready to be proposed.
+pub(super) struct NextVote {
+    pub(super) vote: Vote,
+    pub(super) proposal: Proposal,
+    pub(super) forwarded_batches: Vec<BatchInVote>,
 }
 
 /// The state of a primary: its queue, its votes in flight and their acknowledgements.
@@ -66,7 +78,7 @@ pub(super) struct Proposer {
     /// The votes that this primary has not proposed yet.
     queue: Queue,
     /// The forwarded batches that this primary has accepted in this term, so that it queues none twice.
-    taken: Taken,
+    received_batches: ReceivedBatches,
     /// For each member, the log positions of the newest batches that it has forwarded in this term.
     placements: BTreeMap<MemberId, VecDeque<Placement>>,
     /// This primary has proposed the vote that gives up its leadership. Nothing follows it.
@@ -80,12 +92,12 @@ pub(super) struct Proposer {
     is_stalled: bool,
     /// The time at which the primary started to wait for the set's identity. While this is set, no queued
     /// vote is proposed [V7-26].
-    awaits_identity: Option<Instant>,
+    awaits_identity_since: Option<Instant>,
     /// The average size of the recent votes that contained requests.
-    usual_len: u64,
-    /// Whether writes are being throttled. If so, a batch may not grow beyond `usual_len`, because larger
-    /// batches would defeat the throttling.
-    is_slowed: bool,
+    average_vote_len: u64,
+    /// Whether writes are being throttled. If so, a batch may not grow beyond `average_vote_len`, because
+    /// larger batches would defeat the throttling.
+    is_throttled: bool,
     /// The decree that follows the first vote of this term.
     fence: Decree,
     /// True while execution is paused after this replica has won an election. The application may not start
@@ -113,7 +125,7 @@ impl Proposer {
     /// Returns true for a short time after this primary has proposed the vote with which it steps down.
     /// Meanwhile it answers no status queries. The time is limited because another member may have to catch
     /// up from this primary before that vote can be committed.
-    pub(super) fn leaves_soon(&self, cx: &Context) -> bool {
+    pub(super) fn is_about_to_step_down(&self, cx: &Context) -> bool {
         self.relinquishing && cx.now.since(self.proposed_at) < RESEND_INTERVAL
     }
 
@@ -127,24 +139,24 @@ impl Proposer {
 
     /// Returns true if this primary should still signal that it is alive. A primary that takes no more
     /// requests or makes no progress stays silent, so that the other members elect a successor.
-    pub(super) const fn holds_office(&self) -> bool {
+    pub(super) const fn should_signal_liveness(&self) -> bool {
         !self.draining && !self.is_stalled
     }
 
-    pub(super) const fn set_stalled(&mut self, yes: bool) {
-        self.is_stalled = yes;
+    pub(super) const fn set_stalled(&mut self, is_stalled: bool) {
+        self.is_stalled = is_stalled;
     }
 
-    pub(super) const fn await_identity(&mut self, since: Option<Instant>) {
-        self.awaits_identity = since;
+    pub(super) const fn set_awaits_identity(&mut self, cx: &Context, awaits: bool) {
+        self.awaits_identity_since = if awaits { Some(cx.now) } else { None };
     }
 
     pub(super) const fn awaits_identity(&self) -> bool {
-        self.awaits_identity.is_some()
+        self.awaits_identity_since.is_some()
     }
 
-    pub(super) const fn set_slowed(&mut self, yes: bool) {
-        self.is_slowed = yes;
+    pub(super) const fn set_throttled(&mut self, is_throttled: bool) {
+        self.is_throttled = is_throttled;
     }
 
     /// Returns since when this primary has been waiting without progress, or `None` if it waits for nothing.
@@ -157,32 +169,33 @@ impl Proposer {
     /// 2. The oldest vote in flight waits for a majority. This wait starts again whenever an earlier vote is
     ///    committed or a part of a large message is transmitted, so that a slow link is not a stall.
     pub(super) fn stuck_since(&self, cx: &Context) -> Option<Instant> {
-        let for_identity =
-            if self.has_queued_votes() && !cx.decides_alone() { self.awaits_identity } else { None };
-        let since = if cx.decides_alone() { None } else { self.waits_since() };
-        let Some(since) = since else { return for_identity };
-        if for_identity.is_some() {
-            return for_identity;
+        if cx.decides_alone() {
+            return None;
         }
-        Some(self.chosen_at.into_iter().chain(self.moved_at(cx)).fold(since, Instant::max))
+        if self.has_queued_votes() && self.awaits_identity() {
+            return self.awaits_identity_since;
+        }
+        let proposed_at = self.oldest_proposed_at()?;
+        let last_progress_at = self.chosen_at.max(self.transmission_progress_at(cx));
+        Some(proposed_at).max(last_progress_at)
     }
 
     /// Returns the last time at which the transmission of a large message made progress. It considers only
     /// voting members that have not acknowledged the oldest vote in flight, because traffic with other
     /// members may be just forwarded requests.
-    fn moved_at(&self, cx: &Context) -> Option<Instant> {
+    fn transmission_progress_at(&self, cx: &Context) -> Option<Instant> {
         let decree = self.outstanding.front()?.vote.decree();
-        let is_awaited = |member| self.acks.get(member).is_none_or(|acknowledged| *acknowledged < decree);
-        let moving = cx.peers.iter().filter(|(member, peer)| {
-            peer.long_message_progress_at.is_some() && peer.is_voting && is_awaited(*member)
-        });
-        moving.filter_map(|(_, peer)| peer.long_message_progress_at).max()
+        let awaited_peers = cx
+            .peers
+            .iter()
+            .filter(|(member, peer)| peer.is_voting && !self.has_acknowledged(**member, decree));
+        awaited_peers.filter_map(|(_, peer)| peer.long_message_progress_at).max()
     }
 
     /// Returns the size limit for batching requests into one vote.
     fn batch_limit(&self, cx: &Context) -> u64 {
         let longest = cx.settings.limits.batched_bytes.min(cx.vote_limit);
-        longest.min(if self.is_slowed { self.usual_len } else { u64::MAX })
+        if self.is_throttled { longest.min(self.average_vote_len) } else { longest }
     }
 
     pub(super) const fn cookie(&self) -> &PrimaryCookie {
@@ -218,8 +231,8 @@ impl Proposer {
     /// Returns the time of the last proposal if this primary is idle, which means that it accepts requests
     /// and has no vote in flight.
     pub(super) fn idle_since(&self) -> Option<Instant> {
-        (self.refusal().is_none() && self.outstanding.is_empty() && !self.is_stalled)
-            .then_some(self.proposed_at)
+        let is_idle = self.refusal().is_none() && self.outstanding.is_empty() && !self.is_stalled;
+        if is_idle { Some(self.proposed_at) } else { None }
     }
 
     pub(super) fn has_queued_votes(&self) -> bool {
@@ -236,30 +249,37 @@ impl Proposer {
     }
 
     /// When the oldest vote in flight was proposed.
-    pub(super) fn waits_since(&self) -> Option<Instant> {
+    pub(super) fn oldest_proposed_at(&self) -> Option<Instant> {
         self.outstanding.front().map(|outstanding| outstanding.proposed_at)
     }
 
     /// Whether this primary may propose another vote now.
     pub(super) fn has_room(&self, cx: &Context) -> bool {
-        let Some(last) = self.outstanding.back() else { return !self.is_stalled };
-        let ends = last.vote.reconfiguration().is_some() || last.vote.relinquish();
-        let window = cx.settings.window;
-        let bytes = last.total - self.outstanding.front().map_or(0, |first| first.total);
+        if self.is_stalled {
+            return false;
+        }
+        let Some(newest) = self.outstanding.back() else { return true };
+
+        // The next vote would be in flight together with others, which needs linked votes. The first vote of
+        // a term allows no others, because the application learns that this replica is primary only when that
+        // vote is chosen.
+        if self.chosen_at.is_none() || !cx.accepted.is_linked() {
+            return false;
+        }
+        if newest.ends_term() || !self.queue.next_may_be_pipelined() {
+            return false;
+        }
         // Stop proposing if nothing has been committed within `majority_timeout`. Transmitting a large vote
         // counts as progress, so further proposals could hide that the primary is stalled.
-        let progress_at = self.chosen_at.max(self.waits_since());
-        let is_stuck = progress_at.is_some_and(|at| cx.now.since(at) >= cx.majority_timeout());
-        // No other vote may be in flight together with the first vote of a term, because the application
-        // learns that this replica is primary only when that first vote is chosen.
-        self.chosen_at.is_some()
-            && !self.is_stalled
-            && !is_stuck
-            && cx.accepted.is_linked()
-            && !ends
-            && self.queue.may_follow()
-            && self.outstanding.len() < window.votes
-            && bytes < window.bytes
+        let waiting_since = self.chosen_at.max(self.oldest_proposed_at());
+        if waiting_since.is_some_and(|since| cx.now.since(since) >= cx.majority_timeout()) {
+            return false;
+        }
+
+        let window = cx.settings.window;
+        let through_oldest = self.outstanding.front().map_or(0, |oldest| oldest.cumulative_len);
+        let bytes_after_oldest = newest.cumulative_len - through_oldest;
+        self.outstanding.len() < window.votes && bytes_after_oldest < window.bytes
     }
 
     pub(super) fn adopt_cookie(&mut self, cookie: PrimaryCookie) {
@@ -271,7 +291,7 @@ impl Proposer {
         self.acks = MemberMap::default();
         self.resend_at = None;
         self.is_stalled = false;
-        self.is_slowed = false;
+        self.is_throttled = false;
         if cx.role != Role::Primary {
             // Clear the flag, so that a deposed primary behaves like any other replica again [HARD-317].
             self.relinquishing = false;
@@ -282,10 +302,13 @@ impl Proposer {
     /// Resets the proposer after this replica has won an election. Pauses execution until the term's first
     /// vote is committed [PROTO-129].
     pub(super) fn begin_term(&mut self, cx: &Context, out: &mut Emitter) {
-        self.awaits_identity = self.awaits_identity.and(Some(cx.now));
+        // The wait for the identity counts towards a stall only from the start of the term.
+        if self.awaits_identity() {
+            self.awaits_identity_since = Some(cx.now);
+        }
         self.outstanding.clear();
         self.chosen_at = None;
-        self.taken = Taken::default();
+        self.received_batches = ReceivedBatches::default();
         self.placements.clear();
         self.fence = cx.accepted.decree().next();
         if !cx.execution_is_idle() {
@@ -334,7 +357,8 @@ impl Proposer {
     /// Queues a vote with which this primary steps down [PROTO-113]. Does nothing if no other member can take
     /// over [HARD-564], or if the protocol version is below 5 [PROTO-46].
     pub(super) fn on_relinquish(&mut self, cx: &Context, out: &mut Emitter) {
-        if !(cx.role == Role::Primary || self.is_primary) || !cx.version.has_relinquish() {
+        let has_leadership = cx.role == Role::Primary || self.is_primary;
+        if !has_leadership || !cx.version.has_relinquish() {
             return;
         }
         if cx.decides_alone() {
@@ -362,17 +386,17 @@ impl Proposer {
         freshest.repropose(Header { payload: cx.passed.0, ..header }, cookie)
     }
 
-    /// Builds the next vote from the head of the queue, or an empty vote if `takes_queued` is false. Returns
-    /// the vote, its request tokens and its forwarded batches.
+    /// Builds the next vote from the head of the queue, or an empty vote if `takes_queued` is false.
     pub(super) fn next_vote(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         window: &LogWindow,
         takes_queued: bool,
-    ) -> Option<(Vote, Proposal, Vec<Share>)> {
+    ) -> Option<NextVote> {
         let next = if takes_queued { self.queue.pop()? } else { QueuedVote::default() };
         let mut header = cx.own_header(cx.promised);
+        // The header names the newest accepted decree. Under the same ballot, a new vote takes the next one.
         if cx.accepted.ballot() == cx.promised {
             header.decree = header.decree.next();
         }
@@ -388,7 +412,9 @@ impl Proposer {
             header.payload = cx.passed.0;
         }
         match Vote::with_link(header, &content, link) {
-            Ok(vote) => Some((vote, next.proposal, next.shares)),
+            Ok(vote) => {
+                Some(NextVote { vote, proposal: next.proposal, forwarded_batches: next.forwarded_batches })
+            }
             Err(error) => {
                 tracing::error!(%error, "a queued vote cannot be encoded; the admission should have refused it");
                 abort_calls(out, next.proposal, AbortReason::NotPrimary);
@@ -408,15 +434,18 @@ impl Proposer {
         self.proposed_at = cx.now;
         if vote.request_count() > 0 {
             let len = vote.encoded().len() as u64;
-            self.usual_len = if self.usual_len == 0 { len } else { (self.usual_len * 7 + len) / 8 };
+            // This is a moving average, in which the newest vote has a weight of 1/8.
+            self.average_vote_len =
+                if self.average_vote_len == 0 { len } else { (self.average_vote_len * 7 + len) / 8 };
         }
     }
 
     /// Records a vote that has been sent. `seq` is the append that writes the vote to this replica's log.
     pub(super) fn await_majority(&mut self, cx: &Context, vote: Vote, proposal: Proposal, seq: AppendSeq) {
-        self.resend_at = (!cx.peers.is_empty()).then(|| cx.now + RESEND_INTERVAL);
-        let total = self.outstanding.back().map_or(0, |last| last.total) + vote.encoded().len() as u64;
-        self.outstanding.push_back(Outstanding { vote, proposal, seq, proposed_at: cx.now, total });
+        self.resend_at = if cx.peers.is_empty() { None } else { Some(cx.now + RESEND_INTERVAL) };
+        let earlier_len = self.outstanding.back().map_or(0, |last| last.cumulative_len);
+        let cumulative_len = earlier_len + vote.encoded().len() as u64;
+        self.outstanding.push_back(Outstanding { vote, proposal, seq, proposed_at: cx.now, cumulative_len });
     }
 
     /// Counts the acknowledgement of a voting member. Returns false if it names no vote in
@@ -442,8 +471,9 @@ impl Proposer {
         self.acks.values().filter(|acknowledged| **acknowledged >= decree).count()
     }
 
-    /// Removes and returns the oldest vote in flight if a majority has accepted it. While a checkpoint is
-    /// due, the vote must also be durable in the local log.
+    /// Removes and returns the oldest vote in flight if a majority has accepted it. The other members can
+    /// form that majority alone, with two exceptions in which the vote must also be durable in the local
+    /// log: while a checkpoint is due, and if the vote ends the term.
     pub(super) fn take_chosen(
         &mut self,
         cx: &Context,
@@ -455,10 +485,9 @@ impl Proposer {
             return None;
         }
         let others_suffice = acks >= cx.quorum() && !checkpoints.save_is_due(cx, subscription);
-        self.outstanding.pop_front_if(|outstanding| {
-            // A vote that ends this configuration or this leadership has to be durable in this log too.
-            let ends = outstanding.vote.reconfiguration().is_some() || outstanding.vote.relinquish();
-            cx.log.is_durable(outstanding.seq) || (others_suffice && !ends)
+        self.outstanding.pop_front_if(|oldest| {
+            let is_durable_here = cx.log.is_durable(oldest.seq);
+            is_durable_here || (others_suffice && !oldest.ends_term())
         })
     }
 
@@ -473,7 +502,11 @@ impl Proposer {
     /// Returns the newest vote in flight if `member` has not acknowledged it yet.
     pub(super) fn unacknowledged_by(&self, member: MemberId) -> Option<&Vote> {
         let newest = &self.outstanding.back()?.vote;
-        self.acks.get(&member).is_none_or(|decree| *decree < newest.decree()).then_some(newest)
+        if self.has_acknowledged(member, newest.decree()) { None } else { Some(newest) }
+    }
+
+    fn has_acknowledged(&self, member: MemberId, decree: Decree) -> bool {
+        self.acks.get(&member).is_some_and(|acknowledged| *acknowledged >= decree)
     }
 
     /// Resends the newest outstanding vote. A member that lacks the earlier votes fetches them [PROTO-106].
@@ -482,19 +515,21 @@ impl Proposer {
         if !is_due(self.resend_at, cx.now) {
             return Tenure::Continues;
         }
-        let (Some(outstanding), Some(newest)) = (self.outstanding.front(), self.outstanding.back()) else {
+        let (Some(oldest), Some(newest)) = (self.outstanding.front(), self.outstanding.back()) else {
             self.resend_at = None;
             return Tenure::Continues;
         };
-        let proposed_at = outstanding.proposed_at;
+        let proposed_at = oldest.proposed_at;
         let message = Named::Vote(newest.vote.clone());
         if claims.objections_are_confirmed(cx, Some(proposed_at)) {
             return Tenure::StepsDown;
         }
-        let is_moving = self.moved_at(cx).is_some_and(|at| cx.now.since(at) < cx.settings.receive_timeout);
-        if cx.now.since(proposed_at) >= cx.settings.vote_max_outstanding_interval && !is_moving {
+        let is_transmitting = self
+            .transmission_progress_at(cx)
+            .is_some_and(|at| cx.now.since(at) < cx.settings.receive_timeout);
+        if cx.now.since(proposed_at) >= cx.settings.vote_max_outstanding_interval && !is_transmitting {
             // Step down, because the oldest vote in flight has waited too long for a majority [DEC-2].
-            out.report(Report::VoteOutstandingTooLong(outstanding.vote.decree()));
+            out.report(Report::VoteOutstandingTooLong(oldest.vote.decree()));
             return Tenure::StepsDown;
         }
         let has_answered = |member: &MemberId| self.unacknowledged_by(*member).is_none();
@@ -512,11 +547,12 @@ impl Proposer {
 
     /// Tells the application that this replica is the primary, after its first vote is chosen [PROTO-128].
     pub(super) fn promote(&mut self, out: &mut Emitter) {
-        let held = mem::take(&mut self.execution_held);
+        let was_held = mem::take(&mut self.execution_held);
         if !self.is_primary {
+            // This notification also ends a pause of the execution.
             self.is_primary = true;
             out.apply(Apply::Status { is_primary: true });
-        } else if held {
+        } else if was_held {
             out.apply(Apply::Hold(false));
         }
     }
@@ -555,11 +591,4 @@ pub(super) fn abort_calls(out: &mut Emitter, proposal: Proposal, reason: AbortRe
     if let Some(token) = proposal.change {
         out.apply(Apply::AbortChange { token, reason });
     }
-}
-
-/// The length of a vote without its requests, in bytes.
-fn envelope_len(version: ProtocolVersion, cookie: &Bytes) -> u64 {
-    let cookie = if version.has_primary_cookie() { 4 + cookie.len() } else { 0 };
-    let flags = usize::from(version.has_configuration()) + usize::from(version.has_relinquish());
-    (version.base_size() + cookie + flags) as u64
 }

@@ -9,7 +9,7 @@ use super::handover::{Cause, REPORT_INTERVAL};
 use super::leadership::Reason;
 use super::lease::majority_lease;
 use super::pace::Throttle;
-use super::proposer::{Outstanding, Proposal, Share, abort_calls};
+use super::proposer::{BatchInVote, NextVote, Outstanding, Proposal, abort_calls};
 use super::report::Report;
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 use crate::wire::{Header, HeartbeatResponse, Named, Placement, Vote};
@@ -92,17 +92,17 @@ impl Engine {
         if !takes_queued && !is_due(self.empty_vote_at(), self.cx.now) {
             return;
         }
-        let Some((vote, proposal, shares)) =
+        let Some(NextVote { vote, proposal, forwarded_batches }) =
             self.proposer.next_vote(&self.cx, &mut self.out, &self.window, takes_queued)
         else {
             return;
         };
 
         if takes_queued {
-            self.pace.spend();
+            self.pace.charge_for_vote();
         }
         self.handover.charge(vote.decree(), takes_queued);
-        self.announce_placements(vote.decree(), shares);
+        self.announce_placements(vote.decree(), forwarded_batches);
         if vote.relinquish() {
             self.end_forwarding();
             self.name_successor();
@@ -123,6 +123,7 @@ impl Engine {
         // the lowest id.
         let best = candidates
             .max_by_key(|member| (pace.is_near(*member), has_acknowledged(*member), Reverse(*member)));
+        // A single other voter has no rival, so it needs no announcement.
         if cx.voting_peers > 1
             && let Some(member) = best
         {
@@ -132,12 +133,12 @@ impl Engine {
 
     /// Tells each member the positions of its forwarded batches within `decree`. Called before the vote is
     /// sent.
-    fn announce_placements(&mut self, decree: Decree, mut shares: Vec<Share>) {
-        shares.sort_by_key(|share| share.member);
-        for member_shares in shares.chunk_by(|a, b| a.member == b.member) {
-            let member = member_shares[0].member;
-            self.heartbeats.note_awaited(member, decree);
-            let batches = member_shares.iter().map(|share| (share.id, share.first)).collect();
+    fn announce_placements(&mut self, decree: Decree, mut forwarded_batches: Vec<BatchInVote>) {
+        forwarded_batches.sort_by_key(|batch| batch.member);
+        for member_batches in forwarded_batches.chunk_by(|a, b| a.member == b.member) {
+            let member = member_batches[0].member;
+            self.heartbeats.note_forwarded(member, decree);
+            let batches = member_batches.iter().map(|batch| (batch.id, batch.first_index)).collect();
             let placement = Placement { decree, batches };
             if member != self.cx.settings.member {
                 self.proposer.note_placement(&self.cx, member, placement.clone());
@@ -161,7 +162,7 @@ impl Engine {
     /// time, unless the set uses pipelining [PROTO-65] [V7-11].
     pub(super) fn propose(&mut self, vote: Vote, proposal: Proposal) {
         self.proposer.begin_proposal(&self.cx, &vote);
-        self.heartbeats.proposed(self.cx.passed);
+        self.heartbeats.on_proposal(self.cx.passed);
         self.handover.on_proposal();
         if vote.relinquish() {
             self.give_up_lease();
@@ -175,7 +176,7 @@ impl Engine {
             self.out.send(&self.cx, Destination::AllPeers, Named::Vote(vote.clone()));
         }
         if vote.is_linked() {
-            self.window.make_room(&self.cx, vote.position());
+            self.window.prepare_to_accept(&self.cx, vote.position());
         }
         let seq = self.log_vote(vote.clone(), Some(self.cx.now));
         // If this replica is the only voting member, it sends a vote only once the vote is durable locally.
@@ -229,7 +230,7 @@ impl Engine {
             "a primary has accepted its own proposal"
         );
         if !self.proposer.is_established(&self.cx) {
-            self.heartbeats.hasten(&self.cx);
+            self.heartbeats.make_due_now(&self.cx);
             self.handover.on_established(&self.cx);
         }
         self.proposer.note_majority(&self.cx);
@@ -246,12 +247,13 @@ impl Engine {
             self.proposer.promote(&mut self.out);
             // An earlier primary's votes are chosen together with this primary's first vote [V7-14].
             self.pass_before(chosen.vote.decree());
-            self.window.take_unpassed(chosen.vote.decree());
+            self.window.remove_chosen(chosen.vote.decree());
             self.pass(chosen.vote, chosen.proposal.tokens, chosen.proposal.change);
             if is_new_primary {
                 self.out.apply(Apply::PrimaryRecovered);
             }
             if self.proposer.is_relinquishing() {
+                // With `steps_down_in_place`, the replica continues as a secondary.
                 self.leadership.set_timer(&self.cx, &self.subscription, Reason::Relinquished);
                 self.become_secondary();
                 self.proposer.demote(&mut self.out);
@@ -263,7 +265,7 @@ impl Engine {
     /// alive [PROTO-110] [PROTO-112].
     pub(super) fn empty_vote_at(&self) -> Option<Instant> {
         let idle_since = self.proposer.idle_since()?;
-        if self.lacks_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
+        if self.must_reach_fence() || self.handover.needs_vote() || self.admission.needs_vote(&self.cx) {
             return Some(self.cx.now);
         }
         if self.can_skip_empty_vote() {
@@ -276,9 +278,10 @@ impl Engine {
     /// Returns true if the primary must propose more votes to reach the fence, the highest decree at which an
     /// earlier primary's proposal can be committed. This is needed only if a member may be waiting for the
     /// outcome of forwarded requests.
-    fn lacks_fence(&self) -> bool {
-        let is_awaited = self.heartbeats.has_subscribers() || self.forwarder.has_writes();
-        is_awaited && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
+    fn must_reach_fence(&self) -> bool {
+        let fence_may_be_awaited = self.heartbeats.has_subscribers() || self.forwarder.has_writes();
+        fence_may_be_awaited
+            && self.proposer.fence(&self.cx).is_some_and(|fence| self.cx.accepted.decree() < fence)
     }
 
     /// Returns true if an idle primary can skip the periodic empty vote.
@@ -335,7 +338,7 @@ impl Engine {
         if self.heartbeats.has_subscribers() {
             self.pace.review(&self.cx)
         } else {
-            self.pace.release()
+            self.pace.stop_throttling()
         }
         if let Some(member) = self.pace.better_primary(&self.cx) {
             RareBranch::BacklogHandedOver.reached();
@@ -349,14 +352,15 @@ impl Engine {
     }
 
     pub(super) fn limit_batches(&mut self) {
-        self.proposer.set_slowed(self.pace.is_throttling() || self.slows_for_successor());
+        self.proposer.set_throttled(self.pace.is_throttling() || self.slows_for_successor());
     }
 
     pub(super) fn on_heartbeat_response(&mut self, member: MemberId, response: &HeartbeatResponse) {
-        let lease_until = self.lease.end_of(&self.cx, &self.heartbeats, response);
+        let lease_until = self.lease.expiry_of(&self.cx, &self.heartbeats, response);
         if !self.heartbeats.on_response(&self.cx, member, response, lease_until) {
             return;
         }
+        // A member that needs another vote reports 0.
         if response.durable_decree > Decree::ZERO {
             self.cx.note_peer_vote(member, response.durable_decree, response.payload);
         }

@@ -139,7 +139,7 @@ impl ReadIndex {
     }
 
     /// Returns the newest read that has become ready since the last call, together with its read index.
-    pub(super) const fn take_found(&mut self) -> Option<(ReadToken, Decree)> {
+    pub(super) const fn take_ready(&mut self) -> Option<(ReadToken, Decree)> {
         self.ready.take()
     }
 

@@ -46,6 +46,7 @@ impl Engine {
     /// cache, and the remaining messages into `deferred` [PROTO-48].
     #[inline]
     pub(super) fn receive(&mut self, from: Origin, message: Named, deferred: &mut Vec<(Origin, Named)>) {
+        // Only answers may arrive on a connection that this replica has opened.
         if from.direction != Direction::Outbound {
             match &message {
                 Named::StatusQuery(query) => return self.on_status_query(&from, query),
@@ -169,7 +170,7 @@ impl Engine {
             Named::ReadIndexResponse(response) => {
                 self.leadership.note_response(&self.cx, response.status.header.member);
                 if response.is_chosen {
-                    self.window.hear_chosen(response.status.header.position());
+                    self.window.note_reported_chosen(response.status.header.position());
                 }
                 self.pass_chosen();
                 self.reads.on_response(&self.cx, response.number, &response.status);
@@ -205,7 +206,8 @@ impl Engine {
 
     /// Verifies a vote and puts it into the cache. A vote that fails leaves the cache as it is [HARD-304].
     fn cache_vote(&mut self, from: Origin, vote: Vote) {
-        if !self.verify(&from, vote.header(), true) {
+        let sets_ballot = true;
+        if !self.verify(&from, vote.header(), sets_ballot) {
             return;
         }
         let sender = vote.header().member;
@@ -242,6 +244,7 @@ impl Engine {
             return false;
         }
         if header.configuration > self.cx.configuration.number {
+            // This replica may have missed a change of the members, so it asks for an invitation.
             if self.claims.may_request_join(&self.cx, &mut self.out, header.member, header.configuration) {
                 self.out.answer_join_request(&self.cx, from, header.configuration);
             }
@@ -263,7 +266,7 @@ impl Engine {
     /// Whether this replica may answer `query`. It answers in every role, except as a primary that is about
     /// to step down [PROTO-48].
     fn may_answer(&mut self, query: &Header) -> bool {
-        if self.proposer.leaves_soon(&self.cx) {
+        if self.proposer.is_about_to_step_down(&self.cx) {
             return false;
         }
         let can_encode = self.cx.can_encode(query.ballot.member);
@@ -367,7 +370,7 @@ impl Engine {
             }
             Named::TakeOver(_) if is_from_primary && header.decree == self.cx.accepted.decree() => {
                 RareBranch::TookOver.reached();
-                self.handover.on_named(&self.cx);
+                self.handover.on_take_over(&self.cx);
                 self.leadership.take_over(&self.cx, TRANSFER_TIMEOUT / 2);
             }
             Named::Subscribe(_) => self.heartbeats.on_subscribe(&self.cx, header.member),
@@ -384,6 +387,7 @@ impl Engine {
     fn on_subscriber_message(&mut self, from: &Origin, message: Named) {
         let header = message.header();
         let sender = header.member;
+        // These messages transmit only the id of the ballot, and not its owner.
         let is_current =
             header.configuration == self.cx.configuration.number && header.ballot.id == self.cx.promised.id;
         if !is_current || !self.cx.is_peer(sender, from) || self.cx.role == Role::Inactive {
@@ -404,7 +408,9 @@ impl Engine {
             _ if sender != self.cx.promised.member => {}
             Named::Heartbeat(_, heartbeat) => self.on_heartbeat(heartbeat),
             Named::Successor(_, member) => self.handover.note_successor(&self.cx, member),
-            Named::Chosen(_, decree) => self.window.hear_chosen(Position::new(decree, self.cx.promised)),
+            Named::Chosen(_, decree) => {
+                self.window.note_reported_chosen(Position::new(decree, self.cx.promised))
+            }
             receipt => self.forwarder.on_receipt(&self.cx, receipt),
         }
     }
@@ -415,19 +421,19 @@ impl Engine {
         }
         self.leadership.heard_primary(&self.cx, &self.subscription);
         if heartbeat.chosen > Decree::ZERO {
-            self.window.hear_chosen(Position::new(heartbeat.chosen, self.cx.promised));
+            self.window.note_reported_chosen(Position::new(heartbeat.chosen, self.cx.promised));
         }
         let wants_to_save = self.checkpoints.on_turn_to_save(&self.cx, heartbeat.may_save);
         if self.cx.role != Role::Secondary {
             return;
         }
-        // An idle answer tells the primary that this member needs no empty vote.
-        let is_idle = !self.checkpoints.needs_vote(&self.cx, &self.subscription)
+        // By repeating the primary's decree, the answer says that this member needs no empty vote.
+        let needs_no_vote = !self.checkpoints.needs_vote(&self.cx, &self.subscription)
             && self.acceptor.renew_acknowledgement(&self.cx, heartbeat.accepted);
         let is_executing = self.cx.has_usable_state() && !self.checkpoints.stops_execution();
         let response = HeartbeatResponse {
             at: heartbeat.at,
-            durable_decree: if is_idle { heartbeat.accepted } else { Decree::ZERO },
+            durable_decree: if needs_no_vote { heartbeat.accepted } else { Decree::ZERO },
             lease: self.lease.grant(&self.cx, heartbeat.asks_for_lease),
             wants_to_save,
             payload: self.acceptor.payload(),

@@ -94,7 +94,8 @@ impl Engine {
             initial_decree: vote.decree().next(),
             members,
         };
-        self.admission.introduce_newcomers(vote.decree(), proposal.change.is_some());
+        let is_own_proposal = proposal.change.is_some();
+        self.admission.introduce_newcomers(vote.decree(), is_own_proposal);
         self.pass(vote, proposal.tokens, proposal.change);
         self.change_configuration(next);
     }
@@ -133,6 +134,7 @@ impl Engine {
     /// INACT: makes this replica inactive, because it is no longer a member [PROTO-74].
     pub(super) fn deactivate(&mut self) {
         self.set_role(Role::Inactive);
+        // This only discards the answers of the last round. It sends no queries.
         self.learner.start_round();
         self.acceptor.drop_cached_votes();
         self.leadership.set_timer(&self.cx, &self.subscription, Reason::Removed);
@@ -216,9 +218,12 @@ impl Engine {
 
         let learn_address = SocketAddrV4::new(*from.address.ip(), join.learn_port);
         let source = Source { member: join.header.member, learn_address, log: join.log };
-        let first_needed = self.window.learns_from(&self.cx);
+        let first_needed = self.window.first_decree_to_fetch(&self.cx);
         // Prefer the sender's log. A replica without a configuration (number 0) needs a checkpoint.
-        if has_configuration && first_needed >= join.log.min_decree_in_log && self.may_learn_from(join) {
+        if has_configuration
+            && first_needed >= join.log.min_decree_in_log
+            && self.prefers_log_of_inviter(join)
+        {
             self.start_learning(source);
         } else if join.log.checkpointed_decree >= first_needed {
             self.copy_state(source);
@@ -227,9 +232,9 @@ impl Engine {
 
     /// Returns true if this replica should fetch the log of the member that sent `join`. Returns false if
     /// earlier fetches made no progress and that member's checkpoint is recent enough to copy instead.
-    fn may_learn_from(&self, join: &Join) -> bool {
+    fn prefers_log_of_inviter(&self, join: &Join) -> bool {
         self.learner.may_have_log(join.header.member)
-            || join.log.checkpointed_decree < self.window.learns_from(&self.cx).max(Decree(1))
+            || join.log.checkpointed_decree < self.window.first_decree_to_fetch(&self.cx).max(Decree(1))
     }
 
     /// Whether this member should catch up from the sender of `join`, which is an invitation to a later
@@ -239,7 +244,8 @@ impl Engine {
         let claim = Claim::Configuration(join.header.configuration);
         if matches!(self.cx.role, Role::Primary | Role::Preparing) {
             self.on_objection(member, claim);
-            if self.cx.role != Role::Initializing {
+            let has_stepped_down = self.cx.role == Role::Initializing;
+            if !has_stepped_down {
                 return false;
             }
         }

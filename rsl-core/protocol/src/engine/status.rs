@@ -153,7 +153,7 @@ impl Engine {
     /// the driver passes it in as [`Recovered::relearn`](super::Recovered::relearn).
     #[must_use]
     pub fn return_mark(&self) -> Option<Position> {
-        self.admission.mark()
+        self.admission.loss_marker()
     }
 
     /// Whether the directory may lack promises or votes, so that this replica does not vote.
@@ -166,14 +166,14 @@ impl Engine {
     /// The highest decree that this replica is known to have held, and has to learn again.
     #[must_use]
     pub fn has_held(&self) -> Decree {
-        self.admission.has_held()
+        self.admission.highest_lost_decree()
     }
 
     /// Why this replica does not vote although it is a member. `None` if its log is complete.
     #[must_use]
     pub fn waits_for(&self) -> Option<Wait> {
         if self.admission.is_pending() {
-            self.admission.wait(&self.cx, &self.window, self.circumstances())
+            self.admission.reason_to_wait(&self.cx, &self.window, self.circumstances())
         } else {
             None
         }

@@ -30,8 +30,9 @@ fn recycle<T>(list: Vec<T>) -> Vec<T> {
 /// branches.
 #[inline]
 fn earliest<const N: usize>(times: [Option<Instant>; N]) -> Option<Instant> {
-    let first = times.iter().fold(u64::MAX, |first, at| first.min(at.map_or(u64::MAX, |at| at.0)));
-    (first < u64::MAX).then_some(Instant(first))
+    const NEVER: u64 = u64::MAX;
+    let first = times.iter().fold(NEVER, |first, time| first.min(time.map_or(NEVER, |time| time.0)));
+    (first < NEVER).then_some(Instant(first))
 }
 
 impl Engine {
@@ -41,10 +42,11 @@ impl Engine {
         let last_append = self.cx.log.last();
         self.run_turn(now, &mut events, &mut output.effects);
         output.emptied = recycle(events);
-        output.reads = self.reads.take_found().max(output.reads);
+        output.reads = self.reads.take_ready().max(output.reads);
         self.forwarder.take_returned(&mut output.returned);
         output.lease = self.lease_until();
-        if self.cx.log.last() > last_append {
+        let has_appended = self.cx.log.last() > last_append;
+        if has_appended {
             output.progress = self.admission.progress_to_note(&self.cx).or(output.progress);
         }
     }
@@ -66,7 +68,7 @@ impl Engine {
         before.check(self);
         self.out.swap(&mut output.effects);
         output.emptied = recycle(events);
-        output.reads = self.reads.take_found().max(output.reads);
+        output.reads = self.reads.take_ready().max(output.reads);
         output.lease = self.lease_until();
     }
 
@@ -147,7 +149,7 @@ impl Engine {
             Event::HandOver(member) => self.handover.name_successor(member, Cause::Ordered),
             Event::SaveCheckpoint(decree) => self.checkpoints.order(decree),
             Event::OrderCheckpoint(decree) => self.checkpoints.order_for_operator(&self.cx, decree),
-            Event::Substitutes(offer) => self.checkpoints.substitute(&self.cx, offer),
+            Event::Substitutes(offer) => self.checkpoints.set_substitute(&self.cx, offer),
             Event::DiskFull => self.lagging.on_disk_full(),
             Event::Forward(writes) => self.forwarder.add(writes),
             Event::Closed(member) => self.leadership.note_closed(member),
@@ -155,19 +157,19 @@ impl Engine {
             Event::StateArrived => self.cx.lacks_state = false,
             Event::FastFailoverOff => self.cx.settings.fast_failover = false,
             Event::HeartbeatInterval(interval) => self.cx.settings.heartbeat_interval = interval,
-            Event::AwaitsIdentity(yes) => self.proposer.await_identity(yes.then_some(self.cx.now)),
-            Event::Offers(offered) => self.checkpoints.offer(offered),
+            Event::AwaitsIdentity(yes) => self.proposer.set_awaits_identity(&self.cx, yes),
+            Event::Offers(offered) => self.checkpoints.set_offered(offered),
             Event::SavesItself(yes) => self.checkpoints.set_saves_itself(&self.cx, yes),
             Event::ExcusesLag(yes) => self.cx.excuses_lag = yes,
             Event::FreeSpace(bytes) => self.checkpoints.set_free_space(bytes),
             Event::NeedsVote => self.handover.request_vote(),
-            Event::SavesAside => self.checkpoints.on_saves_aside(),
+            Event::SavesAside => self.checkpoints.on_save_in_background(),
             Event::Command(command) if self.cx.stopped => self.out.refuse(command, AbortReason::ShuttingDown),
             // A stopped engine must produce no effects, so it ignores the events below.
             _ if self.cx.stopped => {}
             Event::Message { from, message } => self.receive(from, message.into(), &mut deferred.messages),
             Event::Command(command) => deferred.commands.push(command),
-            Event::Reset(member) => self.send_again(member),
+            Event::Reset(member) => self.on_connection_reset(member),
             Event::Outdated(held) => self.on_outdated(held),
             Event::OtherSet => self.admission.on_other_set(&self.cx),
             Event::CountsWithoutState => self.cx.counts_without_state = true,
@@ -186,9 +188,9 @@ impl Engine {
             Event::MembersPersisted { members, written } => self.on_members_persisted(members, written),
             Event::Answered { question, answer } => self.on_answered(question, answer),
             Event::Fetched { fetch, records } => {
-                self.forwarder.before_learning(&records);
+                self.forwarder.note_fetched(&records);
                 self.on_fetched(fetch, records);
-                self.forwarder.after_learning(&self.cx);
+                self.forwarder.limit_fetched_to_log(&self.cx);
             }
             Event::FetchEnded { fetch, outcome } => self.on_fetch_ended(fetch, outcome),
             Event::Links(links) => {
@@ -211,7 +213,7 @@ impl Engine {
     /// Handles a lost connection to `member` by resending, on the next connection, all messages that the
     /// member has not answered. Only the newest vote in flight is resent, and the member fetches the earlier
     /// ones.
-    fn send_again(&mut self, member: MemberId) {
+    fn on_connection_reset(&mut self, member: MemberId) {
         let Some(peer) = self.cx.peers.get_mut(&member) else { return };
         peer.long_message_progress_at = None;
         let cx = &self.cx;
@@ -291,7 +293,7 @@ impl Engine {
             }
             Command::RelinquishPrimary => self.proposer.on_relinquish(&self.cx, &mut self.out),
             Command::SetVotePayload(payload) => self.acceptor.set_payload(payload),
-            Command::AllowSaveState(allowed) => self.checkpoints.allow(allowed),
+            Command::AllowSaveState(allowed) => self.checkpoints.set_allowed(allowed),
             Command::InstallCheckpoint(checkpoint) => self.install_checkpoint(checkpoint),
             Command::SetAcceptMessages(accept) => self.acceptor.set_accepting(accept),
             Command::ChangeElectionDelay(delay) => {

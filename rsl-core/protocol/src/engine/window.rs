@@ -119,7 +119,7 @@ pub(super) enum Place {
 impl LogWindow {
     /// Fills the window at startup with the recovered votes between the last executed decree and the newest
     /// vote.
-    pub(super) fn keep_unpassed(&mut self, cx: &Context, votes: Vec<Vote>) {
+    pub(super) fn restore_unpassed(&mut self, cx: &Context, votes: Vec<Vote>) {
         let last = votes.last().map_or(cx.passed, Vote::decree);
         let first = votes.first().map_or(cx.passed.next(), Vote::decree);
         assert!(
@@ -162,6 +162,7 @@ impl LogWindow {
         let position = vote.position();
         let current = cx.accepted.position();
         if !vote.is_linked() {
+            // Unlinked votes come first in a configuration, so they are old once the log has a linked one.
             return if position.is_lower(&current) || cx.accepted.is_linked() {
                 Place::Old
             } else if position.is_next(&current) {
@@ -185,8 +186,9 @@ impl LogWindow {
     /// Returns true if the local log matches the proposer's log up to the decree before `vote`. Committed
     /// decrees always match.
     pub(super) fn log_matches(&self, cx: &Context, vote: &Vote) -> bool {
-        let before = vote.decree().previous();
-        before <= cx.passed || self.vote_at(cx, before).is_some_and(|before| vote.is_linked_to(before))
+        let previous_decree = vote.decree().previous();
+        previous_decree <= cx.passed
+            || self.vote_at(cx, previous_decree).is_some_and(|own| vote.is_linked_to(own))
     }
 
     pub(super) fn note_passed(&mut self, vote: &Vote) {
@@ -207,7 +209,7 @@ impl LogWindow {
 
     /// Updates the window before a pipelined vote is accepted at position `vote`. Moves the current newest
     /// vote into the window if it is uncommitted, and drops the votes that the new vote replaces.
-    pub(super) fn make_room(&mut self, cx: &Context, vote: Position) {
+    pub(super) fn prepare_to_accept(&mut self, cx: &Context, vote: Position) {
         let decree = vote.decree;
         assert!(decree >= cx.passed, "what has passed remains");
         if decree == cx.passed {
@@ -220,7 +222,9 @@ impl LogWindow {
                 self.unpassed.push_back(cx.accepted.clone());
             }
         }
-        while self.unpassed.pop_back_if(|vote| vote.decree() >= decree).is_some() {}
+        while self.unpassed.back().is_some_and(|last| last.decree() >= decree) {
+            self.unpassed.pop_back();
+        }
     }
 
     /// Removes and returns the oldest uncommitted vote, if its decree is below `decree`.
@@ -230,7 +234,7 @@ impl LogWindow {
 
     /// Removes the vote of `decree` from the window, because the primary hands that vote to the application
     /// directly, together with the request tokens.
-    pub(super) fn take_unpassed(&mut self, decree: Decree) {
+    pub(super) fn remove_chosen(&mut self, decree: Decree) {
         self.unpassed.pop_front_if(|vote| vote.decree() == decree);
     }
 
@@ -240,12 +244,13 @@ impl LogWindow {
         if cx.accepted.link().is_some() {
             return Some(Link::to(&cx.accepted));
         }
-        (self.may_start_pipelining && cx.version.has_payload()).then_some(Link::Activation)
+        // A linked vote carries the last committed decree in its payload.
+        if self.may_start_pipelining && cx.version.has_payload() { Some(Link::Activation) } else { None }
     }
 
     /// Records a primary's report that its vote at `chosen` is committed. Only the ballot's owner may report
     /// this, because a replica that fetched an old vote may hold it under a different ballot [XFER-16].
-    pub(super) fn hear_chosen(&mut self, chosen: Position) {
+    pub(super) fn note_reported_chosen(&mut self, chosen: Position) {
         if self.chosen.is_none_or(|known| known.ballot != chosen.ballot || known.decree < chosen.decree) {
             self.set_chosen(chosen);
         }
@@ -262,10 +267,14 @@ impl LogWindow {
 
     /// Returns the first decree to fetch from another member. With pipelining, the uncommitted local decrees
     /// are fetched again, because they may have to be replaced.
-    pub(super) fn learns_from(&self, cx: &Context) -> Decree {
+    pub(super) fn first_decree_to_fetch(&self, cx: &Context) -> Decree {
         let newest = cx.accepted.decree();
-        let first = if self.relogged_ballot(cx).is_some() { cx.passed } else { cx.passed.next() };
-        if cx.accepted.is_linked() { newest.min(first) } else { newest }
+        if !cx.accepted.is_linked() {
+            return newest;
+        }
+        // If the last committed decree was logged again, the source's vote for it may be needed too.
+        let first_unsettled = if self.relogged_ballot(cx).is_some() { cx.passed } else { cx.passed.next() };
+        newest.min(first_unsettled)
     }
 }
 

@@ -40,11 +40,11 @@ impl Checkpointing {
             // Shorten the retry delay if there is no checkpoint yet, because a new member may be waiting for
             // one.
             if !self.exists() {
-                self.copy_after = self.copy_after.min(cx.now + cx.election_delay);
+                self.copy_not_before = self.copy_not_before.min(cx.now + cx.election_delay);
             }
             self.schedule_copy(cx, decree);
         } else if self.newest_decree() < decree {
-            self.pending = Some(PendingSave { decree, requested: true });
+            self.pending = Some(PendingSave { decree, is_explicit: true });
         }
     }
 
@@ -53,7 +53,7 @@ impl Checkpointing {
             self.oldest_copy_decree = decree;
         }
         self.copy_decree = Some(decree);
-        self.query_at = Some(cx.now.max(self.copy_after));
+        self.query_at = Some(cx.now.max(self.copy_not_before));
     }
 
     /// Copies a wanted checkpoint from a peer in the background [XFER-9] [XFER-30].
@@ -64,13 +64,13 @@ impl Checkpointing {
         from: SocketAddrV4,
         log: &LogRange,
     ) {
-        let Some(requested) = self.copy_decree else { return };
+        let Some(newest_request) = self.copy_decree else { return };
         // Accept a checkpoint that satisfies only the oldest open request. Waiting for the newest would never
         // end if requests arrive faster than the secondaries save.
-        let oldest = self.oldest_copy_decree.max(self.newest_decree().next());
-        let is_new_enough = log.checkpointed_decree >= requested.min(oldest);
+        let oldest_request = self.oldest_copy_decree.max(self.newest_decree().next());
+        let is_new_enough = log.checkpointed_decree >= newest_request.min(oldest_request);
         // After a failure, wait, and then prefer another source.
-        let backs_off = cx.now < self.copy_after || self.copy_source == Some(from);
+        let backs_off = cx.now < self.copy_not_before || self.copy_source == Some(from);
         if is_new_enough && !backs_off && self.copying.is_none() {
             self.query_at = None;
             self.copy_source = Some(from);
@@ -92,9 +92,10 @@ impl Checkpointing {
         self.copying = None;
 
         // Clear the request even if the copy failed. The next vote schedules a retry, which waits until
-        // `copy_after`.
+        // `copy_not_before`.
         let wanted = self.copy_decree.take();
         if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
+            // A request that arrived meanwhile may need a later checkpoint than this one.
             if let Some(wanted) = wanted
                 && wanted > decree
                 && self.copies_checkpoints(cx)
@@ -106,7 +107,7 @@ impl Checkpointing {
             Some(CheckpointInfo { decree, size })
         } else {
             let backoff = cx.settings.checkpoint_query_interval * (1 << self.copy_failures.min(6));
-            self.copy_after = cx.now + backoff.min(MAX_COPY_BACKOFF);
+            self.copy_not_before = cx.now + backoff.min(MAX_COPY_BACKOFF);
             self.copy_failures = self.copy_failures.saturating_add(1);
             None
         }

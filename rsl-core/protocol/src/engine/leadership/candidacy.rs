@@ -19,7 +19,9 @@ const CANDIDACY_DELAYS: u32 = 30;
 
 /// The longest random pause, in microseconds, before a candidate that cannot win tries another ballot
 /// [HARD-325].
-const MAX_RETRY_PAUSE: u64 = 1_000_000;
+const MAX_RETRY_PAUSE_MICROS: u64 = 1_000_000;
+/// With fast fail-over, that pause is shorter by this factor.
+const FAST_RETRY_DIVISOR: u32 = 16;
 
 /// The state of a candidate.
 #[derive(Debug)]
@@ -52,16 +54,17 @@ pub(in crate::engine) enum Candidacy {
 
 impl Leadership {
     /// Starts to collect promises for `prepare`, which the caller must already have sent and appended as the
-    /// last log record. `is_in_place` means that the application still regards this replica as primary. In
+    /// last log record. `is_reelection` means that the application still regards this replica as primary. In
     /// that case, the candidacy has the same timeout as a primary that waits for a majority.
     pub(in crate::engine) fn begin_candidacy(
         &mut self,
         cx: &Context,
         mut prepare: Prepare,
-        is_in_place: bool,
+        is_reelection: bool,
     ) {
         self.has_refused_candidate = false;
-        let timeout = if is_in_place { cx.majority_timeout() } else { cx.election_delay * CANDIDACY_DELAYS };
+        let timeout =
+            if is_reelection { cx.majority_timeout() } else { cx.election_delay * CANDIDACY_DELAYS };
         self.promotion = None;
         prepare.header.checksum = checksum_of(&Message::Prepare(prepare.clone()));
         self.candidate = Some(Candidate {
@@ -112,7 +115,7 @@ impl Leadership {
     /// Returns this candidate's Prepare if `member` has not promised yet.
     pub(in crate::engine) fn unanswered_prepare(&self, member: MemberId) -> Option<&Prepare> {
         let candidate = self.candidate.as_ref()?;
-        (!candidate.promises.contains(&member)).then_some(&candidate.prepare)
+        if candidate.promises.contains(&member) { None } else { Some(&candidate.prepare) }
     }
 
     /// Ends the candidacy when a majority has promised and the replica's own promise is durable. Returns the
@@ -129,11 +132,11 @@ impl Leadership {
     /// Schedules an early retry with a higher ballot. Called when this candidate's ballot cannot win, because
     /// a peer has promised a higher one [HARD-325].
     pub(in crate::engine) fn retry_candidacy_soon(&mut self, cx: &Context, prng: &mut Prng) {
-        let pause = Duration::from_micros(prng.below(MAX_RETRY_PAUSE));
-        let pause = if cx.settings.fast_failover { pause / 16 } else { pause };
-        let at = cx.now + pause;
+        let pause = Duration::from_micros(prng.below(MAX_RETRY_PAUSE_MICROS));
+        let pause = if cx.settings.fast_failover { pause / FAST_RETRY_DIVISOR } else { pause };
+        let retry_at = cx.now + pause;
         if let Some(candidate) = &mut self.candidate {
-            candidate.retry_at.get_or_insert(at);
+            candidate.retry_at.get_or_insert(retry_at);
         }
     }
 

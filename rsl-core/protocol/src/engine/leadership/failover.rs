@@ -55,7 +55,7 @@ impl Leadership {
         proposer: &Proposer,
         subscription: &Subscription,
     ) -> Duration {
-        if cx.settings.fast_failover && cx.role == Role::Primary && proposer.holds_office() {
+        if cx.settings.fast_failover && cx.role == Role::Primary && proposer.should_signal_liveness() {
             return Duration::ZERO;
         }
 

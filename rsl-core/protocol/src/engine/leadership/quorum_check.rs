@@ -121,15 +121,17 @@ impl Leadership {
 
         let QuorumCheck { majority_wait, log_wait, .. } = self.quorum_check;
         let timeout = cx.majority_timeout();
-        if majority_wait >= timeout {
-            out.report(Report::MajorityLost(majority_wait));
-        } else if log_wait >= timeout {
-            out.report(Report::LogHangs(log_wait));
-        } else {
+        if majority_wait < timeout && log_wait < timeout {
             if !majority_wait.is_zero() {
                 self.query_silent_peers(cx, out);
             }
             return Tenure::Continues;
+        }
+
+        if majority_wait >= timeout {
+            out.report(Report::MajorityLost(majority_wait));
+        } else {
+            out.report(Report::LogHangs(log_wait));
         }
         self.yield_to_others(cx);
         Tenure::StepsDown

@@ -56,7 +56,8 @@ impl Learning {
         if fits_own_log(cx, window, &vote) {
             self.drop_pending(..);
         } else if is_first_fetched && cx.settings.stores_state {
-            return Err(Learned::Unproved);
+            // With a state on disk, the source's log may start later than the local log can continue.
+            return Err(Learned::NeedsCheckpoint);
         } else {
             self.check_follows(cx, window, &vote, has_fetched_previous)?;
         }
@@ -79,12 +80,12 @@ impl Learning {
         if let Some(first) = votes.front()
             && needs_base(cx, window, first)
         {
-            let Some(base) = self.source_base.take() else { return Err(Learned::Unproved) };
+            let Some(base) = self.source_base.take() else { return Err(Learned::NeedsCheckpoint) };
             // The source's vote for the last committed decree is trusted if `first` links to it, or if it
             // lies after the source's checkpoint.
-            let is_trusted = first.is_linked_to(&base) || cx.passed > self.checkpoint;
+            let is_trusted = first.is_linked_to(&base) || cx.passed > self.source_checkpoint;
             if base.decree() != cx.passed || !is_trusted {
-                return Err(Learned::Unproved);
+                return Err(Learned::NeedsCheckpoint);
             }
             votes.push_front(base);
         }
@@ -101,13 +102,13 @@ impl Learning {
         has_fetched_previous: bool,
     ) -> Result<(), Learned> {
         let previous_decree = vote.decree().previous();
-        let is_linked = match self.pending.back() {
+        let continues_previous = match self.pending.back() {
             Some(last) => vote.is_linked_to(last),
             // The ballots need not match here, only the values. The decree before this vote is committed, so
             // no later ballot can change that decree's value.
             None => self.matching_decree == Some(previous_decree) && vote.chosen_before() == previous_decree,
         };
-        if is_linked {
+        if continues_previous {
             return Ok(());
         }
 
@@ -118,10 +119,10 @@ impl Learning {
         if !has_fetched_previous || !may_follow {
             return Err(Learned::Failed("a vote that does not follow the previous one"));
         }
-        if previous_decree <= self.checkpoint {
+        if previous_decree <= self.source_checkpoint {
             // The source may have copied its checkpoint from another member. The source's log up to that
             // checkpoint may then hold votes that were never committed.
-            return Err(Learned::Unproved);
+            return Err(Learned::NeedsCheckpoint);
         }
         RareBranch::LearnedOverReproposal.reached();
         // The fetched votes in `pending` are committed, but the local log may already hold the same values

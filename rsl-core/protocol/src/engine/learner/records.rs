@@ -23,7 +23,7 @@ pub(in crate::engine) enum Learned {
     /// The fetch is complete, because it has closed the gap between the log and the cached votes.
     Done,
     /// This replica needs the source's checkpoint before it can use the rest of the source's log.
-    Unproved,
+    NeedsCheckpoint,
     Failed(&'static str),
 }
 
@@ -107,16 +107,14 @@ impl Learner {
         let Some(learning) = &mut self.learning else { return Err(Learned::Continue) };
         check_unlinked(cx, learning.last_unlinked, position)?;
         learning.last_unlinked = Some(position);
-        learning.matching_decree = Some(position.decree);
 
         if position.ballot < current.ballot {
             // The vote belongs to an older history than the local log.
             let matches_own = position.decree == current.decree && vote.same_value(&cx.accepted);
-            if !matches_own {
-                learning.matching_decree = None;
-            }
+            learning.matching_decree = if matches_own { Some(position.decree) } else { None };
             return Err(Learned::Continue);
         }
+        learning.matching_decree = Some(position.decree);
         if position == current && !vote.same_value(&cx.accepted) {
             learning.conflicting_proposer = Some(vote.header().member);
             return Err(Learned::Continue);
@@ -135,17 +133,14 @@ impl Learner {
 
     /// Records that `decree` has been fetched. Returns `Done` once the fetch has closed the gap between the
     /// log and the cached votes.
-    pub(in crate::engine) fn learned(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
-        let first = acceptor.cache().first_decree();
+    pub(in crate::engine) fn check_goal(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
         let Some(learning) = &mut self.learning else { return Learned::Continue };
-        // The cache may have dropped its oldest votes during the fetch, so a reached goal is checked again.
-        if learning.goal.is_none_or(|goal| goal <= decree) {
-            learning.goal = first;
-            if first.is_some_and(|first| first <= decree) {
-                return Learned::Done;
-            }
+        if learning.goal.is_some_and(|goal| decree < goal) {
+            return Learned::Continue;
         }
-        Learned::Continue
+        // The cache may have dropped its oldest votes during the fetch, so the goal is read again.
+        learning.goal = acceptor.cache().first_decree();
+        if learning.goal.is_some_and(|goal| goal <= decree) { Learned::Done } else { Learned::Continue }
     }
 }
 
@@ -176,7 +171,7 @@ fn check_unlinked(cx: &Context, previous: Option<Position>, position: Position) 
             return Err(OUT_OF_ORDER);
         }
         if !position.is_next(&own) {
-            return Err(Learned::Unproved);
+            return Err(Learned::NeedsCheckpoint);
         }
     }
 

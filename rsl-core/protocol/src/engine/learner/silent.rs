@@ -50,6 +50,7 @@ struct Wait {
 }
 
 impl SilentSources {
+    /// Puts `member` at the back of the queue, because a fetch from it has timed out.
     pub(super) fn add(&mut self, cx: &Context, member: MemberId) {
         self.remove(member);
         // Avoid the source for long enough that the other members can time out on it too, and then elect a
@@ -76,7 +77,8 @@ impl SilentSources {
         }
     }
 
-    pub(super) fn give_up(&mut self, cx: &Context, member: MemberId) {
+    /// Like `add`, for a source whose fetch was cancelled for an election.
+    pub(super) fn add_cancelled(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
         self.cancelled = Some(member);
         // `member` may just have had no time to reply, so it moves to the front of the queue. After a second
@@ -90,13 +92,13 @@ impl SilentSources {
     /// Whether to ignore an invitation (Join message) from `member`, which would start another fetch from it.
     /// After a timeout, the other members get a chance to invite this replica first. That wait is short,
     /// because `member` may be the only one that invites it.
-    pub(super) fn ignores(&self, cx: &Context, member: MemberId) -> bool {
+    pub(super) fn ignores_invitation_from(&self, cx: &Context, member: MemberId) -> bool {
         let wait_for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
         let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < wait_for_others);
         is_recent && self.avoids(cx, member) && self.cancelled != Some(member)
     }
 
-    pub(super) fn has(&self, member: MemberId) -> bool {
+    pub(super) fn contains(&self, member: MemberId) -> bool {
         self.queue.iter().any(|source| source.member == member)
     }
 
@@ -109,7 +111,9 @@ impl SilentSources {
     /// Removes `member` from the queue, because a new fetch from it begins.
     pub(super) fn remove(&mut self, member: MemberId) {
         self.queue.retain(|source| source.member != member);
-        self.cancelled.take_if(|known| *known == member);
+        if self.cancelled == Some(member) {
+            self.cancelled = None;
+        }
         self.reset_wait();
     }
 
@@ -127,7 +131,7 @@ impl SilentSources {
 
     /// Returns the `candidates` with the best rank, or `None` if the caller should wait for a better source.
     /// `more_may_answer` is true if more status replies may arrive.
-    pub(super) fn best(
+    pub(super) fn best_or_wait(
         &mut self,
         cx: &Context,
         mut candidates: Vec<MemberStatus>,

@@ -15,7 +15,7 @@ use crate::types::{Decree, Position};
 enum Choice {
     Made(RoundOutcome),
     /// These members claim to be ahead, but none of them has a usable log or checkpoint.
-    Unproved(Vec<MemberStatus>),
+    NoUsableSource(Vec<MemberStatus>),
 }
 
 /// The answers of a status round, divided by whether the replica acts on them.
@@ -48,7 +48,7 @@ impl Learner {
         loop {
             let unproved = match self.choose_source(cx, prng, claims, window, first_cached) {
                 Choice::Made(outcome) => return outcome,
-                Choice::Unproved(answers) => answers,
+                Choice::NoUsableSource(answers) => answers,
             };
             // Ignore these members for a while, and choose again [HARD-391].
             for answer in unproved {
@@ -71,6 +71,7 @@ impl Learner {
         // replica [XFER-53].
         let mut answers = self.sort_answers(cx, claims, window, SilentMembers::Ignore);
         if !is_majority(cx, &answers.counted) {
+            // The majority needs the members that have timed out, so they count after all.
             answers = self.sort_answers(cx, claims, window, SilentMembers::Count);
         } else if answers.ignored.iter().any(|answer| self.avoids(cx, answer.member)) {
             self.silent.reset_wait();
@@ -82,6 +83,7 @@ impl Learner {
         let own = cx.accepted.position();
         // A cached vote that the log lacks shows that a primary is sending votes.
         let gap_end = first_cached.filter(|first| *first > own.decree);
+        // Prefer the logs that close the whole gap before the cached votes.
         let mut logs = Vec::new();
         if let Some(gap_end) = gap_end {
             let before_cache = Position::new(gap_end.previous(), own.ballot);
@@ -134,7 +136,7 @@ impl Learner {
         reference: Position,
     ) -> Vec<MemberStatus> {
         let is_usable = |answer: &MemberStatus| {
-            let starts_in_time = answer.log.min_decree_in_log <= first_to_fetch(cx, window, answer);
+            let starts_in_time = answer.log.min_decree_in_log <= first_to_request(cx, window, answer);
             starts_in_time && self.may_have_log(answer.member) && is_ahead_of(cx, window, answer, reference)
         };
         answers.iter().copied().filter(is_usable).collect()
@@ -154,14 +156,14 @@ impl Learner {
     ) -> Choice {
         let untried =
             logs.iter().copied().filter(|answer| !self.failed_logs.contains(&answer.member)).collect();
-        let Some(best) = self.silent.best(cx, untried, self.more_answers_may_come(cx)) else {
+        let Some(best) = self.silent.best_or_wait(cx, untried, self.more_answers_may_come(cx)) else {
             return Choice::Made(RoundOutcome::Undecided);
         };
         match prng.choose(&best) {
             Some(answer) => {
-                Choice::Made(RoundOutcome::FetchVotes(answer.source(), first_to_fetch(cx, window, answer)))
+                Choice::Made(RoundOutcome::FetchVotes(answer.source(), first_to_request(cx, window, answer)))
             }
-            None => Choice::Unproved(logs),
+            None => Choice::NoUsableSource(logs),
         }
     }
 
@@ -177,7 +179,7 @@ impl Learner {
         ahead: Vec<MemberStatus>,
         all: &[MemberStatus],
     ) -> Choice {
-        let min_decree = window.learns_from(cx).max(Decree(1));
+        let min_decree = window.first_decree_to_fetch(cx).max(Decree(1));
         let is_usable = |answer: &MemberStatus| {
             let has_failed = self.failed_copies.contains(&answer.member)
                 || !claims.may_act_on(cx, answer.member, Subject::Checkpoint);
@@ -187,7 +189,7 @@ impl Learner {
         let pool = if uses_member_ahead { &ahead[..] } else { all };
         let usable = pool.iter().copied().filter(is_usable).collect();
 
-        let Some(mut best) = self.silent.best(cx, usable, self.more_answers_may_come(cx)) else {
+        let Some(mut best) = self.silent.best_or_wait(cx, usable, self.more_answers_may_come(cx)) else {
             return Choice::Made(RoundOutcome::Undecided);
         };
         if uses_member_ahead {
@@ -201,7 +203,7 @@ impl Learner {
                 // No member has a suitable checkpoint. Forget which members' log transfers came back empty,
                 // so that a later status round tries those members again [HARD-372].
                 self.empty_fetches.clear();
-                Choice::Unproved(ahead)
+                Choice::NoUsableSource(ahead)
             }
         }
     }
@@ -228,9 +230,9 @@ fn is_ahead_of(cx: &Context, window: &LogWindow, answer: &MemberStatus, referenc
 }
 
 /// Returns the first decree to request from `source`.
-fn first_to_fetch(cx: &Context, window: &LogWindow, source: &MemberStatus) -> Decree {
+fn first_to_request(cx: &Context, window: &LogWindow, source: &MemberStatus) -> Decree {
     let log = &source.log;
-    let mut first = window.learns_from(cx);
+    let mut first = window.first_decree_to_fetch(cx);
     if source.newest.is_linked {
         // With pipelining, the source's log may count as newer although it ends at this replica's last
         // committed decree. Do not start fetching beyond the end of that log.

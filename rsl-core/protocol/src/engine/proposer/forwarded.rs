@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use super::queue::encoded_len;
-use super::{Proposer, envelope_len};
+use super::Proposer;
+use super::queue::{encoded_len, envelope_len};
 use crate::engine::context::Context;
 use crate::types::MemberId;
 use crate::wire::{BatchId, Forward, Named, Placement};
@@ -14,27 +14,53 @@ use crate::wire::{BatchId, Forward, Named, Placement};
 /// confirmation, the sender would resend a large batch that is still waiting in the primary's queue.
 const LONG_BATCH: u64 = 64 << 10;
 
-/// Deduplicates forwarded batches. Holds the last batch number for each member and run (process lifetime).
-/// Entries are kept for the whole term, because otherwise a delayed duplicate of a run's first batch would be
-/// accepted again.
+/// Deduplicates forwarded batches, for each member and run (process lifetime). Entries are kept for the whole
+/// term, because otherwise a delayed duplicate of a run's first batch would be accepted again.
 #[derive(Debug, Default)]
-pub(super) struct Taken(BTreeMap<(MemberId, u64), Run>);
+pub(super) struct ReceivedBatches {
+    by_member_and_run: BTreeMap<(MemberId, u64), RunHistory>,
+}
 
+impl ReceivedBatches {
+    /// The id and the history of each run of `member`.
+    fn runs_of(&self, member: MemberId) -> impl Iterator<Item = (u64, &RunHistory)> {
+        let entries = self.by_member_and_run.range((member, 0)..=(member, u64::MAX));
+        entries.map(|(&(_, run), history)| (run, history))
+    }
+}
+
+/// The batches that one run has forwarded in this term. They are numbered from 1.
 #[derive(Clone, Copy, Debug, Default)]
-struct Run {
-    last: u64,
-    /// Bit `i` is set if batch number `last - i` was refused. This is remembered because the sender resends
+struct RunHistory {
+    last_number: u64,
+    /// Bit `i` is set if batch `last_number - i` was refused. This is remembered because the sender resends
     /// the batch if the refusal message is lost.
-    refused: u64,
+    refused_bits: u64,
+}
+
+impl RunHistory {
+    /// Whether the batch `number`, which was received before, is remembered as refused.
+    fn was_refused(self, number: u64) -> bool {
+        let age = self.last_number - number;
+        age < u64::BITS.into() && (self.refused_bits >> age) & 1 == 1
+    }
+
+    /// The history after one more batch.
+    fn with_next(self, is_refused: bool) -> RunHistory {
+        RunHistory {
+            last_number: self.last_number + 1,
+            refused_bits: (self.refused_bits << 1) | u64::from(is_refused),
+        }
+    }
 }
 
 /// The place of a forwarded batch in a vote.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::engine) struct Share {
+pub(in crate::engine) struct BatchInVote {
     pub(in crate::engine) member: MemberId,
     pub(in crate::engine) id: BatchId,
     /// The index, within the vote, of the batch's first request.
-    pub(in crate::engine) first: u32,
+    pub(in crate::engine) first_index: u32,
 }
 
 impl Proposer {
@@ -68,19 +94,24 @@ impl Proposer {
     /// For each process of `member` that has forwarded batches, returns the id of the last batch that this
     /// primary may have proposed. The primary has proposed no later batch from that process.
     pub(in crate::engine) fn last_proposed(&self, member: MemberId) -> Vec<BatchId> {
-        let last = |(&(_, run), taken): (&(MemberId, u64), &Run)| {
-            let queued = self.queue.shares().find(|share| (share.member, share.id.run) == (member, run));
-            BatchId { run, number: queued.map_or(taken.last, |share| share.id.number - 1) }
-        };
-        self.taken.0.range((member, 0)..=(member, u64::MAX)).map(last).collect()
+        let mut last_proposed = Vec::new();
+        for (run, history) in self.received_batches.runs_of(member) {
+            let first_queued =
+                self.queue.forwarded_batches().find(|batch| batch.member == member && batch.id.run == run);
+            let number = match first_queued {
+                Some(batch) => batch.id.number - 1,
+                None => history.last_number,
+            };
+            last_proposed.push(BatchId { run, number });
+        }
+        last_proposed
     }
 
     /// Returns true if the primary already tracks forwarded batches from this process of `member`, or has
     /// room to track one more process in this term. `run` is the id of the process.
     pub(in crate::engine) fn has_room_for_run(&self, cx: &Context, member: MemberId, run: u64) -> bool {
-        let Taken(taken) = &self.taken;
-        taken.contains_key(&(member, run))
-            || taken.range((member, 0)..=(member, u64::MAX)).count() < cx.settings.limits.forwarding_runs
+        self.received_batches.by_member_and_run.contains_key(&(member, run))
+            || self.received_batches.runs_of(member).count() < cx.settings.limits.forwarding_runs
     }
 
     /// Queues a forwarded batch if it is the next in its sender's sequence. Returns a reply if the sender
@@ -92,33 +123,39 @@ impl Proposer {
         batch: Forward,
     ) -> Option<Named> {
         let Forward { id, requests } = batch;
-        let Taken(taken) = &self.taken;
         let key = (member, id.run);
-        let Run { last, refused } = taken.get(&key).copied().unwrap_or_default();
+        let history = self.received_batches.by_member_and_run.get(&key).copied().unwrap_or_default();
         // A duplicate is refused again if it was refused before, and is otherwise only confirmed.
-        if id.number <= last {
-            if last - id.number < u64::BITS.into() && refused >> (last - id.number) & 1 == 1 {
+        if id.number <= history.last_number {
+            if history.was_refused(id.number) {
                 return Some(Named::ForwardRefused(cx.term_header(), id));
             }
-            return Some(Named::ForwardRepeated(cx.term_header(), BatchId { number: last, ..id }));
+            let last_received = BatchId { number: history.last_number, ..id };
+            return Some(Named::ForwardRepeated(cx.term_header(), last_received));
         }
         // A batch that cannot be taken now gets no reply, so its sender repeats it.
-        if id.number > last + 1 || !self.takes_writes(cx) {
+        let follows_a_gap = id.number > history.last_number + 1;
+        if follows_a_gap || !self.takes_writes(cx) {
             return None;
         }
+
         let envelope = envelope_len(cx.version, &self.cookie);
-        let len: u64 = requests.iter().map(encoded_len).sum();
-        let queued = self.queue.len();
-        // The primary's own requests are exempt from this limit, because they were already limited on
+        let batch_len: u64 = requests.iter().map(encoded_len).sum();
+        let queued_len = self.queue.len();
+        let overflows_queue = queued_len > 0 && queued_len + batch_len > cx.settings.max_cache_len;
+        let exceeds_one_vote = envelope + batch_len > cx.vote_limit;
+        // The primary's own requests are exempt from the queue's limit, because they were already limited on
         // submission.
-        let is_full = queued > 0 && queued + len > cx.settings.max_cache_len && member != cx.settings.member;
-        let is_refused = is_full || envelope + len > cx.vote_limit;
-        self.taken.0.insert(key, Run { last: id.number, refused: refused << 1 | u64::from(is_refused) });
+        let is_from_peer = member != cx.settings.member;
+        let is_refused = (overflows_queue && is_from_peer) || exceeds_one_vote;
+        self.received_batches.by_member_and_run.insert(key, history.with_next(is_refused));
         if is_refused {
             return Some(Named::ForwardRefused(cx.term_header(), id));
         }
-        self.queue.push_batch((member, id), requests, envelope, self.batch_limit(cx));
-        (len >= LONG_BATCH && member != cx.settings.member)
-            .then(|| Named::ForwardRepeated(cx.term_header(), id))
+
+        self.queue.push_batch(member, id, requests, envelope, self.batch_limit(cx));
+        // `ForwardRepeated` also serves as the early confirmation of a long batch.
+        let needs_confirmation = batch_len >= LONG_BATCH && is_from_peer;
+        if needs_confirmation { Some(Named::ForwardRepeated(cx.term_header(), id)) } else { None }
     }
 }

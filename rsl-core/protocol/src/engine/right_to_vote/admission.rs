@@ -69,6 +69,9 @@ struct Vouched {
 
 /// The state of a replica that may have lost promises or votes, including the information that it has
 /// gathered to decide when it may vote again.
+///
+/// It has two clocks of its own, `listened` and `waited`, so that a suspension of the process hardly counts.
+/// A `Duration` whose name ends in `_at` is a reading of `waited`.
 #[derive(Debug)]
 struct Loss {
     /// How far the log once reached, according to the directory's own files.
@@ -127,7 +130,10 @@ impl Loss {
             && disk.promised == Ballot::EMPTY
             && disk.checkpoint.is_none_or(|checkpoint| checkpoint.decree == Decree::ZERO)
             && disk.logs.iter().all(|log| log.len == 0);
-        (is_empty || mark.is_some()).then(|| Loss::new(mark, disk.voting_configuration.number, run, now))
+        if !is_empty && mark.is_none() {
+            return None;
+        }
+        Some(Loss::new(mark, disk.voting_configuration.number, run, now))
     }
 
     /// Starts to track a possible loss of data. The numbering of this replica's `Inquiry` messages starts
@@ -177,15 +183,16 @@ pub(in crate::engine) struct Admission {
     unconfirmed_since: Option<Instant>,
     /// The newest vote of each non-voting member that was ahead in its last answer. Recorded only while
     /// `unconfirmed_since` is set.
-    ahead: BTreeMap<MemberId, Newest>,
+    members_ahead: BTreeMap<MemberId, Newest>,
 }
 
 impl Admission {
     pub(in crate::engine) fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Admission {
         let loss = Loss::recover(disk, run, now);
+        let looks_complete = loss.is_none() && disk.relearn.is_none();
         Admission {
-            unconfirmed_since: (loss.is_none() && disk.relearn.is_none()).then_some(now),
-            ahead: BTreeMap::new(),
+            unconfirmed_since: if looks_complete { Some(now) } else { None },
+            members_ahead: BTreeMap::new(),
             relearn: disk.relearn,
             loss,
             newcomers: Newcomers::default(),
@@ -213,7 +220,7 @@ impl Admission {
         if !cx.decides_alone() || self.unconfirmed_since.is_none() {
             return false;
         }
-        self.ahead
+        self.members_ahead
             .iter()
             .any(|(member, newest)| cx.peers.contains_key(member) && cx.newest().is_behind(newest))
     }
@@ -224,9 +231,9 @@ impl Admission {
         if let Some(newest) = ahead
             && self.asks_non_voters(cx)
         {
-            self.ahead.insert(member, newest);
+            self.members_ahead.insert(member, newest);
         } else {
-            self.ahead.remove(&member);
+            self.members_ahead.remove(&member);
         }
     }
 
@@ -259,7 +266,7 @@ impl Admission {
 
     /// Returns the data-loss marker to persist in the data directory, if any. The marker is encoded as a
     /// `Position`.
-    pub(in crate::engine) fn mark(&self) -> Option<Position> {
+    pub(in crate::engine) fn loss_marker(&self) -> Option<Position> {
         let loss = self.loss.as_ref()?;
         Some(match loss.known_from {
             Some(configuration) => Promise::lost_before(configuration),
@@ -269,14 +276,14 @@ impl Admission {
 
     /// Remembers how far the log reached before the data loss, as recorded on disk in the progress file. Call
     /// this before the engine handles its first event.
-    pub(in crate::engine) const fn note_proved(&mut self, progress: Progress) {
+    pub(in crate::engine) const fn note_recorded_progress(&mut self, progress: Progress) {
         if let Some(loss) = &mut self.loss {
             loss.recorded = progress;
         }
     }
 
     /// The highest decree that the directory is known to have lost.
-    pub(in crate::engine) fn has_held(&self) -> Decree {
+    pub(in crate::engine) fn highest_lost_decree(&self) -> Decree {
         let relearn = self.relearn.map_or(Decree::ZERO, |vote| vote.decree);
         let Some(loss) = &self.loss else { return relearn };
         let newest = loss.recorded.newest.map_or(Decree::ZERO, |vote| vote.decree);
@@ -315,10 +322,11 @@ impl Admission {
         if let Some(missing) = self.relearn {
             self.begin_loss(cx, missing.decree);
         }
-        self.on_vouched();
+        self.record_vouch();
     }
 
-    pub(in crate::engine) const fn on_vouched(&mut self) {
+    /// Stops requiring the lost vote, and notes the moment of the first vouch.
+    pub(in crate::engine) const fn record_vouch(&mut self) {
         self.relearn = None;
         if let Some(loss) = &mut self.loss
             && loss.vouched.is_none()
@@ -380,7 +388,8 @@ impl Admission {
         }
         // Reset the time spent listening for other replicas. A set's only founder keeps its accumulated time,
         // because it has been listening since it started.
-        if number > 1 || cx.configuration.members.nodes.len() > 1 {
+        let is_only_founder = number <= 1 && cx.configuration.members.nodes.len() <= 1;
+        if !is_only_founder {
             loss.listened = Duration::ZERO;
         }
     }
@@ -402,10 +411,12 @@ impl Admission {
         circumstances: Circumstances,
     ) -> Option<RareBranch> {
         if let Some(loss) = &mut self.loss {
-            loss.listen(cx, circumstances.is_learning);
+            loss.advance_clocks(cx, circumstances.is_learning);
         }
         let durable = cx.durable_acceptor_state().newest;
-        self.relearn.take_if(|missing| durable.covers(*missing));
+        if self.relearn.is_some_and(|missing| durable.covers(missing)) {
+            self.relearn = None;
+        }
 
         let loss = self.loss.as_ref()?;
         if loss.admitting_append.is_some() {
@@ -415,7 +426,7 @@ impl Admission {
         match self.judge_loss(cx, window, circumstances) {
             Ok(reason) => {
                 if reason == RareBranch::Vouched {
-                    loss.report_given_up(cx, window);
+                    loss.log_given_up_decrees(cx, window);
                 }
                 self.has_founded = matches!(reason, RareBranch::BeganWithAll | RareBranch::BeganWithMajority);
                 Some(reason)
@@ -429,7 +440,7 @@ impl Admission {
 
     /// Returns the time at which [`review`](Self::review) must be called even if no event arrives.
     pub(in crate::engine) fn deadline(&self) -> Option<Instant> {
-        self.loss.as_ref()?.listens_at()
+        self.loss.as_ref()?.next_clock_update_at()
     }
 
     /// Returns a Prepare for the highest ballot that other members have reported. This replica must promise
@@ -479,7 +490,8 @@ impl Admission {
         if wait.ends_by_itself() {
             return;
         }
-        if loss.reported.as_ref().is_some_and(|last| *last != wait) {
+        let reason_has_changed = loss.reported.as_ref().is_some_and(|last| *last != wait);
+        if reason_has_changed {
             loss.report_at = loss.report_at.min(cx.now + REPORT_AFTER);
         }
         if cx.now < loss.report_at {

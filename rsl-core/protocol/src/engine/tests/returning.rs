@@ -222,7 +222,7 @@ fn every_majority_needs_a_sound_member() {
         (proved(2, Some(held)), None),
     ] {
         let mut member = marked(&set, held);
-        member.engine.admission.note_proved(progress);
+        member.engine.admission.note_recorded_progress(progress);
         answer(&mut member, 2, held, WIPED);
         member.wait(SECOND);
         answer(&mut member, 3, held, None);
@@ -407,7 +407,7 @@ fn a_founder_that_was_promised_has_a_history() {
 #[test]
 fn a_sole_member_waits_for_what_it_has_held() {
     let mut member = marked(&second([1]), Position::new(Decree(8), Ballot::EMPTY));
-    member.engine.admission.note_proved(Progress { chosen: Decree(20), ..Progress::default() });
+    member.engine.admission.note_recorded_progress(Progress { chosen: Decree(20), ..Progress::default() });
     member.wait(LONG);
     assert_eq!(member.engine.waits_for(), Some(Wait::History { decree: Decree(20) }));
 }
@@ -417,7 +417,7 @@ fn a_sole_member_waits_for_what_it_has_held() {
 #[test]
 fn an_old_directory_that_becomes_the_sole_voter_waits() {
     let mut member = marked(&second([1]), Position::new(Decree(8), Ballot::EMPTY));
-    member.engine.admission.note_proved(Progress { configuration: 1, ..Progress::default() });
+    member.engine.admission.note_recorded_progress(Progress { configuration: 1, ..Progress::default() });
     member.wait(LONG);
     assert_eq!(member.engine.waits_for(), Some(Wait::SoundMembers { lost: Vec::new() }));
 }
@@ -433,7 +433,7 @@ fn a_used_directory_does_not_begin_again() {
         member
             .engine
             .admission
-            .note_proved(Progress { configuration: configuration_noted, ..Progress::default() });
+            .note_recorded_progress(Progress { configuration: configuration_noted, ..Progress::default() });
         member.wait(LONG);
         assert_eq!(member.engine.is_primary(), begins);
     }
@@ -445,7 +445,10 @@ fn a_used_directory_does_not_begin_again() {
 fn a_set_that_has_lost_all_logs_does_not_begin_again() {
     let wait = |voted_in, has_history, founding| {
         let mut member = replica(1, empty(&configuration(1..=2)));
-        member.engine.admission.note_proved(Progress { configuration: voted_in, ..Progress::default() });
+        member
+            .engine
+            .admission
+            .note_recorded_progress(Progress { configuration: voted_in, ..Progress::default() });
         member.engine.admission.on_founding(founding);
         answer(&mut member, 2, Position::default(), Some(Doubt { run: 7, has_history }));
         member.wait(SECOND);

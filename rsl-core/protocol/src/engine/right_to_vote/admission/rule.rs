@@ -20,8 +20,8 @@ use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 /// How long a replica listens for other replicas before it concludes that none is trying to reach it. The
 /// members of a running set try to contact an absent member more often than this.
 const LISTENING_TIME: Duration = Duration::from_millis(500);
-/// The maximum that one call of `listen` adds to the time spent listening for other replicas. A longer gap
-/// between calls does not count in full, because the process may have been suspended.
+/// The maximum that one call of `advance_clocks` adds to the time spent listening for other replicas. A
+/// longer gap between calls does not count in full, because the process may have been suspended.
 const LISTENING_STEP: Duration = Duration::from_millis(125);
 /// The election delays after which a member without a primary invites a replica of an earlier configuration.
 /// It needs one to miss the primary, and then waits two more in `Membership::invite_again`.
@@ -63,7 +63,7 @@ pub(in crate::engine) struct Circumstances {
 
 impl Loss {
     /// Adds the time since the last call to `listened` and `waited`.
-    pub(super) fn listen(&mut self, cx: &Context, is_learning: bool) {
+    pub(super) fn advance_clocks(&mut self, cx: &Context, is_learning: bool) {
         let step = cx.now.since(self.listened_at.unwrap_or(cx.now));
         self.listened_at = Some(cx.now);
         self.listened += step.min(LISTENING_STEP);
@@ -109,20 +109,20 @@ impl Loss {
     /// Returns true if the primary has committed two new decrees since it replied to this replica. The second
     /// of these decrees is newer than every vote and Prepare from before this replica lost data. One decree
     /// is not enough, because an earlier primary may have proposed it.
-    fn is_served(&self, cx: &Context) -> bool {
+    fn primary_has_committed_twice(&self, cx: &Context) -> bool {
         self.primary_vote
             .is_some_and(|first| cx.accepted.ballot() == first.ballot && cx.passed > first.decree.next())
     }
 
     /// Returns true if a primary has replied recently. Unless that primary lacks a majority, it will probably
-    /// soon commit the two new decrees that `is_served` waits for.
-    fn will_be_served(&self, cx: &Context) -> bool {
+    /// soon commit the two new decrees that `primary_has_committed_twice` waits for.
+    fn primary_may_commit_soon(&self, cx: &Context) -> bool {
         self.primary_vote.is_some()
             && !self.has_timed_out(cx, self.primary_answered_at + 3 * cx.settings.heartbeat_interval)
     }
 
     /// Logs the decrees that, as far as this replica knows, may be lost because the operator has vouched.
-    pub(super) fn report_given_up(&self, cx: &Context, window: &LogWindow) {
+    pub(super) fn log_given_up_decrees(&self, cx: &Context, window: &LogWindow) {
         let held = cx.accepted.decree();
         if self.log_is_short(cx) {
             tracing::warn!(
@@ -144,9 +144,9 @@ impl Loss {
         }
     }
 
-    /// Returns when `listen` must be called next, or `None` once this replica has listened long enough for
-    /// other replicas.
-    pub(super) fn listens_at(&self) -> Option<Instant> {
+    /// Returns when `advance_clocks` must be called next, or `None` once this replica has listened long
+    /// enough for other replicas.
+    pub(super) fn next_clock_update_at(&self) -> Option<Instant> {
         let remaining = LISTENING_TIME.saturating_sub(self.listened);
         if remaining.is_zero() {
             return None;
@@ -193,7 +193,7 @@ impl Loss {
         let shows_history = |answer: &InquiryAnswer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
         };
-        let is_at_start = match self.founding {
+        let is_in_initial_state = match self.founding {
             Founding::Open | Founding::ByAll => is_at_start,
             Founding::From(founder) => {
                 is_at_start || self.answers.get(&founder).is_some_and(|answer| answer.newest == cx.newest())
@@ -204,7 +204,7 @@ impl Loss {
         // would know.
         let may_have_served = cx.decides_alone() && self.recorded.configuration > 0;
         let has_own_history = may_have_served || self.has_history(cx);
-        is_at_start && !has_own_history && !self.answers.values().any(shows_history)
+        is_in_initial_state && !has_own_history && !self.answers.values().any(shows_history)
     }
 
     /// Returns true if enough founders have replied to start the set without the others.
@@ -245,7 +245,7 @@ impl Loss {
 
 impl Admission {
     /// Returns why this replica may not vote yet, or `None` if it has lost no data.
-    pub(in crate::engine) fn wait(
+    pub(in crate::engine) fn reason_to_wait(
         &self,
         cx: &Context,
         window: &LogWindow,
@@ -275,12 +275,12 @@ impl Admission {
         if loss.known_from.is_some_and(|first| first <= cx.configuration.number) {
             return Ok(RareBranch::AdmittedAsKnown);
         }
-        if loss.is_served(cx) && !loss.log_is_short(cx) {
+        if loss.primary_has_committed_twice(cx) && !loss.log_is_short(cx) {
             return Ok(RareBranch::AdmittedAsServed);
         }
         match loss.judge_answers(cx, window, circumstances) {
             // The operator need not act if a primary is about to end the wait.
-            Err(_) if loss.will_be_served(cx) && !loss.log_is_short(cx) => Err(Wait::Learning),
+            Err(_) if loss.primary_may_commit_soon(cx) && !loss.log_is_short(cx) => Err(Wait::Learning),
             verdict => verdict,
         }
     }

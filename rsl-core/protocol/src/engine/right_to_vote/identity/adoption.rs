@@ -25,10 +25,10 @@ impl SetIdentity {
         match message {
             Message::StatusResponse(_) => {
                 let is_from_peer = from.direction == Direction::Outbound && self.is_peer(sender.member);
-                is_from_peer && (sender.is_founder || self.is_named_by_majority(sender.settled))
+                is_from_peer && (sender.is_founder || self.is_reported_by_majority(sender.settled))
             }
             Message::Join(join) => {
-                join.header.configuration > self.configuration && self.may_invite(from, sender)
+                join.header.configuration > self.configuration && self.trusts_inviter(from, sender)
             }
             _ => false,
         }
@@ -55,7 +55,7 @@ impl SetIdentity {
     /// invitation can come from another set that still lists this replica's id and address. So an inviter
     /// outside this replica's member list is trusted only after the listed members have had time to reply,
     /// and only if none of them reports that this replica belongs to a different set than the inviter.
-    fn may_invite(&self, from: &Origin, inviter: &Caller) -> bool {
+    fn trusts_inviter(&self, from: &Origin, inviter: &Caller) -> bool {
         if self.is_peer_at_its_address(from, inviter.member) {
             return true;
         }
@@ -73,12 +73,12 @@ impl SetIdentity {
     /// Returns true if a majority of the other voters have reported the identity `set` from their configured
     /// addresses. Legacy members are not counted, because they have no identity. If there are no other
     /// voters, the non-voting members are counted instead.
-    fn is_named_by_majority(&self, set: Option<SetId>) -> bool {
-        let has_voters = self.ports.keys().any(|member| self.agreement.votes(*member));
+    fn is_reported_by_majority(&self, set: Option<SetId>) -> bool {
+        let has_voters = self.ports.keys().any(|member| self.agreement.is_voter(*member));
         let mut electorate = 0;
         let mut supporters = 0;
         for &member in self.ports.keys() {
-            let is_asked = self.agreement.votes(member) || !has_voters;
+            let is_asked = self.agreement.is_voter(member) || !has_voters;
             if !is_asked || self.sender_filter.is_legacy(member) {
                 continue;
             }
@@ -95,7 +95,7 @@ impl SetIdentity {
     /// identity [V7-48].
     #[must_use]
     pub fn is_outvoted_by(&self, set: SetId) -> bool {
-        let other_voters = self.ports.keys().filter(|member| self.agreement.votes(**member));
+        let other_voters = self.ports.keys().filter(|member| self.agreement.is_voter(**member));
         let supporters = other_voters
             .clone()
             .filter_map(|member| self.sender_filter.last_caller(*member))
@@ -106,7 +106,7 @@ impl SetIdentity {
     /// Whether `peer` has reported the identity `set` from its configured address, and without another list
     /// of members.
     fn confirms(&self, peer: &Caller, set: Option<SetId>) -> bool {
-        let is_at_its_address = self.sender_filter.has_reached(peer.member, peer.incarnation);
-        peer.settled == set && is_at_its_address && !peer.contradicts(self.list())
+        let is_at_its_address = self.sender_filter.answers_at_address(peer.member, peer.incarnation);
+        peer.settled == set && is_at_its_address && !peer.contradicts(self.own_list())
     }
 }

@@ -40,12 +40,12 @@ pub(super) struct AnnouncedClaim {
     /// What the member knows about the set's identity. `None` if the member sends no identity information, as
     /// is the case for a legacy member.
     pub(super) claim: Option<SetClaim>,
-    pub(super) kind: Kind,
+    pub(super) kind: MessageKind,
 }
 
 /// The kind of message in which a member announced what it knows about the set's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum MessageKind {
     Query,
     /// A status answer, with the highest ballot that the member has promised.
     Answer(Ballot),
@@ -124,9 +124,10 @@ impl Agreement {
         self.claim = claim;
         let has_accepted = claim.settled.is_some() || claim.proposal.is_some_and(|own| own.accepted);
         self.must_tell_proposer = has_accepted && self.round.is_none();
-        self.count_adopters();
+        self.check_if_widely_known();
         if let Some(round) = &mut self.round {
             if has_accepted_in(&claim, round.ballot) && !round.has_proposed {
+                // Step 3 begins, in which the members must answer anew.
                 round.has_proposed = true;
                 round.since = now;
                 round.answers.clear();
@@ -154,7 +155,7 @@ impl Agreement {
         2 * supporters > voters
     }
 
-    fn count_adopters(&mut self) {
+    fn check_if_widely_known(&mut self) {
         let has_adopted =
             |claim: &Option<SetClaim>| claim.is_some_and(|claim| claim.settled == self.claim.settled);
         let adopters = self.members.iter().filter(|(_, claim)| has_adopted(claim)).map(|(member, _)| member);
@@ -168,7 +169,7 @@ impl Agreement {
         !self.is_widely_known && self.legacy.is_empty()
     }
 
-    pub(super) fn votes(&self, member: MemberId) -> bool {
+    pub(super) fn is_voter(&self, member: MemberId) -> bool {
         !self.non_voting.contains(&member)
     }
 
@@ -185,7 +186,7 @@ impl Agreement {
     ) -> Option<SetClaim> {
         match self.members.get_mut(&announced.member) {
             Some(claim) => *claim = announced.claim,
-            None if matches!(announced.kind, Kind::Invitation) => {}
+            None if matches!(announced.kind, MessageKind::Invitation) => {}
             None => return None,
         }
         if announced.claim.is_none() && self.is_member(announced.member) {
@@ -193,7 +194,7 @@ impl Agreement {
         } else {
             self.legacy.remove(&announced.member);
         }
-        self.count_adopters();
+        self.check_if_widely_known();
 
         self.count_as_proposer(announced);
         self.respond_as_acceptor(announced, promised)
@@ -207,8 +208,8 @@ impl Agreement {
         let has_accepted = announced.claim.is_some_and(|claim| has_accepted_in(&claim, round.ballot));
         let is_legacy = announced.claim.is_none();
         let is_reply = match announced.kind {
-            Kind::Answer(promised) => promised >= round.ballot || is_legacy || has_accepted,
-            Kind::Query | Kind::Invitation => has_accepted,
+            MessageKind::Answer(promised) => promised >= round.ballot || is_legacy || has_accepted,
+            MessageKind::Query | MessageKind::Invitation => has_accepted,
         };
         if is_reply {
             round.answers.insert(announced.member, announced.claim);
@@ -235,7 +236,7 @@ impl Agreement {
             None => SetProposal { ballot: Ballot::EMPTY, set: theirs.settled?, accepted: false },
         };
         let is_from_proposer = proposal.accepted && proposal.ballot.member == announced.member;
-        let asks_to_accept = is_from_proposer && announced.kind == Kind::Query;
+        let asks_to_accept = is_from_proposer && announced.kind == MessageKind::Query;
         let is_new = match self.claim.proposal {
             Some(known) if known.accepted => proposal.ballot > known.ballot,
             Some(known) => proposal.ballot >= known.ballot,
@@ -245,6 +246,7 @@ impl Agreement {
             return Some(SetClaim { proposal: Some(proposal), ..self.claim });
         }
 
+        // Remember the proposal without accepting it, unless one is known already.
         if self.claim.proposal.is_some() {
             return None;
         }
@@ -260,12 +262,13 @@ impl Agreement {
         let has_accepted_it = self.claim.proposal.is_some_and(|known| known.accepted && known.set == set);
         let is_from_primary = member == promised.member;
         let adopters = self.members.values().flatten().filter(|claim| claim.settled == Some(set)).count();
-        has_accepted_it || is_from_primary || 2 * adopters > self.members.len()
+        let most_peers_have_adopted_it = 2 * adopters > self.members.len();
+        has_accepted_it || is_from_primary || most_peers_have_adopted_it
     }
 
-    /// When [`next_step`](Self::turn) has to be called next.
+    /// When [`next_step`](Self::next_step) has to be called next.
     pub(super) fn deadline(&self, view: View) -> Option<Instant> {
-        (self.proposes(view) && self.wants_answers()).then_some(self.ask_at)
+        if self.proposes(view) && self.wants_answers() { Some(self.ask_at) } else { None }
     }
 
     /// Whether this replica proposes the set's identity. It does so while it is primary and its promised

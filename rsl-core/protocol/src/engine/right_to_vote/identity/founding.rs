@@ -14,7 +14,7 @@ impl SetIdentity {
         // Ignore members of another set. A set that is restored from a backup may be founded while members of
         // the old set are still running.
         let peers = || self.announced_peers().filter(|peer| self.is_known(peer.member));
-        if peers().any(|peer| peer.contradicts(self.list())) {
+        if peers().any(|peer| peer.contradicts(self.own_list())) {
             Founding::ListsDiffer
         } else if peers().any(|peer| peer.voted_in >= self.configuration.max(1)) {
             Founding::Over
@@ -45,7 +45,7 @@ impl SetIdentity {
                 heard |= self.bit_of(member);
             }
             if let Some(peer) = self.sender_filter.last_caller(member)
-                && peer.list == self.list()
+                && peer.list == self.own_list()
                 && let Some(supplement) = peer.supplement
             {
                 met_by_peers |= supplement.met;

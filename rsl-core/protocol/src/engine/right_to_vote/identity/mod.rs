@@ -17,7 +17,7 @@ mod tests;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
-use agreement::{Agreement, AnnouncedClaim, Kind};
+use agreement::{Agreement, AnnouncedClaim, MessageKind};
 pub use sender_filter::{Caller, IdentityAlert};
 use sender_filter::{Expected, MemberList, SenderFilter};
 
@@ -76,7 +76,8 @@ pub struct SetIdentity {
     sender_filter: SenderFilter,
     /// The number of the current configuration.
     configuration: u32,
-    /// The ports on which the other members listen for packets.
+    /// The ports on which the other members listen for packets. The keys also serve as the list of those
+    /// members.
     ports: MemberMap<u16>,
     /// The IP addresses of the other members.
     addresses: MemberMap<Ipv4Addr>,
@@ -207,7 +208,7 @@ impl SetIdentity {
     }
 
     /// This replica's configuration number, and the hash of its member list.
-    fn list(&self) -> Option<MemberList> {
+    fn own_list(&self) -> Option<MemberList> {
         self.announcement.statement.as_ref().map(MemberList::of)
     }
 
@@ -233,7 +234,7 @@ impl SetIdentity {
     /// checked.
     #[must_use]
     pub fn has_checked(&self, from: &Origin) -> bool {
-        self.sender_filter.has_heard(from.connection)
+        self.sender_filter.has_status_on(from.connection)
     }
 
     /// Forgets what the sender has announced on a connection. The driver calls this for each connection,
@@ -326,22 +327,22 @@ impl SetIdentity {
         announcement: Option<&Announcement>,
     ) -> Result<(), Refusal> {
         let member = message.header().member;
-        let (sender, mut sender_configuration) = self.claimed_sender(from, message);
-        let address = self.address_of(sender);
+        let (sender, claimed_configuration) = self.claimed_sender(from, message);
+        let configured_address = self.address_of(sender);
         if Announcement::fits(message) {
-            self.sender_filter.record_announcement(from, member, announcement, address);
+            self.sender_filter.record_announcement(from, member, announcement, configured_address);
         }
         if member == self.member {
             return Ok(());
         }
 
         // Check the address only if the sender is in this replica's configuration, because addresses can
-        // change between configurations.
-        if let Some(statement) = announcement.and_then(|announcement| announcement.statement.as_ref()) {
-            sender_configuration = statement.configuration;
-        }
-        let address = if sender_configuration == self.configuration { address } else { None };
-        let expected = Expected { set: self.settled(), list: self.list(), address };
+        // change between configurations. The sender's statement takes precedence over the message's header.
+        let statement = announcement.and_then(|announcement| announcement.statement.as_ref());
+        let sender_configuration =
+            statement.map_or(claimed_configuration, |statement| statement.configuration);
+        let address = if sender_configuration == self.configuration { configured_address } else { None };
+        let expected = Expected { set: self.settled(), list: self.own_list(), address };
         self.sender_filter.check(now, from, member, expected)?;
 
         if let Some(kind) = self.kind_for_agreement(from, message, announcement) {
@@ -377,19 +378,19 @@ impl SetIdentity {
         from: &Origin,
         message: &Message,
         announcement: Option<&Announcement>,
-    ) -> Option<Kind> {
+    ) -> Option<MessageKind> {
         let header = message.header();
         let is_current = header.configuration == self.configuration;
         match message {
             Message::StatusQuery(_)
                 if is_current && self.is_at_its_address(from, header.member, announcement) =>
             {
-                Some(Kind::Query)
+                Some(MessageKind::Query)
             }
-            Message::StatusResponse(response) if is_current => Some(Kind::Answer(response.max_ballot)),
+            Message::StatusResponse(response) if is_current => Some(MessageKind::Answer(response.max_ballot)),
             // Ignore an invitation from another set. Otherwise two members of that set could count as a
             // majority here, if their ids match members of this set.
-            Message::Join(_) if !self.is_foreign_invitation(from, message) => Some(Kind::Invitation),
+            Message::Join(_) if !self.is_foreign_invitation(from, message) => Some(MessageKind::Invitation),
             _ => None,
         }
     }
@@ -418,6 +419,7 @@ impl SetIdentity {
     /// nothing, because a replica of another set or a replica on a copied directory may use the same id.
     #[must_use]
     pub fn is_at_its_address(&self, from: &Origin, member: MemberId, word: Option<&Announcement>) -> bool {
+        // This replica has dialed the member's address, so the process that answers really runs there.
         if from.direction == Direction::Outbound {
             return true;
         }
@@ -431,7 +433,7 @@ impl SetIdentity {
             return has_its_ip;
         };
         let has_its_port = self.ports.get(&member) == Some(&port);
-        (has_its_ip && has_its_port) || self.sender_filter.has_reached(member, incarnation)
+        (has_its_ip && has_its_port) || self.sender_filter.answers_at_address(member, incarnation)
     }
 
     /// Whether all other members of the configuration have announced this feature.
@@ -489,7 +491,10 @@ impl SetIdentity {
         if self.storing || now < self.store_after {
             return None;
         }
-        let step = self.unstored.take().map(Step::Store).or_else(|| self.agreement.next_step(now, view));
+        let step = match self.unstored.take() {
+            Some(claim) => Some(Step::Store(claim)),
+            None => self.agreement.next_step(now, view),
+        };
         self.storing = matches!(step, Some(Step::Store(_)));
         step
     }

@@ -92,6 +92,15 @@ impl fmt::Display for IdentityAlert {
     }
 }
 
+/// The variant of an `IdentityAlert`, without its fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum AlertKind {
+    OtherSet,
+    Outsider,
+    Elsewhere,
+    OtherMembers,
+}
+
 /// A configuration number, and the hash of that configuration's member list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MemberList {
@@ -202,21 +211,21 @@ pub(super) struct SenderFilter {
     former_caller: Option<(MemberId, SetId)>,
     /// For each member id, the last process that sent messages under that id. This is the fallback for
     /// connections on which no status message has arrived.
-    members: BTreeMap<MemberId, Option<Caller>>,
+    last_callers: BTreeMap<MemberId, Option<Caller>>,
     /// For each member, the random id of the process that answers at the member's configured address.
     answering_processes: BTreeMap<MemberId, u64>,
     /// The alerts that the driver has not taken yet.
     alerts: Vec<IdentityAlert>,
     /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_PAUSE`, and
     /// suppresses repeats of that alert.
-    alerted: BTreeMap<(MemberId, u8), Instant>,
+    alerted: BTreeMap<(MemberId, AlertKind), Instant>,
 }
 
 impl SenderFilter {
     /// Switches to a configuration whose other members are `peers`, and forgets all replicas outside that
     /// configuration.
     pub(super) fn enter(&mut self, peers: BTreeSet<MemberId>) {
-        self.members.retain(|member, _| peers.contains(member));
+        self.last_callers.retain(|member, _| peers.contains(member));
         self.answering_processes.retain(|member, _| peers.contains(member));
         self.peers = peers;
     }
@@ -251,7 +260,8 @@ impl SenderFilter {
             }
         }
 
-        if address.is_none() {
+        let is_member = address.is_some();
+        if !is_member {
             return;
         }
         // This replica has dialed the member's address, so the process that answers really runs there.
@@ -262,7 +272,7 @@ impl SenderFilter {
             };
         }
         if sender.is_none_or(|sender| self.listens_at(from, &sender, address)) {
-            self.members.insert(member, sender);
+            self.last_callers.insert(member, sender);
         }
     }
 
@@ -271,27 +281,32 @@ impl SenderFilter {
     /// configured address.
     fn listens_at(&self, from: &Origin, sender: &Caller, address: Option<SocketAddrV4>) -> bool {
         let Some(address) = address else { return true };
-        if from.direction == Direction::Outbound || self.has_reached(sender.member, sender.incarnation) {
+        if from.direction == Direction::Outbound || self.answers_at_address(sender.member, sender.incarnation)
+        {
             return true;
         }
-        let has_its_ip = [Ipv4Addr::UNSPECIFIED, sender.ip, *from.address.ip()].contains(address.ip());
+        let configured_ip = *address.ip();
+        // An unspecified address in the configuration leaves nothing to compare.
+        let has_its_ip = configured_ip.is_unspecified()
+            || configured_ip == sender.ip
+            || configured_ip == *from.address.ip();
         has_its_ip && address.port() == sender.port
     }
 
     /// The process that sent a message as `member`. `None` if it has announced nothing.
     pub(super) fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
-        self.connections.get(&from.connection).or_else(|| self.members.get(&member))?.as_ref()
+        self.connections.get(&from.connection).or_else(|| self.last_callers.get(&member))?.as_ref()
     }
 
     /// The id of a replica that has announced a set identity, and that identity. Members are preferred to
     /// other replicas.
     pub(super) fn any_identity(&self) -> Option<(MemberId, SetId)> {
-        let mut callers = self.members.values().chain(self.connections.values()).flatten();
+        let mut callers = self.last_callers.values().chain(self.connections.values()).flatten();
         callers.find_map(Caller::identity).or(self.former_caller)
     }
 
     /// Whether a status message has arrived on this connection.
-    pub(super) fn has_heard(&self, connection: ConnectionId) -> bool {
+    pub(super) fn has_status_on(&self, connection: ConnectionId) -> bool {
         self.connections.contains_key(&connection)
     }
 
@@ -304,18 +319,18 @@ impl SenderFilter {
 
     /// Whether any process has sent a status message as `member`, with or without an announcement.
     pub(super) fn has_heard_from(&self, member: MemberId) -> bool {
-        self.members.contains_key(&member)
+        self.last_callers.contains_key(&member)
     }
 
     /// Whether the last process that sent messages as `member` has sent no announcement.
     pub(super) fn is_legacy(&self, member: MemberId) -> bool {
-        self.members.get(&member).is_some_and(Option::is_none)
+        self.last_callers.get(&member).is_some_and(Option::is_none)
     }
 
     /// The last process that sent messages as `member`. `None` if there was none, or if it is a legacy
     /// replica.
     pub(super) fn last_caller(&self, member: MemberId) -> Option<&Caller> {
-        self.members.get(&member)?.as_ref()
+        self.last_callers.get(&member)?.as_ref()
     }
 
     /// Checks whether a message from `member` may be passed to the engine. If not, returns the reason as an
@@ -347,7 +362,7 @@ impl SenderFilter {
     }
 
     /// Whether the process with the random id `incarnation` answers at the configured address of `member`.
-    pub(super) fn has_reached(&self, member: MemberId, incarnation: u64) -> bool {
+    pub(super) fn answers_at_address(&self, member: MemberId, incarnation: u64) -> bool {
         self.answering_processes.get(&member) == Some(&incarnation)
     }
 
@@ -359,10 +374,10 @@ impl SenderFilter {
 
     fn alert(&mut self, now: Instant, member: MemberId, alert: IdentityAlert) {
         let kind = match alert {
-            IdentityAlert::OtherSet { .. } => 0,
-            IdentityAlert::Outsider { .. } => 1,
-            IdentityAlert::Elsewhere { .. } => 2,
-            IdentityAlert::OtherMembers { .. } => 3,
+            IdentityAlert::OtherSet { .. } => AlertKind::OtherSet,
+            IdentityAlert::Outsider { .. } => AlertKind::Outsider,
+            IdentityAlert::Elsewhere { .. } => AlertKind::Elsewhere,
+            IdentityAlert::OtherMembers { .. } => AlertKind::OtherMembers,
         };
         self.alerted.retain(|_, last| now.since(*last) < ALERT_PAUSE);
         let non_members = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
