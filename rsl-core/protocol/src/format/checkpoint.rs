@@ -144,7 +144,7 @@ impl CheckpointHeader {
         let number = reader.u16("version")?;
         let version = ProtocolVersion::from_number(number).ok_or(DecodeError::UnknownVersion(number))?;
         if !version.has_configuration() {
-            return CheckpointHeader::from_vote(next_vote(bytes)?);
+            return CheckpointHeader::from_vote(decode_next_vote(bytes)?);
         }
         reader.u32("header length")?;
         reader.u64("header checksum")?;
@@ -163,8 +163,9 @@ impl CheckpointHeader {
             size = reader.u64("file size")?;
             block_size = reader.u32("block size")?;
         }
+        // This only validates the block size.
         BodyLayout::new(0, block_size)?;
-        let next_vote = next_vote(&reader.rest())?;
+        let next_vote = decode_next_vote(&reader.rest())?;
         if promised < next_vote.ballot() {
             return Err(HeaderError::LowPromise);
         }
@@ -284,7 +285,7 @@ impl CheckpointHeader {
 }
 
 /// Decodes the vote at the start of `bytes`, and verifies its checksum [STOR-36].
-fn next_vote(bytes: &Bytes) -> Result<Vote, HeaderError> {
+fn decode_next_vote(bytes: &Bytes) -> Result<Vote, HeaderError> {
     let raw = RawHeader::decode(bytes)?;
     if raw.id != crate::wire::MessageId::Vote as u16 {
         return Err(DecodeError::UnknownId(raw.id).into());

@@ -88,13 +88,13 @@ impl std::fmt::Display for FileName {
 /// [HARD-57].
 #[must_use]
 pub fn is_foreign(name: &str) -> bool {
-    pattern(name).is_some() && FileName::parse(name).is_none() && name != LEGACY_GUARD_FILE
+    legacy_pattern(name).is_some() && FileName::parse(name).is_none() && name != LEGACY_GUARD_FILE
 }
 
 /// Matches `name` against the legacy library's search patterns, `*.log` and `*.codex`, ignoring case. Returns
 /// the `FileName` constructor for the pattern that matches. A longer extension that starts with `log` also
 /// matches, because of the file's Windows 8.3 short name.
-fn pattern(name: &str) -> Option<fn(Decree) -> FileName> {
+fn legacy_pattern(name: &str) -> Option<fn(Decree) -> FileName> {
     let (start, extension) = name.rsplit_once('.')?;
     let extension = extension.to_ascii_lowercase();
     if start.is_empty() || name.starts_with('.') {
@@ -124,19 +124,21 @@ impl LegacyName {
     /// How a legacy replica treats a file with this name [STOR-5].
     #[must_use]
     pub fn parse(name: &str) -> LegacyName {
-        let Some(file) = pattern(name) else { return LegacyName::Ignored };
+        let Some(file_name_for) = legacy_pattern(name) else { return LegacyName::Ignored };
+        // The number may have white space and a sign before it. It saturates, and a negative one wraps
+        // around.
         let text = name.trim_start_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
         let (negative, text) = match text.as_bytes().first() {
             Some(b'-') => (true, &text[1..]),
             Some(b'+') => (false, &text[1..]),
             _ => (false, text),
         };
-        let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-        if digits == 0 {
+        let digit_count = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
+        if digit_count == 0 {
             return LegacyName::Fatal;
         }
-        let number = text[..digits].parse().unwrap_or(u64::MAX);
+        let number = text[..digit_count].parse().unwrap_or(u64::MAX);
         let decree = Decree(if negative { number.wrapping_neg() } else { number });
-        LegacyName::File(file(decree))
+        LegacyName::File(file_name_for(decree))
     }
 }

@@ -178,16 +178,17 @@ impl Record {
             RecordId::Vote if source == Source::OwnLog => Vote::decode_own(&message).map(Record::Vote),
             RecordId::Vote => Vote::decode(&message).map(Record::Vote),
             RecordId::Decision => Ok(Record::Decision(raw.header)),
-            RecordId::Prepare => {
-                let mut reader = Reader::new(&message);
-                let skipped = reader.take("header", raw.header.version.base_size() as u64);
-                skipped
-                    .and_then(|_| reader.primary_cookie(raw.header.version))
-                    .map(|cookie| Record::Prepare(Prepare { header: raw.header, cookie }))
-            }
+            RecordId::Prepare => decode_prepare(raw.header, &message).map(Record::Prepare),
         }
         .map_err(RecordError::Body)
     }
+}
+
+/// Decodes the Prepare in `message`, whose `header` is decoded already.
+fn decode_prepare(header: Header, message: &Bytes) -> Result<Prepare, DecodeError> {
+    let mut reader = Reader::new(message);
+    reader.take("header", header.version.base_size() as u64)?;
+    Ok(Prepare { header, cookie: reader.primary_cookie(header.version)? })
 }
 
 /// The kind of a record, from its header.

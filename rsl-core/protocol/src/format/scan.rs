@@ -134,7 +134,7 @@ pub struct LogScanner<'a, S: ?Sized> {
     window_offset: u64,
     /// Whether the log file was filled with zeroes in advance. `None` counts as false until the scanner reads
     /// a linked (pipelined) vote.
-    over_zeroes: Option<bool>,
+    preallocated: Option<bool>,
 }
 
 impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
@@ -150,7 +150,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             next_offset: 0,
             window: Vec::new(),
             window_offset: 0,
-            over_zeroes: None,
+            preallocated: None,
         })
     }
 
@@ -164,7 +164,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             next_offset: offset,
             window: Vec::new(),
             window_offset: 0,
-            over_zeroes: Some(false),
+            preallocated: Some(false),
         }
     }
 
@@ -173,7 +173,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     /// a zero-filled file once it has read a linked (pipelined) vote [DEC-20].
     #[must_use]
     pub const fn over_zeroes(mut self, yes: bool) -> LogScanner<'a, S> {
-        self.over_zeroes = Some(yes);
+        self.preallocated = Some(yes);
         self
     }
 
@@ -203,7 +203,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             return Ok(self.end(Tail::PartialPage { length: remaining }));
         }
 
-        let page = self.bytes(offset, PAGE).map_err(FaultReason::Io)?;
+        let page = self.read_bytes(offset, PAGE).map_err(FaultReason::Io)?;
         let (raw, id) = match record_head(&page) {
             Ok(head) => head,
             Err(error @ RecordError::Header(_)) => return self.end_without_header(&page, error),
@@ -216,12 +216,12 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
             return Ok(self.end(Tail::Torn(tail)));
         }
 
-        let bytes = self.bytes(offset, u64::from(raw.length)).map_err(FaultReason::Io)?;
+        let bytes = self.read_bytes(offset, u64::from(raw.length)).map_err(FaultReason::Io)?;
         match Record::decode_own(&bytes) {
             Ok(record) => {
                 self.next_offset = offset + padded;
                 if matches!(&record, Record::Vote(vote) if vote.is_linked()) {
-                    self.over_zeroes.get_or_insert(true);
+                    self.preallocated.get_or_insert(true);
                 }
                 Ok(Step::Record { offset, record })
             }
@@ -250,7 +250,7 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     }
 
     fn is_preallocated(&self) -> bool {
-        self.over_zeroes == Some(true)
+        self.preallocated == Some(true)
     }
 
     /// Calls `each` with every complete record from `offset` on that starts at a page boundary, and with that
@@ -274,22 +274,28 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     ) -> io::Result<Option<T>> {
         let mut page_offset = offset;
         while self.size.saturating_sub(page_offset) >= PAGE {
-            let page = self.bytes(page_offset, PAGE)?;
-            let mut step = PAGE;
-            if let Ok((raw, _)) = record_head(&page) {
-                let padded = round_to_page(u64::from(raw.length));
-                if padded <= self.size - page_offset
-                    && let Ok(record) = Record::decode_own(&self.bytes(page_offset, u64::from(raw.length))?)
-                {
-                    if let Some(found) = each(page_offset, &record) {
-                        return Ok(Some(found));
-                    }
-                    step = padded;
-                }
+            let Some((record, padded_len)) = self.intact_record_at(page_offset)? else {
+                page_offset += PAGE;
+                continue;
+            };
+            if let Some(found) = each(page_offset, &record) {
+                return Ok(Some(found));
             }
-            page_offset += step;
+            page_offset += padded_len;
         }
         Ok(None)
+    }
+
+    /// The complete and valid record that starts at `offset`, if there is one, and its length with padding.
+    fn intact_record_at(&mut self, offset: u64) -> io::Result<Option<(Record, u64)>> {
+        let page = self.read_bytes(offset, PAGE)?;
+        let Ok((raw, _)) = record_head(&page) else { return Ok(None) };
+        let padded_len = round_to_page(u64::from(raw.length));
+        if padded_len > self.size - offset {
+            return Ok(None);
+        }
+        let bytes = self.read_bytes(offset, u64::from(raw.length))?;
+        Ok(Record::decode_own(&bytes).ok().map(|record| (record, padded_len)))
     }
 
     fn end(&self, tail: Tail) -> Step {
@@ -297,8 +303,9 @@ impl<'a, S: ReadAt + ?Sized> LogScanner<'a, S> {
     }
 
     /// The `length` bytes at `offset`, which must be inside the file.
-    fn bytes(&mut self, offset: u64, length: u64) -> io::Result<Bytes> {
+    fn read_bytes(&mut self, offset: u64, length: u64) -> io::Result<Bytes> {
         let wanted = usize::try_from(length).map_err(io::Error::other)?;
+        // An offset before the window wraps around, and so lies outside of the window too.
         let start = usize::try_from(offset.wrapping_sub(self.window_offset)).unwrap_or(usize::MAX);
         if let Some(bytes) = self.window.get(start..).and_then(|rest| rest.get(..wanted)) {
             return Ok(Bytes::copy_from_slice(bytes));

@@ -48,6 +48,7 @@ impl<K: Ord> LogLimit<K> {
             *entry = Entry { logged_at: now, left_out: 0 };
             return Some(left_out);
         }
+        // The key is new. A full table first drops the keys whose interval is over.
         if self.entries.len() >= MAX_KEYS {
             for (_, expired) in self.entries.extract_if(.., |_, entry| now.since(entry.logged_at) >= INTERVAL)
             {

@@ -229,11 +229,13 @@ pub fn read_frame(stream: &mut dyn Read, limit: u32) -> io::Result<Bytes> {
     Ok(bytes.freeze())
 }
 
+/// Encodes a request or an answer of this `kind`. The callback `fields` appends its fields.
 fn frame(
     kind: u8,
     fields: impl FnOnce(&mut BytesMut) -> Result<(), EncodeError>,
 ) -> Result<Bytes, EncodeError> {
     let mut out = BytesMut::from(&MAGIC[..]);
+    // The length is filled in below.
     out.put_u32_le(0);
     out.put_u8(kind);
     fields(&mut out)?;
@@ -241,6 +243,10 @@ fn frame(
     let length = u32::try_from(length).map_err(|_| EncodeError::TooLong { what: "answer", length })?;
     out[MAGIC.len()..HEAD].copy_from_slice(&length.to_le_bytes());
     Ok(out.freeze())
+}
+
+fn empty_frame(kind: u8) -> Result<Bytes, EncodeError> {
+    frame(kind, |_| Ok(()))
 }
 
 fn field_frame(kind: u8, field: &impl Field) -> Result<Bytes, EncodeError> {
@@ -251,7 +257,7 @@ fn field_frame(kind: u8, field: &impl Field) -> Result<Bytes, EncodeError> {
 }
 
 /// Starts to decode a request or an answer. Returns the byte that gives its kind, and a reader of its fields.
-fn open(bytes: &Bytes) -> Result<(u8, Reader<'_>), DecodeError> {
+fn open_frame(bytes: &Bytes) -> Result<(u8, Reader<'_>), DecodeError> {
     let mut reader = Reader::new(bytes);
     reader.skip("magic and length", HEAD as u64)?;
     Ok((reader.u8("kind")?, reader))
@@ -262,17 +268,17 @@ fn put_text(text: &str, out: &mut BytesMut) {
     out.put_slice(text.as_bytes());
 }
 
-fn text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
+fn read_text(reader: &mut Reader<'_>) -> Result<String, DecodeError> {
     let length = reader.u64("length of a text")?;
     Ok(String::from_utf8_lossy(&reader.take("text", length)?).into_owned())
 }
 
-fn nodes(reader: &mut Reader<'_>) -> Result<Vec<Node>, DecodeError> {
+fn read_nodes(reader: &mut Reader<'_>) -> Result<Vec<Node>, DecodeError> {
     Ok(reader.member_set(LAYOUT, CookieLimit::Enforced)?.nodes)
 }
 
-fn node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
-    nodes(reader)?.pop().ok_or(DecodeError::BadLength(0))
+fn read_node(reader: &mut Reader<'_>) -> Result<Node, DecodeError> {
+    read_nodes(reader)?.pop().ok_or(DecodeError::BadLength(0))
 }
 
 impl Edit {
@@ -303,12 +309,12 @@ impl Edit {
 
     fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Edit, DecodeError> {
         Ok(match kind {
-            request::ADD => Edit::Add(node(reader)?),
+            request::ADD => Edit::Add(read_node(reader)?),
             request::PROMOTE => Edit::Promote(reader.member_id(LAYOUT)?),
             request::REMOVE => Edit::Remove(reader.member_id(LAYOUT)?),
             request::DEMOTE => Edit::Demote(reader.member_id(LAYOUT)?),
-            request::MOVE => Edit::Move(node(reader)?),
-            request::SET => Edit::Set(nodes(reader)?),
+            request::MOVE => Edit::Move(read_node(reader)?),
+            request::SET => Edit::Set(read_nodes(reader)?),
             request::CANCEL => Edit::Cancel,
             other => return Err(DecodeError::UnknownId(other.into())),
         })
@@ -345,7 +351,7 @@ impl Request {
     /// If a host name is too long.
     pub fn encode(&self) -> Result<Bytes, EncodeError> {
         match self {
-            Request::Describe => frame(request::DESCRIBE, |_| Ok(())),
+            Request::Describe => empty_frame(request::DESCRIBE),
             Request::Change { edit, force } => frame(edit.kind(), |out| {
                 out.put_u8((*force).into());
                 edit.put(out)
@@ -359,16 +365,16 @@ impl Request {
                 put_member_id(*sender, LAYOUT, out)?;
                 Edit::Move(moved.clone()).put(out)
             }),
-            Request::Wanted => frame(request::WANTED, |_| Ok(())),
+            Request::Wanted => empty_frame(request::WANTED),
             Request::Resume(offset) => field_frame(request::RESUME, offset),
             Request::UncheckedBackup(pause_ms) => field_frame(request::UNCHECKED_BACKUP, pause_ms),
-            Request::WrittenBytes => frame(request::WRITTEN_BYTES, |_| Ok(())),
+            Request::WrittenBytes => empty_frame(request::WRITTEN_BYTES),
             Request::Transfer(id) => frame(request::TRANSFER, |out| put_member_id(*id, LAYOUT, out)),
             Request::Checkpoint(decree) => frame(request::CHECKPOINT, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
             }),
-            Request::Backup => frame(request::BACKUP, |_| Ok(())),
+            Request::Backup => empty_frame(request::BACKUP),
             Request::CopyCheckpoint(decree) => frame(request::COPY_CHECKPOINT, |out| {
                 out.put_u64_le(decree.0);
                 Ok(())
@@ -388,11 +394,11 @@ impl Request {
                     Ok(())
                 })
             }
-            Request::Findings => frame(request::FINDINGS, |_| Ok(())),
-            Request::Check => frame(request::CHECK, |_| Ok(())),
+            Request::Findings => empty_frame(request::FINDINGS),
+            Request::Check => empty_frame(request::CHECK),
             Request::TakeState(id) => frame(request::TAKE_STATE, |out| put_member_id(*id, LAYOUT, out)),
-            Request::ResetTime => frame(request::RESET_TIME, |_| Ok(())),
-            Request::ChooseState => frame(request::CHOOSE_STATE, |_| Ok(())),
+            Request::ResetTime => empty_frame(request::RESET_TIME),
+            Request::ChooseState => empty_frame(request::CHOOSE_STATE),
             Request::CopyWithin { set, at_least, pause_ms, is_spare } => frame(request::STATE, |out| {
                 out.put_u64_le(at_least.0);
                 out.put_u32_le(*pause_ms);
@@ -408,11 +414,11 @@ impl Request {
     /// # Errors
     /// If the request is malformed, or of an unknown kind.
     pub fn decode(bytes: &Bytes) -> Result<Request, DecodeError> {
-        let (kind, mut reader) = open(bytes)?;
+        let (kind, mut reader) = open_frame(bytes)?;
         Ok(match kind {
             request::DESCRIBE => u32::read(&mut reader).map_or(Request::Describe, Request::Leadership),
             request::OWN_MOVE => {
-                Request::OwnMove { sender: reader.member_id(LAYOUT)?, moved: node(&mut reader)? }
+                Request::OwnMove { sender: reader.member_id(LAYOUT)?, moved: read_node(&mut reader)? }
             }
             request::ADD
             | request::PROMOTE
@@ -474,8 +480,8 @@ impl Answer {
         match self {
             Answer::Description(description) => frame(answer::DESCRIPTION, |out| description.put(out)),
             Answer::Leadership(leadership) => frame(answer::LEADERSHIP, |out| leadership.put(out)),
-            Answer::Done => frame(answer::DONE, |_| Ok(())),
-            Answer::NotPrimary => frame(answer::NOT_PRIMARY, |_| Ok(())),
+            Answer::Done => empty_frame(answer::DONE),
+            Answer::NotPrimary => empty_frame(answer::NOT_PRIMARY),
             Answer::Failed(why) => frame(answer::FAILED, |out| {
                 put_text(why, out);
                 Ok(())
@@ -511,13 +517,13 @@ impl Answer {
     /// # Errors
     /// If the answer is malformed, or of an unknown kind.
     pub fn decode(bytes: &Bytes) -> Result<Answer, DecodeError> {
-        let (kind, mut reader) = open(bytes)?;
+        let (kind, mut reader) = open_frame(bytes)?;
         Ok(match kind {
             answer::DESCRIPTION => Answer::Description(Box::new(Description::read(&mut reader)?)),
             answer::LEADERSHIP => Answer::Leadership(Box::new(Leadership::read(&mut reader)?)),
             answer::DONE => Answer::Done,
             answer::NOT_PRIMARY => Answer::NotPrimary,
-            answer::FAILED => Answer::Failed(text(&mut reader)?),
+            answer::FAILED => Answer::Failed(read_text(&mut reader)?),
             answer::FILE => Answer::File(reader.u64("length")?),
             answer::STATE => {
                 let decree = Decree(reader.u64("decree")?);

@@ -266,19 +266,19 @@ pub fn encode_member_set(
     limit: CookieLimit,
     out: &mut BytesMut,
 ) -> Result<(), EncodeError> {
-    let members = set.nodes.len() as u64;
-    let count = u16::try_from(members)
-        .map_err(|_| EncodeError::TooLong { what: "list of members", length: members })?;
-    let cookie = length_u32("member set cookie", set.cookie.len() as u64)?;
+    let member_count = set.nodes.len() as u64;
+    let count = u16::try_from(member_count)
+        .map_err(|_| EncodeError::TooLong { what: "list of members", length: member_count })?;
+    let cookie_len = length_u32("member set cookie", set.cookie.len() as u64)?;
     if limit == CookieLimit::Enforced && set.cookie.len() > MAX_MEMBER_SET_COOKIE {
-        return Err(EncodeError::TooLong { what: "member set cookie", length: u64::from(cookie) });
+        return Err(EncodeError::TooLong { what: "member set cookie", length: u64::from(cookie_len) });
     }
     let start = out.len();
     out.put_u16_le(count);
     for node in &set.nodes {
         put_node(node, version, out)?;
     }
-    out.put_u32_le(cookie);
+    out.put_u32_le(cookie_len);
     out.put_slice(&set.cookie);
     assert_eq!((out.len() - start) as u64, member_set_size(set, version), "size of a member set");
     Ok(())

@@ -67,7 +67,7 @@ impl Parcel {
     /// Whether this Prepare only carries a [`Parcel`], and is not a real Prepare.
     #[must_use]
     pub fn is_in(prepare: &Prepare) -> bool {
-        parcel::is_in(prepare)
+        parcel::is_carrier(prepare)
     }
 
     /// Decodes a parcel from the cookie of a Prepare. Returns the number of the primary's ballot, and the
@@ -92,7 +92,7 @@ impl Parcel {
             Named::ForwardPlaced(_, placement) => Parcel::Placed(placement.decree, placement.batches),
             Named::ForwardRepeated(_, id) => Parcel::Repeated(id),
             Named::ForwardRefused(_, id) => Parcel::Refused(id),
-            _ => return Err(DecodeError::UnknownId(parcel::number(&carrier).unwrap_or(0).into())),
+            _ => return Err(DecodeError::UnknownId(parcel::kind_number(&carrier).unwrap_or(0).into())),
         };
         Ok((ballot, parcel))
     }

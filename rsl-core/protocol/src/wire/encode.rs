@@ -12,6 +12,9 @@ use super::{
 };
 use crate::types::{Decree, Position};
 
+/// The encoded size of a `LogRange`: two decrees and a size.
+const LOG_RANGE_SIZE: u64 = 3 * 8;
+
 /// The checksum of an encoded message. It covers everything after the checksum field [WIRE-79]. `message`
 /// must end where the message ends. If `message` has at most 14 bytes, the checksum covers nothing.
 #[must_use]
@@ -79,13 +82,15 @@ impl Message {
     #[must_use]
     pub fn encoded_len(&self) -> u64 {
         let version = self.header().version;
-        let id = version.member_id_size() as u64;
+        let ballot_size = 4 + version.member_id_size() as u64;
         let body = match self {
             Message::Vote(vote) => return vote.encoded().len() as u64,
             Message::Prepare(prepare) if version.has_primary_cookie() => 4 + prepare.cookie.len() as u64,
             Message::PrepareAccepted(promise) => promise.vote.encoded().len() as u64,
-            Message::StatusResponse(_) => 52 + 2 * id,
-            Message::Join(_) => 26,
+            // The query's decree and ballot, the age of the newest vote, the log, the promise and the role.
+            Message::StatusResponse(_) => 8 + ballot_size + 8 + LOG_RANGE_SIZE + ballot_size + 4,
+            // The learn port and the log.
+            Message::Join(_) => 2 + LOG_RANGE_SIZE,
             Message::Bootstrap(bootstrap) => member_set_size(&bootstrap.members, version),
             Message::Prepare(_)
             | Message::VoteAccepted(_)
@@ -135,6 +140,7 @@ impl Message {
         put_header(header, self.id(), length, &mut out)?;
         match self {
             Message::Vote(vote) => {
+                // A vote's bytes include its own header.
                 out.clear();
                 out.put_slice(vote.encoded());
             }

@@ -62,14 +62,17 @@ impl RawHeader {
 pub(super) fn read_header(reader: &mut Reader<'_>) -> Result<RawHeader, DecodeError> {
     let number = reader.u16("version")?;
     // A vote with a `Link` is encoded as in version 6, with the link as an additional field.
-    let linked = (number == LINKED).then_some(ProtocolVersion::V6);
-    let version =
-        ProtocolVersion::from_number(number).or(linked).ok_or(DecodeError::UnknownVersion(number))?;
+    let has_link = number == LINKED;
+    let version = match ProtocolVersion::from_number(number) {
+        Some(version) => version,
+        None if has_link => ProtocolVersion::V6,
+        None => return Err(DecodeError::UnknownVersion(number)),
+    };
     let length = reader.u32("length")?;
     let checksum = reader.u64("checksum")?;
     let magic = reader.u32("magic")?;
     let id = reader.u16("message id")?;
-    if linked.is_some() && id != MessageId::Vote as u16 {
+    if has_link && id != MessageId::Vote as u16 {
         return Err(DecodeError::UnknownVersion(number));
     }
     let member = reader.member_id(version)?;

@@ -95,7 +95,7 @@ macro_rules! messages {
                         _ => numbered::kinds(query.position()).map(|(query, _)| query),
                     },
                     Message::StatusResponse(status) => numbered::kinds(status.query).map(|(_, response)| response),
-                    Message::Prepare(carrier) if parcel::is_in(carrier) => Some(match parcel::number(carrier) {
+                    Message::Prepare(carrier) if parcel::is_carrier(carrier) => Some(match parcel::kind_number(carrier) {
                         $(Some($number) => Kind::$parcel,)*
                         _ => Kind::Unknown,
                     }),

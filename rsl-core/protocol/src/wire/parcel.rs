@@ -18,7 +18,7 @@ use crate::types::{Ballot, CommandPosition, Decree, Instant, MemberId};
 
 const MAGIC: &[u8; 4] = b"RSL+";
 /// The offset of the byte that gives the parcel's kind. The fields follow that byte.
-const NUMBER_AT: usize = 8;
+const KIND_OFFSET: usize = 8;
 /// Parcels with a kind number up to this value are sent with the message id of a Prepare.
 const LAST_AS_PREPARE: u8 = 7;
 /// The message id for all parcels whose kind number is above `LAST_AS_PREPARE`. Legacy replicas drop messages
@@ -26,17 +26,17 @@ const LAST_AS_PREPARE: u8 = 7;
 pub(super) const OWN_ID: u16 = 256;
 
 /// Whether this Prepare only carries a parcel.
-pub(super) fn is_in(prepare: &Prepare) -> bool {
+pub(super) fn is_carrier(prepare: &Prepare) -> bool {
     prepare.header.ballot == Ballot::EMPTY && prepare.cookie.starts_with(MAGIC)
 }
 
 /// The number of the parcel's kind.
-pub(super) fn number(carrier: &Prepare) -> Option<u8> {
-    carrier.cookie.get(NUMBER_AT).copied()
+pub(super) fn kind_number(carrier: &Prepare) -> Option<u8> {
+    carrier.cookie.get(KIND_OFFSET).copied()
 }
 
 pub(super) fn pack(sender: &Header, number: u8, body: &impl Field) -> Message {
-    let mut out = BytesMut::with_capacity(NUMBER_AT + 1 + body.size());
+    let mut out = BytesMut::with_capacity(KIND_OFFSET + 1 + body.size());
     out.put_slice(MAGIC);
     out.put_u32_le(sender.ballot.id);
     out.put_u8(number);
@@ -57,7 +57,7 @@ pub(super) fn open(carrier: &Prepare) -> Result<(Header, u8, Reader<'_>), Decode
 /// The Prepare in `message`, if it carries a parcel that is sent with the message id [`OWN_ID`].
 pub(super) fn with_own_id(message: &Message) -> Option<&Prepare> {
     let Message::Prepare(carrier) = message else { return None };
-    if is_in(carrier) && number(carrier)? > LAST_AS_PREPARE { Some(carrier) } else { None }
+    if is_carrier(carrier) && kind_number(carrier)? > LAST_AS_PREPARE { Some(carrier) } else { None }
 }
 
 pub(super) fn encode_with_own_id(carrier: &Prepare) -> Result<Bytes, EncodeError> {

@@ -245,7 +245,8 @@ impl DirectoryRecord {
     /// The bytes of the file.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        if *self == self.identity.into() { self.identity.encode() } else { with_checksum(self.fields()) }
+        let holds_only_identity = *self == self.identity.into();
+        if holds_only_identity { self.identity.encode() } else { with_checksum(self.fields()) }
     }
 
     /// Encodes the file without its checksum. It uses the lowest layout from 2 on that holds all values.
@@ -262,9 +263,11 @@ impl DirectoryRecord {
         };
 
         let mut out = self.identity.fields(layout);
-        let (first, last) = self.differs.unwrap_or_default();
+        let (differs_from, differs_to) = self.differs.unwrap_or_default();
         let forks = &self.forks[self.forks.len().saturating_sub(MAX_FORKS)..];
-        for number in [self.generation, first.0, last.0, forks.len() as u64, members.len() as u64] {
+        for number in
+            [self.generation, differs_from.0, differs_to.0, forks.len() as u64, members.len() as u64]
+        {
             out.put_u64_le(number);
         }
         for fork in forks {
@@ -321,16 +324,16 @@ impl DirectoryRecord {
             record.differs = Some((differs_from, differs_to));
         }
 
-        let forks = reader.u64("number of forks")?;
-        let members = reader.u64("number of members")?;
-        for _ in 0..forks {
+        let fork_count = reader.u64("number of forks")?;
+        let member_count = reader.u64("number of members")?;
+        for _ in 0..fork_count {
             let parent = SetId::from_bytes(reader.array("parent")?);
             let decree = Decree(reader.u64("fork")?);
             if let Some(parent) = parent {
                 record.forks.push(Fork { parent, decree });
             }
         }
-        for _ in 0..members {
+        for _ in 0..member_count {
             record.members.push(MemberRecord {
                 member: reader.member_id(ProtocolVersion::V6)?,
                 generation: reader.u64("generation")?,

@@ -17,6 +17,12 @@ const RESUMES_PIPELINING: u8 = 1 << 4;
 const HAS_HIGHEST_BALLOT: u8 = 1 << 5;
 const HAS_RELEASES: u8 = 1 << 6;
 
+/// The bytes that a file may need after the member list, whatever its contents: the number of history hashes,
+/// the highest ballot, the number of releases and the file's checksum.
+const FIXED_TAIL_SIZE: usize = 8 + 4 + 1 + 8;
+/// The encoded size of a decree and its history hash.
+const HISTORY_ENTRY_SIZE: usize = 16;
+
 /// A member's record of its participation in the set. It is stored separately, because the logs may be lost
 /// or replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -133,6 +139,7 @@ impl Past {
     /// Appends the encoded fields, and leaves room in the file for `following` more bytes.
     pub(super) fn put(&self, out: &mut BytesMut, following: usize) {
         let (decree, ballot) = self.founded_at.unwrap_or_default();
+        // A list that is too long is stored as unknown.
         let list = if self.list.len() > MAX_MEMBERS { &[][..] } else { &self.list };
         let releases = &self.releases[..self.releases.len().min(MAX_MEMBERS)];
         let bit = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
@@ -154,9 +161,9 @@ impl Past {
         }
 
         // A long member list leaves too little room for all history hashes. In that case, keep the first hash
-        // and the newest ones. The 21 bytes are for the number of hashes (8), the ballot (4), the number of
-        // releases (1) and the file's checksum (8).
-        let max_hashes = (MAX_SIZE - out.len() - 21 - 4 * releases.len() - following) / 16;
+        // and the newest ones.
+        let reserved = FIXED_TAIL_SIZE + size_of_val(releases) + following;
+        let max_hashes = (MAX_SIZE - out.len() - reserved) / HISTORY_ENTRY_SIZE;
         let excess = self.history.len().saturating_sub(max_hashes);
         out.put_u64_le((self.history.len() - excess) as u64);
         for (decree, hash) in self.history.iter().take(1).chain(self.history.iter().skip(1 + excess)) {

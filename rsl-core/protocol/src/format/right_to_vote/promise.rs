@@ -64,15 +64,9 @@ impl Promise {
     /// Combines two promises by taking the higher value of each field.
     #[must_use]
     pub fn merge(self, other: Promise) -> Promise {
-        // With pipelining, a later vote may have a lower decree, so take the highest decree and the highest
-        // ballot separately. An `all_lost` value is not the position of a vote, and overrides any position.
         let relearn = match (self.relearn, other.relearn) {
-            (Some(a), Some(b)) => Some(match (Promise::lost_in(a), Promise::lost_in(b)) {
-                (Some(_), None) => a,
-                (None, Some(_)) => b,
-                _ => Position::new(a.decree.max(b.decree), a.ballot.max(b.ballot)),
-            }),
-            (a, b) => a.or(b),
+            (Some(own), Some(others)) => Some(merge_losses(own, others)),
+            (own, others) => own.or(others),
         };
         Promise { promised: self.promised.max(other.promised), relearn }
     }
@@ -116,5 +110,17 @@ impl Promise {
             return Err(DecodeError::BadChecksum { expected, found }.into());
         }
         Ok(Promise { promised, relearn: has_relearn.then_some(position) })
+    }
+}
+
+/// Combines two values of `Promise::relearn`.
+fn merge_losses(one: Position, other: Position) -> Position {
+    match (Promise::lost_in(one), Promise::lost_in(other)) {
+        // A data-loss marker is not the position of a vote, and overrides any position.
+        (Some(_), None) => one,
+        (None, Some(_)) => other,
+        // With pipelining, a later vote may have a lower decree, so take the highest decree and the highest
+        // ballot separately.
+        _ => Position::new(one.decree.max(other.decree), one.ballot.max(other.ballot)),
     }
 }

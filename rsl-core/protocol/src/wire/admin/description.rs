@@ -2,7 +2,7 @@
 
 use bytes::{BufMut as _, BytesMut};
 
-use super::{LAYOUT, put_text, text};
+use super::{LAYOUT, put_text, read_text};
 use crate::types::{Ballot, Decree, MemberId, MemberSet};
 use crate::wire::codec::{CookieLimit, Reader, encode_member_set, put_ballot, put_member_id};
 use crate::wire::{DecodeError, EncodeError};
@@ -61,8 +61,8 @@ impl Description {
             accepted: Decree(reader.u64("accepted decree")?),
             passed: Decree(reader.u64("passed decree")?),
             checkpoint: Decree(reader.u64("checkpoint")?),
-            unready: text(reader)?,
-            admin: text(reader)?,
+            unready: read_text(reader)?,
+            admin: read_text(reader)?,
             followers: Vec::new(),
         };
         for _ in 0..reader.u64("number of followers")? {

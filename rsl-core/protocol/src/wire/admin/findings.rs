@@ -2,7 +2,7 @@
 
 use bytes::{BufMut as _, BytesMut};
 
-use super::{put_text, text};
+use super::{put_text, read_text};
 use crate::types::Decree;
 use crate::wire::codec::Reader;
 use crate::wire::parcel::{Body as _, Field};
@@ -64,7 +64,7 @@ impl Findings {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Findings, DecodeError> {
         let mut findings = Findings {
             requests: Field::read(reader)?,
-            differences: text(reader)?,
+            differences: read_text(reader)?,
             has_digest: Field::read(reader)?,
             has_stopped: Field::read(reader)?,
             is_under_repair: Field::read(reader)?,
@@ -74,7 +74,7 @@ impl Findings {
             // An answer from release 1.0.0 ends here, so the following fields are optional.
             knows_position: Field::read(reader).unwrap_or_default(),
             is_time_ahead: Field::read(reader).unwrap_or_default(),
-            release: text(reader).unwrap_or_default(),
+            release: read_text(reader).unwrap_or_default(),
         };
         if let Some(report) = &mut findings.service {
             report.state = Field::read(reader)?;
