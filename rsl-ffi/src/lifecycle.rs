@@ -140,7 +140,7 @@ fn first_start_error(
 ) -> StartError {
     match members.map(|members| members.verify(version)) {
         Some(Err(invalid_members)) => StartError::Members(invalid_members),
-        None if !version.has_string_ids() => StartError::NeedsMembers(version),
+        None if !version.has_bootstrap() => StartError::NeedsMembers(version),
         Some(Ok(())) | None => error.into(),
     }
 }

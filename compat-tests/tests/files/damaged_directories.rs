@@ -194,7 +194,7 @@ fn damaged_lengths_and_ids_follow_the_procedure() {
             let host_name = members + 2 + version.member_id_size() + 8;
             assert_eq!(of_header(host_name, &[44, 1]), older(Legacy::Dies), "host name, version {version}");
         }
-        if version.has_string_ids() {
+        if version.has_extended_checkpoint_header() {
             let flag = 166 + usize::try_from(rsl_core::wire::member_set_size(&members(), version)).unwrap();
             assert_eq!(
                 of_header(flag + 1, &[1]),

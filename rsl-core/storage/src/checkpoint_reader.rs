@@ -183,7 +183,7 @@ impl CheckpointReader {
             return Err(CheckpointError::Field { field: "header length", why });
         }
         check_fields(&self.header, self.file_size - needed)?;
-        let denies_blocks = self.header.version.has_string_ids() && !self.layout.has_blocks();
+        let denies_blocks = self.header.version.has_checkpoint_blocks() && !self.layout.has_blocks();
         if denies_blocks && self.starts_with_a_block()? {
             let why = "it says that there are no blocks, but the body has them".to_owned();
             return Err(CheckpointError::Field { field: "block size", why });

@@ -67,7 +67,7 @@ impl NewCheckpoint {
             executed: self.executed,
             promised: self.promised.max(next_vote.ballot()),
             configuration: version.has_configuration().then_some(self.configuration),
-            state_saved: self.state_saved || !version.has_string_ids(),
+            state_saved: self.state_saved || !version.has_extended_checkpoint_header(),
             size: 0,
             block_size: CheckpointHeader::block_size_for(version),
             next_vote,
@@ -432,7 +432,7 @@ impl<'a> CheckpointWriter<'a> {
         }
         self.write_block()?;
         // The header has a field for the file size from version 4 on.
-        if self.header.version.has_string_ids() {
+        if self.header.version.has_extended_checkpoint_header() {
             self.header.size = self.offset;
         }
         self.temp_file.file.set_len(self.offset)?;

@@ -363,7 +363,7 @@ impl<'a> Conversion<'a> {
         };
         // Versions 4, 5 and 6 share one layout, so a file is lowered only to a version with another layout.
         let to = self.checkpoint_version.filter(|target| {
-            let changes_layout = target.has_string_ids() != header.version.has_string_ids();
+            let changes_layout = target.has_checkpoint_blocks() != header.version.has_checkpoint_blocks();
             changes_layout || header.version < *target
         });
         // The vote in the header may be a reconfiguration, whose members must be replaced too.

@@ -196,7 +196,7 @@ fn is_likelier(
 /// two formats stores are ignored.
 pub(super) fn different_bits(one: &CheckpointHeader, other: &CheckpointHeader) -> u32 {
     // Version 3 stores the application's port in the place where later versions store the learn port.
-    let same_layout = one.version.has_string_ids() == other.version.has_string_ids();
+    let same_layout = one.version.has_learn_ports() == other.version.has_learn_ports();
     let bytes = |header: &CheckpointHeader| -> Option<Bytes> {
         let mut set = MemberSet::clone(&header.configuration.as_ref()?.members);
         if !same_layout {

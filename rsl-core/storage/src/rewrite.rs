@@ -155,7 +155,7 @@ impl CheckpointRewrite {
     pub fn finish(&mut self) -> io::Result<()> {
         self.write_block()?;
         // The header has a field for the file size from version 4 on.
-        if self.header.version.has_string_ids() {
+        if self.header.version.has_extended_checkpoint_header() {
             self.header.size = self.size;
         }
         self.file.sync()?;
@@ -297,7 +297,7 @@ pub fn changed_header(
         None => Configuration { number: 1, initial_decree: Decree::ZERO, members },
     });
     header.version = version;
-    if !version.has_string_ids() {
+    if !version.has_checkpoint_blocks() {
         // A checkpoint of protocol version 3 is not divided into blocks [HARD-538] [HARD-55].
         header.block_size = 0;
         header.size = 0;

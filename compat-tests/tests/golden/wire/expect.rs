@@ -222,15 +222,15 @@ fn request_bytes(request: &Value) -> Result<Value, Failed> {
 
 /// The members of a vector as a reader of the version finds them.
 pub(crate) fn members_of_vector(members: &Value, version: ProtocolVersion) -> Result<Value, Failed> {
-    let strings = version.has_string_ids();
+    let has_learn_ports = version.has_learn_ports();
     let nodes = list(members)?.iter().map(|node| {
         let address = u32::try_from(unsigned(&node["ip_as_uint"])?)?;
         Ok(json!([
             node["memberId"],
             Ipv4Addr::from(address.to_le_bytes()).to_string(),
             node["rslPort"],
-            if strings { node["rslLearnPort"].clone() } else { 0.into() },
-            if strings { 0.into() } else { node["appPort"].clone() },
+            if has_learn_ports { node["rslLearnPort"].clone() } else { 0.into() },
+            if has_learn_ports { 0.into() } else { node["appPort"].clone() },
             node["hostName"],
         ]))
     });

@@ -223,7 +223,7 @@ impl HeaderFields {
             configuration_number: reader.u32("configuration number")?,
             initial_decree: Decree(reader.u64("initial decree")?),
             members: reader.member_set(version, CookieLimit::OwnLog)?,
-            saved: version.has_string_ids().then(|| SavedFields::read(reader)).transpose()?,
+            saved: version.has_extended_checkpoint_header().then(|| SavedFields::read(reader)).transpose()?,
         })
     }
 

@@ -58,7 +58,7 @@ pub(super) fn member_set(set: &MemberSet, version: ProtocolVersion) -> Value {
         .nodes
         .iter()
         .map(|node| {
-            let (port, value) = if version.has_string_ids() {
+            let (port, value) = if version.has_learn_ports() {
                 ("learnPort", node.learn_port)
             } else {
                 ("appPort", node.app_port)

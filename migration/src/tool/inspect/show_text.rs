@@ -73,7 +73,7 @@ impl<W: Write> ShowText<W> {
     fn members(&mut self, set: &MemberSet, version: ProtocolVersion) -> io::Result<()> {
         for (index, node) in set.nodes.iter().enumerate() {
             let name = if index == 0 { "members" } else { "" };
-            let port = if version.has_string_ids() {
+            let port = if version.has_learn_ports() {
                 format!("learn port {}", node.effective_learn_port())
             } else {
                 format!("application port {}", node.app_port)

@@ -103,7 +103,7 @@ impl CheckpointHeader {
     /// The block size of a new file with a header of `version`.
     #[must_use]
     pub fn block_size_for(version: ProtocolVersion) -> u32 {
-        if version.has_string_ids() { BLOCK_SIZE } else { 0 }
+        if version.has_checkpoint_blocks() { BLOCK_SIZE } else { 0 }
     }
 
     /// Reads the length of the header from the first page of the file [STOR-35]. `cap` is the largest length
@@ -158,7 +158,7 @@ impl CheckpointHeader {
         let mut state_saved = true;
         let mut size = 0;
         let mut block_size = 0;
-        if version.has_string_ids() {
+        if version.has_extended_checkpoint_header() {
             state_saved = reader.u8("state flag")? != 0;
             size = reader.u64("file size")?;
             block_size = reader.u32("block size")?;
@@ -217,7 +217,7 @@ impl CheckpointHeader {
         let id = self.version.member_id_size() as u64;
         // Version, length, checksum, member, executed decree, ballot, configuration number, initial decree.
         let fixed = 2 + 4 + 8 + id + 8 + (4 + id) + 4 + 8;
-        let fields = if self.version.has_string_ids() { V4_FIELDS } else { 0 };
+        let fields = if self.version.has_extended_checkpoint_header() { V4_FIELDS } else { 0 };
         fixed + member_set_size(&configuration.members, self.version) + fields
     }
 
@@ -275,7 +275,7 @@ impl CheckpointHeader {
         out.put_u32_le(configuration.number);
         out.put_u64_le(configuration.initial_decree.0);
         encode_member_set(&configuration.members, version, CookieLimit::OwnLog, out)?;
-        if version.has_string_ids() {
+        if version.has_extended_checkpoint_header() {
             out.put_u8(self.state_saved.into());
             out.put_u64_le(self.size);
             out.put_u32_le(self.block_size);

@@ -71,6 +71,36 @@ impl ProtocolVersion {
         self >= ProtocolVersion::V4
     }
 
+    /// Whether a member set carries each member's learn port, in place of its application port (version 4
+    /// on).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_learn_ports(self) -> bool {
+        self >= ProtocolVersion::V4
+    }
+
+    /// Whether a replica can start without a member list, and get one later (version 4 on).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_bootstrap(self) -> bool {
+        self >= ProtocolVersion::V4
+    }
+
+    /// Whether the body of a new checkpoint is divided into blocks with checksums (version 4 on).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_checkpoint_blocks(self) -> bool {
+        self >= ProtocolVersion::V4
+    }
+
+    /// Whether a checkpoint's header has three more fields: whether a state was saved, the size of the file,
+    /// and the block size (version 4 on).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_extended_checkpoint_header(self) -> bool {
+        self >= ProtocolVersion::V4
+    }
+
     /// Votes carry the relinquish flag (version 5 on).
     #[must_use]
     pub fn has_relinquish(self) -> bool {

@@ -188,7 +188,7 @@ impl<'a> Reader<'a> {
         let ip = Ipv4Addr::from(self.array::<4>("member address")?);
         let rsl_port = self.u16("rsl port")?;
         let third = self.u16("learn or application port")?;
-        let (learn_port, app_port) = if version.has_string_ids() { (third, 0) } else { (0, third) };
+        let (learn_port, app_port) = if version.has_learn_ports() { (third, 0) } else { (0, third) };
         let length = self.u16("host name length")?;
         if usize::from(length) > MAX_HOST_NAME {
             return Err(DecodeError::HostNameTooLong(length));
@@ -290,7 +290,7 @@ fn put_node(node: &Node, version: ProtocolVersion, out: &mut BytesMut) -> Result
     put_member_id(node.id, version, out)?;
     out.put_slice(&node.ip.octets());
     out.put_u16_le(node.rsl_port);
-    out.put_u16_le(if version.has_string_ids() { node.learn_port } else { node.app_port });
+    out.put_u16_le(if version.has_learn_ports() { node.learn_port } else { node.app_port });
     out.put_u16_le(u16::from(length));
     out.put_slice(&node.host_name);
     Ok(())

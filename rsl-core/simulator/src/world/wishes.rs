@@ -317,7 +317,7 @@ impl World<'_> {
     /// Checks that the set has wanted the result of a successful call at some moment since the call began.
     fn check_success(&mut self, index: usize) -> Check {
         // Versions before 4 do not carry every port.
-        if !self.plan.lowest.has_string_ids() {
+        if !self.plan.lowest.has_learn_ports() {
             return Ok(());
         }
         let Call { contacted, edit, oldest_allowed, .. } = &self.operators.calls[index];

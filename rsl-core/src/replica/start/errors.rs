@@ -54,7 +54,7 @@ impl Setup {
                     tracing::warn!(member = %self.node.id, "not in the member list: the replica stays inactive");
                 }
             }
-            None if !self.version.has_string_ids() => return Err(StartError::NeedsMembers(self.version)),
+            None if !self.version.has_bootstrap() => return Err(StartError::NeedsMembers(self.version)),
             None => {}
         }
         if !self.version.has_string_ids() && !self.node.id.is_canonical_number() {

@@ -34,10 +34,10 @@ fn states_of_edge_lengths_come_back() {
             let (disk, bytes) = saved(version, &state);
             let mut reader = CheckpointReader::open(&disk, &path("3.codex")).unwrap();
             let start = reader.header().encoded_len();
-            let blocks = if version.has_string_ids() { length.div_ceil(FULL) * 8 } else { 0 };
+            let blocks = if version.has_checkpoint_blocks() { length.div_ceil(FULL) * 8 } else { 0 };
             assert_eq!(bytes.len() as u64, start + (length + blocks) as u64, "v{version}, {length}");
             assert_eq!((reader.header().version, reader.len()), (version, length as u64));
-            let size = if version.has_string_ids() { bytes.len() as u64 } else { 0 };
+            let size = if version.has_extended_checkpoint_header() { bytes.len() as u64 } else { 0 };
             assert_eq!(reader.header().size, size, "the header knows the size");
             let mut found = Vec::new();
             reader.read_to_end(&mut found).unwrap();

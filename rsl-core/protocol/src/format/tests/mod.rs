@@ -218,7 +218,7 @@ fn checkpoint(version: ProtocolVersion) -> CheckpointHeader {
         promised: ballot(if plain { 1 } else { 4 }),
         configuration: (!plain).then_some(configuration),
         state_saved: true,
-        size: if version.has_string_ids() { 99_999 } else { 0 },
+        size: if version.has_extended_checkpoint_header() { 99_999 } else { 0 },
         block_size: CheckpointHeader::block_size_for(version),
         next_vote: vote(version, 7, 5),
     }

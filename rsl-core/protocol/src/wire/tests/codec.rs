@@ -139,7 +139,7 @@ fn member_sets_survive_but_for_one_port() {
         // The slot behind the RSL port.
         let slot = 2 + version.member_id_size() + 6;
         let port = u16::from_le_bytes([bytes[slot], bytes[slot + 1]]);
-        assert_eq!(port, if version.has_string_ids() { 20001 } else { 80 });
+        assert_eq!(port, if version.has_learn_ports() { 20001 } else { 80 });
     }
 }
 

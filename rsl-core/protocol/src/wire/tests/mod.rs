@@ -49,7 +49,7 @@ fn node(id: &str, last_octet: u8, host_name: &'static str) -> Node {
 /// The nodes as a reader of `version` finds them.
 fn as_read(mut set: MemberSet, version: ProtocolVersion) -> MemberSet {
     for node in &mut set.nodes {
-        if version.has_string_ids() {
+        if version.has_learn_ports() {
             node.app_port = 0;
         } else {
             node.learn_port = 0;
