@@ -3,12 +3,25 @@
 //! A client that reuses a number by mistake should get an error, and not the answer to its earlier command.
 //! Comparing bytes would reject honest repeats, because another process may encode `{"a":1,"b":2}` as
 //! `{"b":2,"a":1}`, and a newer build may add `"c":null`. A *fingerprint* is a set of hashes that tolerates
-//! such differences.
+//! such differences:
+//!
+//! | hash | what it ignores | where it is kept |
+//! |---|---|---|
+//! | stored | the order of the fields in a JSON object | in checkpoints and stores |
+//! | loose | also the order in arrays, and fields with an empty value | only in memory |
+//! | fields | also fields that only one of two commands has | only in memory |
 
-use rsl_core_protocol::wire::checksum;
+mod loose;
+mod stored;
+
+use self::loose::{Fields, loose_hash};
+use self::stored::stored_hash;
 
 /// JSON that is nested deeper than this is treated as plain bytes.
 const MAX_DEPTH: usize = 128;
+
+/// The byte that precedes the value of an encoded `Some`.
+const SOME_TAG: u8 = 1;
 
 /// The hashes of a command. A comparison may miss a difference between two commands, but never reports a
 /// false difference.
@@ -26,26 +39,7 @@ pub struct Fingerprint {
     has_other_forms: bool,
 }
 
-/// A summary of the fields in the JSON of a command.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Fields {
-    /// A bit set: each field name sets one bit, chosen by its hash.
-    names: u64,
-    /// A bit set: each non-empty string, number or literal sets one bit, chosen by a hash of the value and
-    /// its field name.
-    values: u64,
-}
-
-impl Fields {
-    /// Whether `other` may be the same command as `self`, written by a build that has additional fields.
-    const fn is_part_of(self, other: Fields) -> bool {
-        self.names != 0
-            && self.names != other.names
-            && self.names & !other.names == 0
-            && self.values & !other.values == 0
-    }
-}
-
+/// The fingerprint that a saved state has kept.
 impl From<u64> for Fingerprint {
     fn from(stored: u64) -> Fingerprint {
         Fingerprint { stored, loose: None, fields: Fields::default(), has_other_forms: false }
@@ -53,38 +47,43 @@ impl From<u64> for Fingerprint {
 }
 
 impl Fingerprint {
-    fn new(stored: u64, loose: u64, has_other_forms: bool) -> Fingerprint {
-        Fingerprint { stored, loose: Some((loose >> 32) as u32), fields: Fields::default(), has_other_forms }
-    }
-
     /// Computes the fingerprint of a command. The command is hashed as JSON if possible, and otherwise as
     /// plain bytes.
     pub fn of(command: &[u8]) -> Fingerprint {
         let stored = stored_hash(command);
-        // An encoded `Option` has the byte 1 before its value, so skip that byte to find the JSON. The
-        // `stored` hash treats such a command as plain bytes, and therefore depends on the order of the
-        // fields.
-        let json = command.strip_prefix(&[1]).unwrap_or(command);
-        if !starts_like_json(json) {
-            return Fingerprint::new(stored, stored, false);
-        }
-        let Some(LooseHash { hash, fields, has_other_forms }) = loose_hash(json) else {
-            return Fingerprint::new(stored, stored, false);
+        let payload = command.strip_prefix(&[SOME_TAG]).unwrap_or(command);
+        let Some(loose) = loose_hash(payload) else {
+            // Plain bytes have only one form, so the stored hash serves as the loose one too.
+            return Fingerprint { loose: Some(upper_half(stored)), ..Fingerprint::from(stored) };
         };
-        let is_in_option = json.len() < command.len();
-        Fingerprint { fields, ..Fingerprint::new(stored, hash, has_other_forms || is_in_option) }
+        // The stored hash treats JSON after a tag as plain bytes, so it depends on the order of the fields.
+        let has_tag = payload.len() < command.len();
+        Fingerprint {
+            stored,
+            loose: Some(upper_half(loose.hash)),
+            fields: loose.fields,
+            has_other_forms: loose.has_other_forms || has_tag,
+        }
     }
 
     /// The fingerprint of a command whose bytes may come in any order.
     pub(crate) fn of_unordered(command: &[u8]) -> Fingerprint {
         let sum = command.iter().fold(0, |sum: u64, byte| sum.wrapping_add(mix(1, (*byte).into())));
-        Fingerprint::new(stored_hash(command), sum, true)
+        Fingerprint {
+            stored: stored_hash(command),
+            loose: Some(upper_half(sum)),
+            fields: Fields::default(),
+            has_other_forms: true,
+        }
     }
 
-    /// Whether the repeated request certainly has a different command from the first request.
+    /// Whether `repeat` is certainly another command than this one, the first with that number.
     pub(crate) fn contradicts(self, repeat: Fingerprint) -> bool {
-        let has_other_fields = self.fields.is_part_of(repeat.fields) || repeat.fields.is_part_of(self.fields);
-        if self.stored == repeat.stored || has_other_fields {
+        if self.stored == repeat.stored {
+            return false;
+        }
+        // One of the two may come from a build whose command has additional fields.
+        if self.fields.is_extended_by(repeat.fields) || repeat.fields.is_extended_by(self.fields) {
             return false;
         }
         match self.loose {
@@ -95,182 +94,24 @@ impl Fingerprint {
     }
 }
 
-/// The JSON forms of the default values of common Rust and .NET types.
-const EMPTY: [&str; 10] = [
-    "null",
-    "false",
-    "0",
-    "0.0",
-    r#""""#,
-    r#""00:00:00""#,
-    r#""0001-01-01""#,
-    r#""0001-01-01T00:00:00""#,
-    r#""0001-01-01T00:00:00+00:00""#,
-    r#""00000000-0000-0000-0000-000000000000""#,
-];
-
-/// A JSON array or object whose closing bracket has not been read yet.
-#[derive(Default)]
-struct Container {
-    /// The sum of the items' hashes, which does not depend on their order.
-    sum: u64,
-    items: usize,
-    /// The hash of the name of the JSON field whose value comes next.
-    name: Option<u64>,
-}
-
-/// A hash of JSON that ignores all order, and all fields that are zero, empty or `null`.
-struct LooseHash {
-    hash: u64,
-    fields: Fields,
-    /// The hash has ignored something.
-    has_other_forms: bool,
+const fn upper_half(hash: u64) -> u32 {
+    (hash >> 32) as u32
 }
 
 const fn starts_like_json(bytes: &[u8]) -> bool {
     matches!(bytes.first(), Some(b'{' | b'['))
 }
 
-/// Hashes JSON loosely. `None` if the brackets and quotes do not match.
-fn loose_hash(json: &[u8]) -> Option<LooseHash> {
-    let mut open = Vec::<Container>::new();
-    let mut unread = json;
-    let mut has_other_forms = false;
-    let mut fields = Fields::default();
-    loop {
-        unread =
-            &unread[unread.iter().position(|byte| !matches!(byte, b',' | b' ' | b'\t' | b'\r' | b'\n'))?..];
-        let is_token = !matches!(unread[0], b'}' | b']');
-        // Hash the next token, or the array or object that ends here. An empty value has the hash 0.
-        let value = match unread[0] {
-            b'{' | b'[' if open.len() == MAX_DEPTH => return None,
-            b'{' | b'[' => {
-                open.push(Container::default());
-                unread = &unread[1..];
-                continue;
-            }
-            end @ (b'}' | b']') => {
-                let Container { sum, items, .. } = open.pop()?;
-                has_other_forms |= end == b']' && items > 1;
-                unread = &unread[1..];
-                sum
-            }
-            _ => {
-                let token = unread.split_off(..token_length(unread)?)?;
-                let is_empty = EMPTY.iter().any(|empty| empty.as_bytes() == token);
-                if is_empty { 0 } else { token.iter().fold(1, |hash, byte| mix(hash, (*byte).into())) }
-            }
-        };
-        let Some(parent) = open.last_mut() else {
-            return unread.trim_ascii().is_empty().then_some(LooseHash {
-                hash: value,
-                fields,
-                has_other_forms,
-            });
-        };
-        // A token before a colon is a field's name. The top six bits of a hash select its bit in `fields`.
-        if let Some(after) = unread.trim_ascii_start().strip_prefix(b":") {
-            parent.name = Some(value);
-            unread = after;
-            fields.names |= 1 << (value >> 58);
-            continue;
-        }
-        if is_token && value != 0 {
-            fields.values |= 1 << (mix(parent.name.unwrap_or_default(), value) >> 58);
-        }
-        match parent.name.take() {
-            Some(_) if value == 0 => has_other_forms = true,
-            name => parent.sum = parent.sum.wrapping_add(mix(mix(2, name.unwrap_or_default()), value)),
-        }
-        parent.items += 1;
-    }
-}
-
-/// The length of the string, number or literal at the start of `json`.
-fn token_length(json: &[u8]) -> Option<usize> {
-    let Some(text) = json.strip_prefix(b"\"") else {
-        return json.iter().position(|byte| b",:]} \t\r\n".contains(byte)).filter(|length| *length > 0);
-    };
-    let mut is_escaped = false;
-    for (index, &byte) in text.iter().enumerate() {
-        if byte == b'"' && !is_escaped {
-            // Count both quotes.
-            return Some(index + 2);
-        }
-        is_escaped = !is_escaped && byte == b'\\';
-    }
-    None
-}
-
-/// A hash of a command. In JSON the order of an object's members does not count, because another process may
-/// write a map in another order. Checkpoints store the hash, so this function must never change.
-fn stored_hash(command: &[u8]) -> u64 {
-    if starts_like_json(command)
-        && let Some(hash) = json_hash(command.trim_ascii_end())
-    {
-        return hash;
-    }
-    checksum(command)
-}
-
-const fn mix(hash: u64, more: u64) -> u64 {
-    let mixed = (hash.rotate_left(23) ^ more).wrapping_add(1).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+/// Adds `input` to a hash. Stored hashes depend on this function, so it must never change.
+const fn mix(hash: u64, input: u64) -> u64 {
+    let mixed = (hash.rotate_left(23) ^ input).wrapping_add(1).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     mixed ^ (mixed >> 31)
-}
-
-/// An opening bracket whose closing bracket [`json_hash`] has not read yet.
-enum Bracket {
-    Array,
-    Object { hash_before: u64, sum_of_fields: u64 },
-}
-
-/// Hashes JSON. `None` unless the brackets and quotes match.
-fn json_hash(json: &[u8]) -> Option<u64> {
-    let mut open: Vec<Bracket> = Vec::new();
-    let mut hash = 0;
-    let mut is_in_string = false;
-    let mut is_escaped = false;
-    for &byte in json {
-        hash = match byte {
-            _ if is_in_string => {
-                is_in_string = is_escaped || byte != b'"';
-                is_escaped = !is_escaped && byte == b'\\';
-                mix(hash, byte.into())
-            }
-            b'{' | b'[' if open.len() == MAX_DEPTH => return None,
-            b'{' => {
-                open.push(Bracket::Object { hash_before: hash, sum_of_fields: 0 });
-                0
-            }
-            b',' if let Some(Bracket::Object { sum_of_fields, .. }) = open.last_mut() => {
-                *sum_of_fields = sum_of_fields.wrapping_add(hash);
-                0
-            }
-            b'}' => match open.pop()? {
-                Bracket::Object { hash_before, sum_of_fields } => {
-                    mix(hash_before, sum_of_fields.wrapping_add(hash))
-                }
-                Bracket::Array => return None,
-            },
-            b'[' => {
-                open.push(Bracket::Array);
-                mix(hash, byte.into())
-            }
-            b']' => match open.pop()? {
-                Bracket::Array => mix(hash, byte.into()),
-                Bracket::Object { .. } => return None,
-            },
-            _ => {
-                is_in_string = byte == b'"';
-                mix(hash, byte.into())
-            }
-        };
-    }
-    (open.is_empty() && !is_in_string).then_some(hash)
 }
 
 #[cfg(test)]
 mod tests {
+    use rsl_core_protocol::wire::checksum;
+
     use super::*;
 
     /// [V7-61]
