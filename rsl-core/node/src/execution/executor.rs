@@ -101,7 +101,7 @@ impl Executor<'_> {
         self.driver.finished(vote);
         state.finish(decree);
         if save_state {
-            state.order.lock().ask(decree);
+            state.order.lock().await_save_decision(decree);
         }
         // The event is urgent only if the engine waits for it: for a checkpoint, or during an election.
         self.driver.post(Event::Executed { decree, save_state }, save_state || !state.progress.is_stable());

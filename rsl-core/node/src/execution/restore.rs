@@ -144,12 +144,12 @@ impl RestoreTarget for Restoring<'_> {
         *state.service.load_error.lock() = None;
         match self.must_load(checkpoint.as_deref_mut()) {
             Ok(needs_checkpoint) => {
-                let names_members = checkpoint.is_some();
+                let has_checkpoint = checkpoint.is_some();
                 let to_load = if needs_checkpoint { checkpoint } else { None };
                 let is_loaded = host.load(to_load.map(|reader| (reader, &*path)));
                 if is_loaded {
                     // A loaded checkpoint supplies the members, so a wrong list in the settings is harmless.
-                    if names_members {
+                    if has_checkpoint {
                         self.provenance.has_other_list = false;
                     }
                     self.read_ahead(decree);

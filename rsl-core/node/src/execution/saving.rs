@@ -1,5 +1,14 @@
 //! Saves and verifies checkpoints. The work runs concurrently with execution if that cannot disturb the
 //! application, and between two decrees otherwise.
+//!
+//! A save has three stages:
+//!
+//! 1. *Write* the state to a `Draft`, which is a checkpoint file that does not have its final name yet.
+//! 2. *Prove* the draft by loading it into a fresh object, if the application offers such a `Proof`.
+//! 3. *Publish* the draft under its final name, once the members have agreed on a digest that covers it.
+//!
+//! If the application gives a snapshot, all stages run concurrently with execution. Otherwise the save begins
+//! while execution is paused, and only the stages that need no pause continue concurrently.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
@@ -10,6 +19,8 @@ use crate::shared::{NextVote, NodeState, Notification};
 use crate::storage::{SaveAnswer, StoredPosition};
 use crate::wire::Vote;
 
+const BUFFER_SIZE: usize = 64 << 10;
+
 /// The part of a save that runs concurrently with execution.
 pub struct SnapshotSave {
     request: SaveRequest,
@@ -17,16 +28,25 @@ pub struct SnapshotSave {
 }
 
 enum SaveStage {
-    /// The snapshot has yet to be written to the checkpoint file. The `Vote` goes into the file's header.
-    Write(Snapshot, Vote, Option<Proof>),
+    /// `next_vote` goes into the header of the checkpoint.
+    Write {
+        snapshot: Snapshot,
+        next_vote: Vote,
+        proof: Option<Proof>,
+    },
     Prove(Draft, Proof),
-    /// The checkpoint is written. It is published once the members have agreed on a digest.
     Publish(Draft),
+}
+
+enum SaveProgress {
+    ContinuesWith(SaveStage),
+    Ended(Saved),
 }
 
 impl Executor<'_> {
     /// Starts to save a checkpoint. Fast reads may run during the save. Decrees are executed during the save
-    /// only if the application provides a snapshot [XFER-36] [XFER-37].
+    /// only if the application provides a snapshot [XFER-36] [XFER-37]. `queued_vote` is the log entry that
+    /// waits to be executed next.
     pub(super) fn save(
         &self,
         request: SaveRequest,
@@ -38,19 +58,23 @@ impl Executor<'_> {
             // `SaveOutcome::Refused` makes the engine disable checkpoints. If the application has allowed
             // them again in the meantime, re-enable them in the engine.
             if self.state.allows_saving() {
-                self.driver.post(Event::Command(Command::AllowSaveState(true)), true);
+                self.post_urgently(Event::Command(Command::AllowSaveState(true)));
             }
             return Performed::Done;
         }
         self.state.progress.set_taking_snapshot(true);
-        let stage = self.begin_save(&request, queued_vote, disk).unwrap_or_else(|error| {
-            self.give_up_save(&error);
-            None
-        });
+        let concurrent_stage = match self.begin_save(&request, queued_vote, disk) {
+            Ok(stage) => stage,
+            Err(error) => {
+                self.give_up_save(&error);
+                None
+            }
+        };
         self.state.progress.set_taking_snapshot(false);
-        let Some(stage) = stage else { return Performed::Done };
+
+        let Some(stage) = concurrent_stage else { return Performed::Done };
         self.state.order.lock().set_saving_snapshot(true);
-        self.driver.post(Event::SavesAside, true);
+        self.post_urgently(Event::SavesAside);
         Performed::Snapshot(Box::new(SnapshotSave { request, stage }))
     }
 
@@ -63,7 +87,7 @@ impl Executor<'_> {
     ) -> io::Result<Option<SaveStage>> {
         let next_vote = self.next_vote(request, queued_vote, disk)?;
         Ok(match self.snapshot()? {
-            Some(snapshot) => Some(SaveStage::Write(snapshot, next_vote, self.proof())),
+            Some(snapshot) => Some(SaveStage::Write { snapshot, next_vote, proof: self.proof() }),
             None => self.save_while_paused(request, &next_vote, disk),
         })
     }
@@ -79,58 +103,76 @@ impl Executor<'_> {
     /// The driver then calls this method again after a short pause.
     pub fn save_snapshot(&self, save: SnapshotSave, disk: &dyn ExecutionDisk) -> Option<Box<SnapshotSave>> {
         let SnapshotSave { request, stage } = save;
-        let draft = match stage {
-            SaveStage::Publish(draft) => Ok(draft),
+        let proven = match stage {
+            SaveStage::Write { snapshot, next_vote, proof } => self
+                .write_snapshot_draft(&request, &next_vote, snapshot, disk)
+                .and_then(|draft| self.prove(draft, proof, disk)),
             SaveStage::Prove(draft, proof) => self.prove(draft, Some(proof), disk),
-            SaveStage::Write(snapshot, next_vote, proof) => {
-                let mut snapshot = Some(snapshot);
-                let write = &mut |into: &mut dyn Write| {
-                    let stream = WhileRunning { stream: into, state: self.state };
-                    let into = Yielding { stream, pacer: disk.files().map(Files::pacer) };
-                    let mut into = BufWriter::with_capacity(64 << 10, into);
-                    match snapshot.take().map(|snapshot| snapshot(&mut into).and_then(|()| into.flush())) {
-                        Some(Ok(())) => SaveAnswer::Saved,
-                        _ if self.is_ending() => SaveAnswer::Refused,
-                        failed => {
-                            tracing::warn!(error = ?failed.and_then(Result::err), "the snapshot was not written");
-                            SaveAnswer::Failed
-                        }
-                    }
-                };
-                write_draft(&request, &next_vote, write, disk)
-                    .and_then(|draft| self.prove(draft, proof, disk))
+            SaveStage::Publish(draft) => Ok(draft),
+        };
+        let progress = match proven {
+            Ok(draft) => self.try_to_publish(&request, draft, disk),
+            Err(saved) => SaveProgress::Ended(saved),
+        };
+        match progress {
+            SaveProgress::ContinuesWith(stage) => Some(Box::new(SnapshotSave { request, stage })),
+            SaveProgress::Ended(saved) => {
+                let _lock = self.state.callbacks.shared();
+                let outcome = self.notify_application(&request, &saved);
+                self.end_save(outcome);
+                None
             }
-        };
-        let saved = match draft.and_then(|draft| self.hold_or_publish(&request, draft, disk)) {
-            Ok(draft) => return Some(Box::new(SnapshotSave { request, stage: SaveStage::Publish(draft) })),
-            Err(saved) => saved,
-        };
-        let _lock = self.state.callbacks.shared();
-        self.end_save(self.report(&request, &saved));
-        None
+        }
     }
 
-    /// Returns `Ok(draft)` while the checkpoint must wait for the members to agree on a digest. Otherwise
-    /// publishes or discards the checkpoint, and returns that final outcome as `Err` [V7-58].
-    fn hold_or_publish(
+    fn write_snapshot_draft(
         &self,
         request: &SaveRequest,
-        draft: Draft,
+        next_vote: &Vote,
+        snapshot: Snapshot,
         disk: &dyn ExecutionDisk,
     ) -> Result<Draft, Saved> {
-        let files = disk.files().ok_or(Saved::Failed)?;
+        // A snapshot can be written only once, but `write_draft` takes an `FnMut`.
+        let mut unwritten = Some(snapshot);
+        let write = &mut |file: &mut dyn Write| {
+            let stream = WhileRunning { stream: file, state: self.state };
+            let paced = Yielding { stream, pacer: disk.files().map(Files::pacer) };
+            let mut writer = BufWriter::with_capacity(BUFFER_SIZE, paced);
+            let written =
+                unwritten.take().map(|write_to| write_to(&mut writer).and_then(|()| writer.flush()));
+            match written {
+                Some(Ok(())) => SaveAnswer::Saved,
+                _ if self.is_ending() => SaveAnswer::Refused,
+                _ => {
+                    tracing::warn!(error = ?written.and_then(Result::err), "the snapshot was not written");
+                    SaveAnswer::Failed
+                }
+            }
+        };
+        write_draft(request, next_vote, write, disk)
+    }
+
+    /// Publishes the draft if an agreed digest covers it. Otherwise the draft waits for such a digest, or is
+    /// discarded if none can come [V7-58].
+    fn try_to_publish(&self, request: &SaveRequest, draft: Draft, disk: &dyn ExecutionDisk) -> SaveProgress {
+        let Some(files) = disk.files() else { return SaveProgress::Ended(Saved::Failed) };
+        // The checkpoint of a state on disk is only a pointer, so it waits for no digest.
         if self.state.stored.is_on() || self.state.service.may_publish(request.at) {
-            return Err(files.publish(draft));
+            return SaveProgress::Ended(files.publish(draft));
         }
-        // Keep waiting for an agreed digest only if execution can advance. If a second save blocks execution,
-        // this replica never reaches the log entry with that digest.
-        let is_wrong = self.state.differs() || self.state.service.verdict().is_some();
-        if !self.state.order.lock().stands_at_save() && !is_wrong {
-            return Ok(draft);
+
+        let is_state_wrong = self.state.differs() || self.state.service.verdict().is_some();
+        // While a second save blocks execution, this replica never reaches the log entry with the digest.
+        let is_execution_blocked = self.state.order.lock().stands_at_save();
+        if is_state_wrong || is_execution_blocked {
+            tracing::info!(
+                decree = request.at.0,
+                "a checkpoint is dropped, because no agreed digest covers it"
+            );
+            files.discard(draft);
+            return SaveProgress::Ended(Saved::Failed);
         }
-        tracing::info!(decree = request.at.0, "a checkpoint is dropped, because no agreed digest covers it");
-        files.discard(draft);
-        Err(Saved::Failed)
+        SaveProgress::ContinuesWith(SaveStage::Publish(draft))
     }
 
     /// Whether the replica is shutting down. A save that the shutdown interrupts counts as refused instead of
@@ -139,6 +181,7 @@ impl Executor<'_> {
         self.state.service.is_abandoned() || !self.state.order.lock().has_loop()
     }
 
+    /// The application's check for a checkpoint of the current state, if that state can be saved.
     fn proof(&self) -> Option<Proof> {
         let _lock = self.state.callbacks.shared();
         let proof = self.host.proof()?;
@@ -152,19 +195,25 @@ impl Executor<'_> {
         let mut is_cut_short = false;
         let draft = files.check(draft, |reader| {
             let stream = WhileRunning { stream: &mut *reader, state: self.state };
-            let failure = (proof.run)(&mut BufReader::with_capacity(64 << 10, stream)).err();
-            // The application's `load` may have mistaken a stream error for the end of the stream.
+            let failure = (proof.run)(&mut BufReader::with_capacity(BUFFER_SIZE, stream)).err();
+            // A shutdown makes the stream fail, which the application's `load` may mistake for its end. The
+            // result then means nothing. `Ok` keeps `check` from reporting a failure, and the draft is
+            // discarded below.
             is_cut_short = self.is_ending();
             if is_cut_short {
                 return Ok(());
             }
             // A read error does not show that the application's `save` or `load` is wrong.
-            if failure.is_none() || !reader.has_failed() {
+            let is_read_error = failure.is_some() && reader.has_failed();
+            if !is_read_error {
                 self.state.service.failed_save.lock().clone_from(&failure);
             }
-            failure.map_or(Ok(()), |why| {
-                Err(io::Error::other(format!("{why}. The older checkpoint and the logs are kept")))
-            })
+            match failure {
+                None => Ok(()),
+                Some(why) => {
+                    Err(io::Error::other(format!("{why}. The older checkpoint and the logs are kept")))
+                }
+            }
         })?;
         if is_cut_short {
             files.discard(draft);
@@ -173,8 +222,14 @@ impl Executor<'_> {
         Ok(draft)
     }
 
+    /// Posts an event, and wakes the event loop for it.
+    pub(super) fn post_urgently(&self, event: Event) {
+        let is_urgent = true;
+        self.driver.post(event, is_urgent);
+    }
+
     fn end_save(&self, outcome: SaveOutcome) {
-        self.driver.post(Event::Saved(outcome), true);
+        self.post_urgently(Event::Saved(outcome));
         self.state.order.lock().set_saving_snapshot(false);
     }
 
@@ -206,6 +261,7 @@ impl Executor<'_> {
         let vote = match (&request.next_vote, queued_vote) {
             (Some(vote), _) => Some(vote.clone()),
             (None, Some(NextVote::Known(vote))) => Some(vote),
+            // `read_votes` returns one vote even with a limit of 0 bytes.
             (None, Some(NextVote::OnDisk)) => disk.read_votes(next, next, 0)?.into_iter().next(),
             (None, None) => None,
         };
@@ -223,28 +279,51 @@ impl Executor<'_> {
     ) -> Option<SaveStage> {
         self.state.progress.set_saving(true);
         self.driver.wake_readers();
-        let mut proof = self.proof();
+        let proof = self.proof();
         let lock = self.state.callbacks.shared();
-        let write = &mut |into: &mut dyn Write| self.write_state(into);
-        let stage = write_draft(request, next_vote, write, disk).and_then(|draft| {
-            if let Some(proof) = proof.take_if(|proof| proof.needs_no_pause) {
-                return Ok(SaveStage::Prove(draft, proof));
+        match self.run_paused_stages(request, next_vote, proof, disk) {
+            SaveProgress::ContinuesWith(stage) => {
+                drop(lock);
+                self.end_pause();
+                Some(stage)
             }
-            let draft = self.prove(draft, proof, disk)?;
-            self.hold_or_publish(request, draft, disk).map(SaveStage::Publish)
-        });
-        // The application is notified under the lock, and the engine after the readers may continue.
-        let stage = stage.map_err(|saved| self.report(request, &saved));
-        drop(lock);
-        self.state.progress.set_saving(false);
-        self.driver.wake_readers();
-        match stage {
-            Ok(stage) => Some(stage),
-            Err(outcome) => {
+            SaveProgress::Ended(saved) => {
+                // The application is notified under the lock, and the engine after the readers may continue.
+                let outcome = self.notify_application(request, &saved);
+                drop(lock);
+                self.end_pause();
                 self.end_save(outcome);
                 None
             }
         }
+    }
+
+    fn run_paused_stages(
+        &self,
+        request: &SaveRequest,
+        next_vote: &Vote,
+        proof: Option<Proof>,
+        disk: &dyn ExecutionDisk,
+    ) -> SaveProgress {
+        let write = &mut |into: &mut dyn Write| self.write_state(into);
+        let draft = match write_draft(request, next_vote, write, disk) {
+            Ok(draft) => draft,
+            Err(saved) => return SaveProgress::Ended(saved),
+        };
+        match proof {
+            Some(proof) if proof.needs_no_pause => {
+                SaveProgress::ContinuesWith(SaveStage::Prove(draft, proof))
+            }
+            _ => match self.prove(draft, proof, disk) {
+                Ok(draft) => self.try_to_publish(request, draft, disk),
+                Err(saved) => SaveProgress::Ended(saved),
+            },
+        }
+    }
+
+    fn end_pause(&self) {
+        self.state.progress.set_saving(false);
+        self.driver.wake_readers();
     }
 
     /// Writes what the checkpoint of the last executed decree holds: the state, or a pointer to a state on
@@ -252,16 +331,18 @@ impl Executor<'_> {
     pub(super) fn write_state(&self, into: &mut dyn Write) -> SaveAnswer {
         if self.is_state_ahead() {
             return SaveAnswer::Failed;
-        } else if !self.state.stored.is_on() {
-            return match self.host.save(into) {
-                SaveAnswer::Failed if self.state.service.is_abandoned() => SaveAnswer::Refused,
-                answer => answer,
+        }
+        if self.state.stored.is_on() {
+            let Ok(position) = self.sync_store() else { return SaveAnswer::Failed };
+            return match position.write_pointer(self.state.progress.executed(), into) {
+                Ok(()) => SaveAnswer::Saved,
+                Err(_) => SaveAnswer::Failed,
             };
         }
-        match self.sync_store().and_then(|stored| stored.write_pointer(self.state.progress.executed(), into))
-        {
-            Ok(()) => SaveAnswer::Saved,
-            Err(_) => SaveAnswer::Failed,
+        match self.host.save(into) {
+            // A save that a shutdown interrupts raises no alert.
+            SaveAnswer::Failed if self.state.service.is_abandoned() => SaveAnswer::Refused,
+            answer => answer,
         }
     }
 
@@ -277,8 +358,8 @@ impl Executor<'_> {
         stored.inspect_err(|error| self.fail(format!("its state is not durable: {error}")))
     }
 
-    /// Notifies the application of a new checkpoint, and returns what the engine is told.
-    fn report(&self, request: &SaveRequest, saved: &Saved) -> SaveOutcome {
+    /// Notifies the application if the save has succeeded, and returns the outcome to tell the engine.
+    fn notify_application(&self, request: &SaveRequest, saved: &Saved) -> SaveOutcome {
         match *saved {
             Saved::Done { size } => {
                 self.host.notify(Notification::StateSaved(request.at));
@@ -300,6 +381,7 @@ fn write_draft(
 ) -> Result<Draft, Saved> {
     match disk.files() {
         Some(files) => files.draft(request, next_vote, write),
+        // Such a disk has no drafts. It completes the save in one step, which may well succeed.
         None => Err(disk.save(request, next_vote, write)),
     }
 }

@@ -343,7 +343,7 @@ impl<'a> Executor<'a> {
         drop(lock);
         tracing::info!(%decree, "the application has loaded the state of another member");
         self.driver.wake_readers();
-        self.driver.post(Event::StateArrived, true);
+        self.post_urgently(Event::StateArrived);
     }
 }
 

@@ -88,6 +88,7 @@ impl Files {
         let Some(Partial { copy: partial, is_source_alive }) = known.as_mut() else {
             return (from, size);
         };
+        // The request's ballot must be able to carry `RESUME_MARKER`, which is a member id in text.
         if !request.version.has_string_ids() {
             return (from, size);
         }
@@ -101,6 +102,7 @@ impl Files {
         } else {
             return (from, size);
         };
+        // The lower half of the offset travels as the ballot's number, and the upper as the configuration.
         let [a, b, c, d, high @ ..] = partial.offset.to_le_bytes();
         request.ballot =
             Ballot::new(u32::from_le_bytes([a, b, c, d]), RESUME_MARKER.parse().unwrap_or(MemberId::EMPTY));

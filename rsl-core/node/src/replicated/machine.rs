@@ -351,11 +351,11 @@ impl<A: Application> Core<A> {
             applied.changed_at = state.decree;
             applied.has_new_commands = head.is_none_or(|head| head.check.is_none());
             if applied.joined_at.is_none_or(|joined| state.decree <= joined) {
-                applied.to_check = state.decree;
+                applied.must_match_from = state.decree;
             }
         }
         if !applied.has_new_commands {
-            applied.checked_at = applied.changed_at;
+            applied.digest_requested_at = applied.changed_at;
         }
         applied.has_sealed_command |= head.is_some_and(|head| head.is_sealed);
         if applied.rules != state.rules {
@@ -383,7 +383,7 @@ impl<A: Application> Core<A> {
             RareBranch::DigestDelegated.reached();
             applied.delegated = Some(decree);
             applied.last_delegated = Some(decree);
-            applied.ended_check = decree;
+            applied.digest_handled_at = decree;
             service.wants_evaluation.store(true, Ordering::Relaxed);
             return None;
         }
@@ -394,11 +394,11 @@ impl<A: Application> Core<A> {
             DigestNeed::Useless => false,
         };
         if is_wanted && self.traits.has_digest && !service.is_abandoned() {
-            applied.left_out = None;
+            applied.skipped_digest = None;
             return Some(DueDigest { decree, since: now });
         }
-        applied.left_out = Some(decree);
-        applied.ended_check = decree;
+        applied.skipped_digest = Some(decree);
+        applied.digest_handled_at = decree;
         None
     }
 
@@ -412,7 +412,7 @@ impl<A: Application> Core<A> {
         let took = ended.since(due.since);
         *self.next_digest_at.lock() = ended + took * MIN_DIGEST_PAUSE;
         let applied = &mut *service.applied.lock();
-        applied.ended_check = due.decree;
+        applied.digest_handled_at = due.decree;
         applied.digest_count += 1;
         applied.digest_took = took;
         applied.failed_digest = digest.as_ref().err().map(|error| format!("its digest fails: {error}"));

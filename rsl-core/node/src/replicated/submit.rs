@@ -300,8 +300,8 @@ mod tests {
         let (slow, right, now) = (Time(10 * MINUTE), Time(70 * MINUTE), Instant(0));
         let service = ServiceState::default();
         service.common_features.store(Announcement::KEYS, Ordering::Release);
-        let clock = MajorityClock::among(vec![Offset::of(slow, now)], 1, 2).unwrap();
-        *service.clock.lock() = Some(clock.with_latest(Some(Offset::of(right, now))));
+        let clock = MajorityClock::among(vec![Offset::from_reading(slow, now)], 1, 2).unwrap();
+        *service.clock.lock() = Some(clock.with_latest(Some(Offset::from_reading(right, now))));
         let core = Core::new(Idle, None, 0);
         let key = core.key([1, 2], MINUTE, 1 << 20);
         assert_eq!(
@@ -315,7 +315,7 @@ mod tests {
     fn a_request_hash_is_held_back_beside_a_member_that_knows_only_keys() {
         let service = ServiceState::default();
         let clocks = || (Time(1), Instant(0));
-        let offset = Offset::of(Time(1), Instant(0));
+        let offset = Offset::from_reading(Time(1), Instant(0));
         let clock = MajorityClock::among(vec![offset], 1, 2).unwrap();
         *service.clock.lock() = Some(clock.with_latest(Some(offset)));
         let core = Core::new(Idle, None, 0);

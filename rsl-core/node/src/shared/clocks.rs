@@ -4,6 +4,10 @@
 //! filtered out when a request is stamped: no member uses a timestamp that a majority has not
 //! reached [V7-51]. While a member is down, that timestamp may come from a slow clock. Idempotency keys
 //! therefore also use an upper bound, the latest plausible time [V7-62].
+//!
+//! With clocks at 10:00, 10:01 and 17:00, both values are 10:01. If the second member is down, a majority has
+//! reached only 10:00, but it may be as late as 17:00. `MajorityClock` gives the first value, and
+//! `LatestClock` the second.
 
 use std::time::Duration;
 
@@ -14,87 +18,116 @@ use crate::types::Instant;
 /// other clocks' readings.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
-/// A correct wall clock may drift ahead of the monotonic clock by 1/`MAX_GAIN` of the elapsed time. This
+/// A correct wall clock may drift ahead of the monotonic clock by the elapsed time divided by this. That
 /// allows for a monotonic clock that runs 10 % slow.
-const MAX_GAIN: u32 = 8;
+const DRIFT_DIVISOR: u32 = 8;
 
 /// Until a majority of the clocks has agreed, a clock is trusted only if it is at most this far ahead of the
 /// earliest possible current time. Trusting a fast clock could keep idempotency keys for years, and trusting
 /// a slow clock would expire them early.
 const MAX_LEAD: Duration = Duration::from_secs(24 * 3600);
 
-/// The offset of a wall clock from this replica's monotonic clock, in microseconds.
+/// A wall clock, represented by its offset from this replica's monotonic clock, in microseconds. Offsets can
+/// be compared although the clocks were read at different instants. A clock that is ahead has a higher one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Offset(i128);
 
 impl Offset {
     /// The offset of a wall clock that showed `time` at the instant `at`.
-    pub(crate) fn of(time: Time, at: Instant) -> Offset {
+    pub(crate) fn from_reading(time: Time, at: Instant) -> Offset {
         Offset(i128::from(time.0) - i128::from(at.0))
     }
 
-    pub(crate) fn shows(self, now: Instant) -> Time {
+    pub(crate) fn time_at(self, now: Instant) -> Time {
         Time(u64::try_from((self.0 + i128::from(now.0)).max(0)).unwrap_or(u64::MAX))
     }
 
     pub(crate) fn distance(self, other: Offset) -> Duration {
         Duration::from_micros(u64::try_from(self.0.abs_diff(other.0)).unwrap_or(u64::MAX))
     }
+
+    const fn plus(self, lead: Duration) -> Offset {
+        Offset(self.0 + lead.as_micros().cast_signed())
+    }
 }
 
-/// A lower and an upper bound derived from the other members' clocks. The majority's time is the local clock,
-/// clamped to these bounds.
+/// The latest clock that at least `count` of the clocks have reached. `ascending` must be sorted. `None` if
+/// `count` is 0, or if there are too few clocks.
+fn reached_by(count: usize, ascending: &[Offset]) -> Option<Offset> {
+    ascending.iter().nth_back(count.checked_sub(1)?).copied()
+}
+
+/// The time that a majority of the clocks has reached. It is the local clock, clamped to two bounds that come
+/// from the other members' clocks. So each request can use a fresh reading of the local clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MajorityClock {
-    low: Option<Offset>,
-    high: Option<Offset>,
-    /// See [`LatestClock`].
-    latest: Option<Offset>,
+    /// What a majority has reached without the local clock. `None` if the others are no majority.
+    lower_bound: Option<Offset>,
+    /// What a majority can at most have reached with the local clock. `None` if that alone is a majority.
+    upper_bound: Option<Offset>,
+    /// The result of [`LatestClock`], which is published together with the bounds.
+    latest_plausible: Option<Offset>,
     /// True if the value was taken from another member's report, because this replica lacks clock readings
     /// from a majority.
-    pub(crate) is_hearsay: bool,
+    pub(crate) is_reported: bool,
 }
 
 impl MajorityClock {
-    /// Computes the bounds for the majority's time from the other voters' clocks. The local clock counts as
-    /// `own` clocks. Returns `None` if there are fewer than `quorum` clocks in total.
-    pub(crate) fn among(mut others: Vec<Offset>, own: usize, quorum: usize) -> Option<MajorityClock> {
-        others.sort_unstable_by(|a, b| b.cmp(a));
-        // The latest time that `count` other clocks have reached. A majority has reached `low` without the
-        // local clock, and can reach at most `high` with it.
-        let reached_by = |count: usize| others.get(count.checked_sub(1)?).copied();
-        let low = reached_by(quorum);
-        let high = reached_by(quorum.saturating_sub(own));
-        (others.len() + own >= quorum).then_some(MajorityClock { low, high, latest: None, is_hearsay: false })
+    /// Computes the bounds for the majority's time from the other voters' clocks. The local clock stands for
+    /// `own_count` voters. Returns `None` if there are fewer than `quorum` clocks in total.
+    pub(crate) fn among(mut others: Vec<Offset>, own_count: usize, quorum: usize) -> Option<MajorityClock> {
+        if others.len() + own_count < quorum {
+            return None;
+        }
+        others.sort_unstable();
+        Some(MajorityClock {
+            lower_bound: reached_by(quorum, &others),
+            upper_bound: reached_by(quorum.saturating_sub(own_count), &others),
+            latest_plausible: None,
+            is_reported: false,
+        })
     }
 
     /// Creates the majority's clock from a value that another member has reported.
-    pub(crate) const fn told(clock: Offset) -> MajorityClock {
-        MajorityClock { low: Some(clock), high: Some(clock), latest: None, is_hearsay: true }
+    pub(crate) const fn reported(clock: Offset) -> MajorityClock {
+        MajorityClock {
+            lower_bound: Some(clock),
+            upper_bound: Some(clock),
+            latest_plausible: None,
+            is_reported: true,
+        }
     }
 
-    pub(crate) const fn with_latest(self, latest: Option<Offset>) -> MajorityClock {
-        MajorityClock { latest, ..self }
+    pub(crate) const fn with_latest(self, latest_plausible: Option<Offset>) -> MajorityClock {
+        MajorityClock { latest_plausible, ..self }
     }
 
     /// Returns the latest time that a majority of the clocks has reached. `own` is the local wall-clock time
     /// at `now`.
     pub(crate) fn reached(self, own: Time, now: Instant) -> Time {
-        let time = self.low.map_or(own, |low| own.max(low.shows(now)));
-        self.high.map_or(time, |high| time.min(high.shows(now)))
+        let mut time = own;
+        if let Some(lower_bound) = self.lower_bound {
+            time = time.max(lower_bound.time_at(now));
+        }
+        if let Some(upper_bound) = self.upper_bound {
+            time = time.min(upper_bound.time_at(now));
+        }
+        time
     }
 
+    /// The timestamp for a request: the local time `own` if that is close to the majority's, and otherwise
+    /// the majority's.
     pub(crate) fn time_for_request(self, own: Time, now: Instant) -> Time {
         let reached = self.reached(own, now);
         if Duration::from_micros(reached.0.abs_diff(own.0)) <= CLOCK_TOLERANCE { own } else { reached }
     }
 
-    /// Returns the latest plausible wall-clock time at `now`, but no earlier than the request's timestamp,
-    /// `time`. Returns `None` if no clock can be trusted.
-    pub(crate) fn latest(self, time: Time, now: Instant) -> Option<Time> {
-        let latest = self.latest?.shows(now);
-        let lead = Duration::from_micros(latest.0.saturating_sub(time.0));
-        Some(if lead > CLOCK_TOLERANCE { latest } else { time })
+    /// Returns the latest plausible wall-clock time at `now` if that is clearly after the request's
+    /// `timestamp`, and otherwise that timestamp. Returns `None` if no clock can be trusted.
+    pub(crate) fn latest(self, timestamp: Time, now: Instant) -> Option<Time> {
+        let latest = self.latest_plausible?.time_at(now);
+        let lead = Duration::from_micros(latest.0.saturating_sub(timestamp.0));
+        Some(if lead > CLOCK_TOLERANCE { latest } else { timestamp })
     }
 }
 
@@ -104,15 +137,21 @@ impl MajorityClock {
 /// majority agreed, and extrapolates it with the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct LatestClock {
-    /// The clock on which a majority last agreed, and when that was.
-    agreed: Option<(Offset, Instant)>,
+    last_agreement: Option<ClockAgreement>,
+}
+
+/// A clock on which a majority has agreed, within `CLOCK_TOLERANCE`.
+#[derive(Clone, Copy, Debug)]
+struct ClockAgreement {
+    clock: Offset,
+    observed_at: Instant,
 }
 
 impl LatestClock {
     /// Returns the clocks to compare: `others`, plus `own_count` copies of the local clock `own`. If `others`
     /// has fewer than `quorum` clocks, they may all be slow, so even a non-voting member adds its local
     /// clock.
-    pub(crate) fn clocks(others: &[Offset], (own, own_count): (Offset, usize), quorum: usize) -> Vec<Offset> {
+    pub(crate) fn clocks(others: &[Offset], own: Offset, own_count: usize, quorum: usize) -> Vec<Offset> {
         let count = if others.len() < quorum { own_count.max(1) } else { own_count };
         others.iter().copied().chain(std::iter::repeat_n(own, count)).collect()
     }
@@ -128,22 +167,25 @@ impl LatestClock {
     ) -> Option<Offset> {
         clocks.sort_unstable();
         // The slowest `quorum` clocks form a majority, so at least one of them is correct. Their maximum is
-        // therefore an upper bound for the true time.
-        let latest = *clocks.get(quorum - 1).or(clocks.last())?;
-        let earliest = clocks.iter().nth_back(quorum - 1);
-        // An agreement is recorded only if it involves other voters: the local clock always agrees with
-        // itself.
-        if quorum > 1 && earliest.is_some_and(|earliest| earliest.distance(latest) <= CLOCK_TOLERANCE) {
-            self.agreed = Some((latest, now));
-        }
-        let advanced = |known: Offset, lead: Duration| Offset(known.0 + lead.as_micros().cast_signed());
-        match self.agreed {
-            Some((agreed, at)) if quorum > 1 => Some(latest.min(advanced(agreed, now.since(at) / MAX_GAIN))),
-            _ => {
-                let reached = Offset::of(time_of_set, now).max(*earliest.unwrap_or(&clocks[0]));
-                (latest <= advanced(reached, MAX_LEAD)).then_some(latest)
+        // therefore an upper bound for the true time. With fewer clocks, the fastest one has to do.
+        let upper_bound = *clocks.get(quorum - 1).or(clocks.last())?;
+        let majority_clock = reached_by(quorum, &clocks);
+
+        // An agreement counts only if it involves other voters: the local clock always agrees with itself.
+        if quorum > 1 {
+            if majority_clock.is_some_and(|clock| clock.distance(upper_bound) <= CLOCK_TOLERANCE) {
+                self.last_agreement = Some(ClockAgreement { clock: upper_bound, observed_at: now });
+            }
+            if let Some(agreement) = self.last_agreement {
+                let max_drift = now.since(agreement.observed_at) / DRIFT_DIVISOR;
+                return Some(upper_bound.min(agreement.clock.plus(max_drift)));
             }
         }
+
+        // Without an agreement, trust the upper bound only if it is not far ahead of the lower one.
+        let slowest = clocks[0];
+        let lower_bound = majority_clock.unwrap_or(slowest).max(Offset::from_reading(time_of_set, now));
+        (upper_bound <= lower_bound.plus(MAX_LEAD)).then_some(upper_bound)
     }
 }
 
@@ -154,7 +196,7 @@ mod tests {
     /// The time of a request in seconds, two seconds after the others were read.
     fn time(own: u64, others: &[u64], weight: usize, quorum: usize) -> Option<u64> {
         let (second, at) = (1_000_000, Instant(5));
-        let others = others.iter().map(|time| Offset::of(Time(time * second), at)).collect();
+        let others = others.iter().map(|time| Offset::from_reading(Time(time * second), at)).collect();
         let clock = MajorityClock::among(others, weight, quorum)?;
         Some(clock.time_for_request(Time(own * second), at + Duration::from_secs(2)).0 / second)
     }
@@ -177,7 +219,7 @@ mod tests {
     #[test]
     fn a_non_voting_member_does_not_rely_on_one_slow_voter() {
         let latest = |others: &[Offset]| {
-            let clocks = LatestClock::clocks(others, (Offset(9_000_000), 0), 2);
+            let clocks = LatestClock::clocks(others, Offset(9_000_000), 0, 2);
             LatestClock::default().among(clocks, 2, Time(0), Instant(0))
         };
         assert_eq!(latest(&[Offset(1)]), Some(Offset(9_000_000)));

@@ -493,7 +493,7 @@ impl ExecutionOrder {
 
     /// Records that the application asked for a checkpoint while executing `decree`. The execution thread
     /// then waits until the engine replies with `Save` or `Release` for that decree.
-    pub(crate) const fn ask(&mut self, decree: Decree) {
+    pub(crate) const fn await_save_decision(&mut self, decree: Decree) {
         self.awaits_save_decision = Some(decree);
     }
 

@@ -233,10 +233,10 @@ impl ServiceState {
         }
         let applied = &mut *self.applied.lock();
         if is_given {
-            applied.answers.add(decree, std::mem::take(&mut applied.of_decree));
+            applied.answers.add(decree, std::mem::take(&mut applied.answers_of_decree));
             applied.command_checksums.reach(decree);
         } else {
-            applied.restart(decree);
+            applied.restart_answers(decree);
         }
     }
 }
@@ -256,7 +256,11 @@ mod tests {
             let service = ServiceState::default();
             service.applied.lock().agreement = Agreement::new(Some(DigestKind::default()));
             assert!(!service.may_publish(Decree(10)));
-            assert_eq!(service.applied.lock().to_cover, Some(Decree(10)), "the member asks for a digest");
+            assert_eq!(
+                service.applied.lock().awaits_digest_after,
+                Some(Decree(10)),
+                "the member asks for a digest"
+            );
             let record = DigestRecord { decree: Decree(11), digest: agreed, ..DigestRecord::default() };
             service.applied.lock().agreement.execute(record, Some(own));
             assert_eq!(service.may_publish(Decree(10)), own == agreed);
@@ -265,7 +269,7 @@ mod tests {
 
     fn loaded_at(decree: u64) -> Applied {
         let agreement = Agreement::new(Some(DigestKind::default()));
-        Applied { agreement, to_check: Decree(decree), ..Applied::default() }
+        Applied { agreement, must_match_from: Decree(decree), ..Applied::default() }
     }
 
     /// [V7-58]

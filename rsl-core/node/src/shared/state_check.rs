@@ -39,8 +39,8 @@ impl ServiceState {
         let mut applied = self.applied.lock();
         let checked = applied.checked_from(decree.next());
         let is_allowed = checked.counts() || (checked == Checked::Unchecked && applied.owes_first_checkpoint);
-        if !is_allowed && applied.to_cover < Some(decree) {
-            applied.to_cover = Some(decree);
+        if !is_allowed && applied.awaits_digest_after < Some(decree) {
+            applied.awaits_digest_after = Some(decree);
             self.wants_evaluation.store(true, Ordering::Relaxed);
         }
         is_allowed

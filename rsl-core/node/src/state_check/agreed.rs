@@ -134,10 +134,10 @@ impl Agreement {
     }
 
     /// Returns the newest digest in the log that a majority or an operator has declared correct. Returns
-    /// `None` if that digest was logged before startup, or belongs to a decree after `now`.
-    pub(crate) fn decided(&self, now: Decree) -> Option<u64> {
+    /// `None` if that digest was logged before startup, or belongs to a decree after `applied`.
+    pub(crate) fn decided(&self, applied: Decree) -> Option<u64> {
         self.expected
-            .filter(|record| self.newest_at_start < record.decree && record.decree <= now)
+            .filter(|record| self.newest_at_start < record.decree && record.decree <= applied)
             .map(|record| record.digest)
     }
 
@@ -192,7 +192,8 @@ impl Agreement {
     /// Returns whether to compute the digest at `decree`.
     pub(crate) fn needs_digest(&self, decree: Decree) -> DigestNeed {
         let is_of = |record: Option<DigestRecord>| record.is_some_and(|record| record.decree == decree);
-        if is_of(self.objection) || (is_of(self.expected) && self.compared.is_none()) {
+        let is_first_comparison = is_of(self.expected) && self.compared.is_none();
+        if is_of(self.objection) || is_first_comparison {
             DigestNeed::Required
         } else if decree <= self.newest_at_start {
             DigestNeed::Useless
@@ -219,12 +220,16 @@ impl Agreement {
         }
         self.executed = record.decree;
         self.expect(record);
-        if !self.is_bound_by(record) {
-            if !matches!(record.basis, Basis::OlderBuild(_)) {
-                self.reproduced = self.reproduced.max(record.decree);
+        if self.is_bound_by(record) {
+            if let Some(digest) = digest {
+                self.compare(record, digest);
             }
-        } else if let Some(digest) = digest {
-            self.compare(record, digest);
+            return;
+        }
+        // This build need not match the digest, so it counts as reproduced, unless it is only an objection.
+        let is_objection = matches!(record.basis, Basis::OlderBuild(_));
+        if !is_objection {
+            self.reproduced = self.reproduced.max(record.decree);
         }
     }
 
@@ -263,10 +268,13 @@ impl Agreement {
         self.applied_by = self.kind.map_or(0, |kind| kind.version);
 
         let is_operators_choice = record.basis == Basis::Operator;
-        let follows_choice = previous.is_some_and(|previous| previous.basis == Basis::Operator);
-        if is_operators_choice && (self.contradicted.is_some() || !follows_choice) {
+        // One choice produces a series of digests. Only the first needs a checkpoint, or one that ends a
+        // mismatch.
+        let repeats_choice = previous.is_some_and(|previous| previous.basis == Basis::Operator);
+        if is_operators_choice && (self.contradicted.is_some() || !repeats_choice) {
             self.to_save = record.decree;
         }
+        // A later match with a majority does not end a mismatch that this process has found itself.
         if is_operators_choice || self.is_inherited {
             self.contradicted = None;
         }
@@ -292,13 +300,13 @@ impl Agreement {
         }
     }
 
-    /// Returns a digest from the log that should match the state at decree `now`. The digest must not be
+    /// Returns a digest from the log that should match the state at decree `applied`. The digest must not be
     /// older than `changed_at`, the decree of the last command.
-    pub(crate) fn covering(&self, changed_at: Decree, now: Decree) -> Option<DigestRecord> {
+    pub(crate) fn covering(&self, changed_at: Decree, applied: Decree) -> Option<DigestRecord> {
         if self.contradicted.is_some() {
             return None;
         }
-        self.expected.filter(|record| (changed_at..=now).contains(&record.decree))
+        self.expected.filter(|record| (changed_at..=applied).contains(&record.decree))
     }
 
     /// Restores the result of the digest comparison that a state on disk has saved. Returns the decree of a

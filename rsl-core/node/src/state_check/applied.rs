@@ -1,6 +1,10 @@
 //! The facts with which this member's state is checked: its log position, the checksums of its answers, and
 //! its digests (hashes of the state). The thread that applies commands records them, and the event loop
 //! compares them with those of the other members [V7-58].
+//!
+//! The primary puts a *digest request* into the log. A member that executes it computes a digest, skips it to
+//! save time, or, as the primary, *delegates* it to the secondaries. The primary later *records* the
+//! majority's digest in the log. A state is *checked* once it has matched a recorded digest.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -29,67 +33,79 @@ pub(crate) const QUICK_DIGEST: Duration = Duration::from_millis(20);
 /// What the application has done so far.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
-    /// The last decree whose commands the state contains. The next two fields hold the state's time and
-    /// `Rules` at that decree.
+    // The position of the state.
+    /// The last decree whose commands the state contains.
     pub(crate) decree: Decree,
+    /// The time of the set at `decree`.
     pub(crate) time: Time,
+    /// The set's version and its skipped commands at `decree`.
     pub(crate) rules: Rules,
-    /// The running checksum of the answers. `answers` holds its values at the ends of decrees, and
-    /// `command_checksums` holds its value after each recent command.
+    /// The last decree that may have changed the state.
+    pub(crate) changed_at: Decree,
+    /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown
+    /// fields.
+    pub(crate) has_sealed_command: bool,
+
+    // The checksums of the answers.
+    /// The running checksum at the ends of decrees.
     pub(crate) answers: Checksums,
+    /// The running checksum after each recent command.
     pub(crate) command_checksums: CommandChecksums,
-    /// The checksum of the answers in the present decree.
-    pub(crate) of_decree: u64,
+    /// The checksum of the decree that is being executed. It is added to `answers` when that decree ends.
+    pub(crate) answers_of_decree: u64,
     /// The answers cannot be encoded, so there are no checksums of them.
     pub(crate) lacks_answers: bool,
-    /// The newest digests.
+
+    // The digest requests, and what this member did with them.
+    /// The decree of the last digest request.
+    pub(crate) digest_requested_at: Decree,
+    /// The application has applied a batch since that request.
+    pub(crate) has_new_commands: bool,
+    /// The decree of the last request that this member has finished with, whatever the outcome. It is lower
+    /// than `digest_requested_at` while a digest is being computed.
+    pub(crate) digest_handled_at: Decree,
+    /// The decree of the last digest that this member skipped. Cleared when it begins a later digest.
+    pub(crate) skipped_digest: Option<Decree>,
+    /// The decree of the last request, if this member has delegated it [V7-65].
+    pub(crate) delegated: Option<Decree>,
+    /// Like `delegated`, but kept when later requests are not delegated. Nobody may copy the state until it
+    /// has matched a digest after this decree.
+    pub(crate) last_delegated: Option<Decree>,
+
+    // The digests that this member has computed.
+    /// The newest `MAX_DIGESTS` digests, oldest first.
     pub(crate) digests: VecDeque<(Decree, u64)>,
     /// The digests before those.
     pub(crate) earlier_digests: VecDeque<(Decree, u64)>,
-    /// `digest_count` is the number of times that the application was asked for a digest. `digest_took` is
-    /// how long the last digest took.
+    /// The number of times that the application was asked for a digest.
     pub(crate) digest_count: u64,
+    /// How long the last digest took.
     pub(crate) digest_took: Duration,
-    /// The decree of the last completed digest request, whether the digest succeeded, failed or was skipped.
-    pub(crate) ended_check: Decree,
-    /// The decree of the last digest that this member skipped. Cleared when the member computes a later
-    /// digest. A digest in progress does not count as skipped.
-    pub(crate) left_out: Option<Decree>,
-    /// The decree of the last digest that this member delegated to the secondaries. Cleared when the member
-    /// computes a later digest itself [V7-65].
-    pub(crate) delegated: Option<Decree>,
-    /// The decree of the last digest that this member left to the secondaries to compute. Unlike `delegated`,
-    /// it is not cleared by a later digest.
-    pub(crate) last_delegated: Option<Decree>,
-    /// The application has applied a batch since the members last took a digest.
-    pub(crate) has_new_commands: bool,
-    /// The last decree that contained a digest request.
-    pub(crate) checked_at: Decree,
-    /// The last decree that may have changed the state.
-    pub(crate) changed_at: Decree,
+    /// Why the last digest has failed.
+    pub(crate) failed_digest: Option<String>,
+
+    // The check of the state.
+    /// The results of comparing this member's digests with the recorded ones.
+    pub(crate) agreement: Agreement,
     /// The last chosen decree when the member first followed a serving set with this state.
     pub(crate) joined_at: Option<Decree>,
     /// The last decree up to `joined_at` that may have changed the state. The member is ready once it has
     /// matched a digest of this decree or a later one, which covers all that it has loaded, replayed and
     /// fetched.
-    pub(crate) to_check: Decree,
-    /// The members cannot be expected to agree on a digest of this member's kind.
+    pub(crate) must_match_from: Decree,
+    /// The other members compute digests differently or not at all, so no recorded digest can be expected to
+    /// check this state.
     pub(crate) is_incomparable: bool,
-    /// Why the last digest has failed.
-    pub(crate) failed_digest: Option<String>,
-    /// The set is stalled until its new members get a first checkpoint, so it cannot agree on a digest for
-    /// it.
+
+    // The checkpoints that depend on the check.
+    /// The set is stalled until its new members get a first checkpoint. It cannot record a digest meanwhile,
+    /// so that checkpoint is published unchecked.
     pub(crate) owes_first_checkpoint: bool,
-    /// True if, since startup, the replica has applied a command that is flagged to be checked for unknown
-    /// fields.
-    pub(crate) has_sealed_command: bool,
-    pub(crate) agreement: Agreement,
-    /// The highest decree at which a checkpoint or a state transfer had to wait for the members to agree on a
-    /// digest.
-    pub(crate) to_cover: Option<Decree>,
+    /// The highest decree at which a checkpoint or a state transfer had to wait for a recorded digest.
+    pub(crate) awaits_digest_after: Option<Decree>,
     /// The decree of the newest checkpoint that this member has refused because a newer build saved it. The
     /// member must supersede it, or the next upgrade would load the state of the withdrawn build [V7-63].
-    pub(crate) withdrawn: Decree,
+    pub(crate) withdrawn_checkpoint: Decree,
 }
 
 impl Applied {
@@ -111,46 +127,65 @@ impl Applied {
         }
     }
 
-    /// Returns the newest decree at which the state matched a digest in the log, or `None` if the application
-    /// provides no digest.
+    /// The newest decree at which the state has reproduced a recorded digest, or `None` if the application
+    /// provides no digest. After a mismatch or a failed digest, earlier matches do not count, and the result
+    /// is decree 0.
     pub(crate) fn reproduced(&self) -> Option<Decree> {
-        let agreement = &self.agreement;
-        let is_void = agreement.verdict().is_some() || self.failed_digest.is_some();
-        agreement.kind.is_some().then_some(if is_void { Decree::ZERO } else { agreement.reproduced })
+        if !self.has_digest() {
+            return None;
+        }
+        let is_in_doubt = self.agreement.verdict().is_some() || self.failed_digest.is_some();
+        Some(if is_in_doubt { Decree::ZERO } else { self.agreement.reproduced })
+    }
+
+    /// Whether the application can compute a digest.
+    pub(crate) const fn has_digest(&self) -> bool {
+        self.agreement.kind.is_some()
     }
 
     /// The result of the check, counting only the digests of `decree` or later [V7-58].
     pub(crate) fn checked_from(&self, decree: Decree) -> Checked {
         let agreement = &self.agreement;
-        if agreement.kind.is_none() {
-            Checked::NoDigest
-        } else if agreement.verdict().is_some() {
-            Checked::Contradicted
-        } else if self.failed_digest.is_some() && agreement.matched < decree.max(Decree(1)) {
-            Checked::Unchecked
-        } else if agreement.matched >= decree {
-            Checked::Matched
-        } else if self.is_incomparable || agreement.reproduced >= decree {
+        if !self.has_digest() {
+            return Checked::NoDigest;
+        }
+        if agreement.verdict().is_some() {
+            return Checked::Contradicted;
+        }
+
+        // Decree 0 is the empty state, which passes without any match.
+        let passes = agreement.matched >= decree;
+        if self.failed_digest.is_some() {
+            // If the digest fails, only a real match counts, and the exemptions below do not apply.
+            let has_any_match = agreement.matched > Decree::ZERO;
+            return if passes && has_any_match { Checked::Matched } else { Checked::Unchecked };
+        }
+        if passes {
+            return Checked::Matched;
+        }
+
+        // Unlike `matched`, `reproduced` includes the digests that this build is not required to match.
+        let is_recorded_in_other_way = agreement.reproduced >= decree;
+        if self.is_incomparable || is_recorded_in_other_way {
             Checked::NotComparable
         } else {
             Checked::Unchecked
         }
     }
 
-    /// The result of the check that a member must pass after its start (see `to_check`).
+    /// The result of the check that a member must pass after its start.
     pub(crate) fn checked(&self) -> Checked {
-        self.checked_from(self.to_check)
+        self.checked_from(self.must_match_from)
     }
 
-    /// The decree of the last digest that this member left to the secondaries to compute, if that digest is
-    /// not in the log yet.
-    pub(crate) fn unrecorded(&self) -> Option<Decree> {
+    /// The decree of the delegated digest, while the log has no record of it.
+    pub(crate) fn unrecorded_delegation(&self) -> Option<Decree> {
         self.delegated.filter(|decree| *decree > self.agreement.newest())
     }
 
     /// Restarts the answer checksums after `decree`, because this process did not compute the earlier
     /// answers.
-    pub(crate) fn restart(&mut self, decree: Decree) {
+    pub(crate) fn restart_answers(&mut self, decree: Decree) {
         self.answers.restart(decree);
         self.command_checksums.restart(decree);
     }

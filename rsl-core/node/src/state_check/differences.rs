@@ -124,9 +124,11 @@ impl Differences {
                     peer.different = Some(Divergence { decrees: (first, last), found_at: now })
                 }
                 (Some(Comparison::Different(first, last)), Some(known)) => {
-                    let (from, to) = known.decrees;
-                    if begins_before(from) {
-                        known.decrees = (first.max(from).min(to), last.min(to).max(from));
+                    let (known_first, known_last) = known.decrees;
+                    if begins_before(known_first) {
+                        let narrowed_first = first.max(known_first).min(known_last);
+                        let narrowed_last = last.min(known_last).max(known_first);
+                        known.decrees = (narrowed_first, narrowed_last);
                     }
                 }
                 _ => {}
@@ -164,6 +166,7 @@ impl Differences {
                 None
             }
         };
+        // An undecided difference is the more serious one, because this replica may be wrong.
         differing().filter_map(judge).max_by_key(|found| matches!(found, Difference::Undecided(..)))
     }
 }

@@ -58,6 +58,7 @@ impl History {
     /// Drops the hashes before `first`, because those entries are not read from the log again.
     pub(crate) fn trim(&mut self, first: Decree, limits: &Limits) {
         let needed = usize::try_from(self.last().0.saturating_sub(first.0)).unwrap_or(usize::MAX);
+        // Add one for `first` itself, and one for the hash before it, which `contradicts` needs.
         let kept = needed.saturating_add(2).max(limits.history_hashes);
         self.recent.drain(..self.recent.len().saturating_sub(kept));
     }
@@ -108,8 +109,9 @@ impl History {
     /// The log hashes that this replica reports to other members. They are taken at the checkpoint's decree,
     /// at the last decree, and at the last decree rounded down to multiples of 4, 16, 64 and so on.
     pub(crate) fn stated(&self, checkpoint: Option<Decree>) -> HistorySample {
-        let rounded =
-            (0..HistorySample::MAX - 2).map(|step| Decree(self.last().0 >> (2 * step) << (2 * step)));
+        let without_low_bits = |bits: usize| Decree(self.last().0 >> bits << bits);
+        // Two places of the sample are reserved for the checkpoint's hash and the initial hash.
+        let rounded = (0..HistorySample::MAX - 2).map(|step| without_low_bits(2 * step));
         self.hashes_at(rounded.chain(checkpoint)).into_iter().collect()
     }
 
@@ -144,7 +146,9 @@ impl History {
     /// A value that identifies this history when the replica fetches entries starting at `from`. It combines
     /// the decree at which hashing began with the hash of the entries before `from`. 0 means unknown.
     pub(crate) fn proof(&self, from: Decree) -> u64 {
-        self.after(from.previous()).map_or(0, |hash| self.sums.first().0 << 32 | hash & u64::from(u32::MAX))
+        let Some(hash) = self.after(from.previous()) else { return 0 };
+        let lower_half = hash & u64::from(u32::MAX);
+        self.sums.first().0 << 32 | lower_half
     }
 
     /// Whether another member's [history value](Self::proof) shows that it has committed different entries

@@ -198,6 +198,7 @@ impl Leading {
             return Obstacle::Changing;
         }
 
+        // Decide which members to propose, and what the change waits for afterwards.
         let (nodes, obstacle) = match step {
             Step::Change(nodes) => {
                 // Nobody can contradict the digest of a sole voter, so its state is checked first [V7-65].

@@ -159,7 +159,7 @@ impl Poll<'_> {
         };
         let mut offer = None;
         wishes.retain_mut(|open| {
-            let had_offer = offer.is_some();
+            let is_offer_of_older_wish = offer.is_some();
             let state = open.follow(&view, &mut offer);
             let caller_waits = (open.wish.watch)(&state);
             let is_unfinished = matches!(state, WishState::Offered(_) | WishState::Recorded(_));
@@ -167,7 +167,7 @@ impl Poll<'_> {
                 return true;
             }
             // A wish that ends withdraws the offer that it has just made.
-            if !had_offer {
+            if !is_offer_of_older_wish {
                 offer = None;
             }
             false

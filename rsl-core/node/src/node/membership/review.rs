@@ -5,6 +5,9 @@
 //! this module queries only the members that are new or get a new address. A legacy service's direct change
 //! has only one step, so the primary queries all proposed members. The primary also grants the right to vote
 //! to members with a new directory, and refuses a change that would stop the set [HARD-395].
+//!
+//! A `Probe` is a member's id with its answer to the status query, or with `None` if it was silent. An
+//! `Absence` is the reason why a member would not participate in the new configuration.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,7 +18,7 @@ use super::Term;
 use super::addresses::{HostNames, is_move, is_same_place, stays_reachable};
 use super::judge::votes;
 use crate::engine::{Absence, Probe, Status};
-use crate::node::releases::{Obstacle, Usage};
+use crate::node::releases::{LEGACY_FEATURES, Obstacle, Transition, Usage};
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{MemberId, MemberSet, MemberSetError, Node};
 use crate::wire::VotingStatus;
@@ -90,9 +93,9 @@ pub struct Change {
     /// The number of the configuration that this change replaces.
     number: u32,
     present: Arc<MemberSet>,
-    /// The proposed members.
+    /// The proposed members. For a wish, only those that it adds or moves.
     pub members: MemberSet,
-    /// For a wish, the members after its last step.
+    /// For a wish, all members after its last step. `None` for a direct change.
     goal: Option<MemberSet>,
     /// What the caller has found for the [host names](Self::to_look_up).
     pub names: HostNames,
@@ -150,8 +153,27 @@ impl Change {
         }
     }
 
+    const fn is_wish(&self) -> bool {
+        self.goal.is_some()
+    }
+
+    fn is_forced(&self) -> bool {
+        self.check == Check::Nothing
+    }
+
+    /// All members after the change.
     fn wanted(&self) -> &MemberSet {
         self.goal.as_ref().unwrap_or(&self.members)
+    }
+
+    /// The members while the change is under way. A wish removes members only in its last step.
+    fn members_during_change(&self) -> MemberSet {
+        let mut members = self.wanted().clone();
+        if let Some(goal) = &self.goal {
+            let leaving = self.present.nodes.iter().filter(|node| !goal.contains(node.id));
+            members.nodes.extend(leaving.cloned());
+        }
+        members
     }
 
     /// The present and wanted members that have a host name.
@@ -171,7 +193,9 @@ impl Change {
     #[must_use]
     pub fn to_ask_for_wish(&self, state: &NodeState) -> Vec<&Node> {
         let mut asked: Vec<&Node> = self.members.nodes.iter().collect();
-        if self.adds_ipv6() && !state.progress.is_pipelining() {
+        // The legacy library cannot reach IPv6 addresses, but neither can it be in a set that pipelines.
+        let may_have_legacy_member = || !state.progress.is_pipelining();
+        if self.adds_ipv6() && may_have_legacy_member() {
             asked.extend(self.present.nodes.iter().filter(|node| !self.members.contains(node.id)));
         }
         asked
@@ -191,9 +215,14 @@ impl Change {
     #[must_use]
     pub fn keeps(&self, node: &Node) -> bool {
         let Some(known) = self.present.get(node.id) else { return false };
-        // Unlike an operator's entries, those of a service are used as given. The same member may appear in
-        // them with or without the IP address of its host name.
-        if self.check == Check::Moved { !is_move(known, node) } else { is_same_place(known, node) }
+        if self.check == Check::Moved {
+            // Any other address is a move, which has to be checked.
+            !is_move(known, node)
+        } else {
+            // A service's entries are used as given. The same member may appear in them with or without the
+            // IP address of its host name, so the comparison is more lenient.
+            is_same_place(known, node)
+        }
     }
 
     /// Returns the members whose address changes, each with its old address. The result is empty unless
@@ -208,39 +237,42 @@ impl Change {
     /// # Errors
     /// When a member runs at both its old and its new address.
     pub fn review_moves(&self, probes: &[Probe], at_old: &[Probe]) -> Result<(), ChangeRefused> {
-        let mut twice = Vec::new();
+        let mut duplicates = Vec::new();
         for &(member, _) in at_old {
-            let (Some(new), Some(old)) = (responder(probes, member), responder(at_old, member)) else {
-                continue;
-            };
+            let Some(new_process) = responder(probes, member) else { continue };
+            let Some(old_process) = responder(at_old, member) else { continue };
             // One process may answer at both addresses, as when a host name replaces an IP address.
-            let runs_twice = match (new, old) {
+            let is_one_process = match (new_process, old_process) {
                 // Legacy processes cannot be told apart, so the old address may answer only if it stays in
                 // the member's entry.
                 (Responder::Legacy, Responder::Legacy) => {
                     let entries = self.present.get(member).zip(self.members.get(member));
-                    !entries.is_some_and(|(old, new)| stays_reachable(old, new))
+                    entries.is_some_and(|(old_entry, new_entry)| stays_reachable(old_entry, new_entry))
                 }
-                _ => new != old,
+                _ => new_process == old_process,
             };
-            if runs_twice {
-                twice.push((member, Absence::Twice));
+            if !is_one_process {
+                duplicates.push((member, Absence::Twice));
             }
         }
-        if twice.is_empty() { Ok(()) } else { Err(ChangeRefused::Newcomers(twice)) }
+        if duplicates.is_empty() { Ok(()) } else { Err(ChangeRefused::Newcomers(duplicates)) }
     }
 
     /// Returns the members that the primary must ask for their status before the change. `own` is the
     /// primary's id.
     pub fn to_ask(&self, own: MemberId, connected: impl FnOnce() -> Vec<MemberId>) -> Vec<&Node> {
-        let asks_all = self.check > Check::Nothing || has_non_voting(&self.members) || self.adds_ipv6();
-        if !asks_all && self.added().next().is_none() {
+        // Even a forced change is refused if a member's release lacks a feature, so that must be known.
+        let uses_new_feature = || has_non_voting(&self.members) || self.adds_ipv6();
+        let asks_all = !self.is_forced() || uses_new_feature();
+        let adds_members = self.added().next().is_some();
+        if !asks_all && !adds_members {
             return Vec::new();
         }
         // Query the existing members too. An existing member with a new directory may still be waiting for
         // the right to vote, and the added members cannot grant that right.
         let connected = connected();
         let is_asked = |node: &&Node| match self.present.get(node.id) {
+            // The primary asks itself only if its own entry changes.
             Some(known) if node.id == own => asks_all && known != *node,
             Some(_) => asks_all || connected.contains(&node.id),
             None => true,
@@ -249,7 +281,8 @@ impl Change {
     }
 
     /// Checks the members' answers. `introduce` passes them to
-    /// [`ReplicaNode::introduce`](crate::ReplicaNode::introduce).
+    /// [`ReplicaNode::introduce`](crate::ReplicaNode::introduce), and returns the members that would not
+    /// participate.
     ///
     /// # Errors
     /// When the change must not be proposed.
@@ -260,7 +293,7 @@ impl Change {
         introduce: impl FnOnce(Arc<MemberSet>, Vec<Probe>) -> Vec<(MemberId, Absence)>,
     ) -> Result<(), ChangeRefused> {
         let Change { number, present, members, check, .. } = self;
-        let announced = announced(&probes);
+        let announced = announced_features(&probes);
         let silent: Vec<MemberId> =
             probes.iter().filter(|(_, answer)| answer.is_none()).map(|(member, _)| *member).collect();
         let absent = introduce(Arc::new(members.clone()), probes);
@@ -271,7 +304,7 @@ impl Change {
         self.check_releases(state, &announced)?;
         self.check_families()?;
 
-        let has_state = |id| present.contains(id) && absent.iter().all(|(member, _)| *member != id);
+        let has_state = |id| present.contains(id) && !is_absent(&absent, id);
         let has_voter_with_state = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         check_absences(present, members, absent, *check)?;
         if state.stored.is_on() && !has_voter_with_state {
@@ -280,7 +313,7 @@ impl Change {
             let why = "no new voter has the state: add a member first, and remove the last old one when that has caught up";
             return Err(ChangeRefused::Edit(why.to_owned()));
         }
-        if *check > Check::Nothing && has_non_voting(members) {
+        if !self.is_forced() && has_non_voting(members) {
             self.check_silent_members(state, silent)?;
         }
         Ok(())
@@ -316,7 +349,7 @@ impl Change {
         mut probes: Vec<Probe>,
         introduce: impl FnOnce(Arc<MemberSet>, Vec<Probe>) -> Vec<(MemberId, Absence)>,
     ) -> Result<Vec<(MemberId, u64)>, ChangeRefused> {
-        let mut features = announced(&probes);
+        let mut features = announced_features(&probes);
         probes.retain(|(member, _)| self.members.contains(*member));
         let mut absent = introduce(Arc::new(self.members.clone()), probes);
         self.check_releases(state, &features)?;
@@ -325,7 +358,7 @@ impl Change {
         // A member that does not follow the log or has no checkpoint yet is no reason to refuse. A change
         // that is made in steps waits until that member is ready.
         absent.retain(|(_, why)| !matches!(why, Absence::NotFollowing | Absence::NoCheckpoint));
-        if absent.is_empty() || self.check == Check::Nothing {
+        if absent.is_empty() || self.is_forced() {
             Ok(features)
         } else {
             Err(ChangeRefused::Newcomers(absent))
@@ -338,24 +371,31 @@ impl Change {
     /// Any other member with a new directory may be unable to vote, so its reply is removed.
     #[must_use]
     pub fn without_untold(&self, probes: &[Probe], told: &[MemberId]) -> Option<Vec<Probe>> {
-        let is_untold = |(member, answer): &Probe| {
+        let lacks_introduction = |(member, answer): &Probe| {
             let voting_status = answer.and_then(|(_, announcement)| announcement?.voting_status);
             voting_status == Some(VotingStatus::InDoubt) && !told.contains(member)
         };
-        if self.check == Check::Nothing || !probes.iter().any(is_untold) {
+        if self.is_forced() || !probes.iter().any(lacks_introduction) {
             return None;
         }
-        let counted = |probe @ (member, _): &Probe| if is_untold(probe) { (*member, None) } else { *probe };
-        Some(probes.iter().map(counted).collect())
+        let mut counted = probes.to_vec();
+        for probe in &mut counted {
+            if lacks_introduction(probe) {
+                let (_, answer) = probe;
+                *answer = None;
+            }
+        }
+        Some(counted)
     }
 
+    /// Refuses the change if an added or moved member has only IPv4 and another one only IPv6.
     fn check_families(&self) -> Result<(), ChangeRefused> {
-        if self.check == Check::Nothing || self.is_known_by_certificate {
+        if self.is_forced() || self.is_known_by_certificate {
             return Ok(());
         }
         for new in self.added().chain(self.moved()) {
             if let Some(other) =
-                self.names.of_other_family(new, [&self.present, self.wanted()], self.goal.is_some())
+                self.names.of_other_family(new, [&self.present, self.wanted()], self.is_wish())
             {
                 return Err(ChangeRefused::Edit(format!(
                     "members {} and {other} would drop each other's messages, because one is at IPv4 and the other \
@@ -376,36 +416,30 @@ impl Change {
             ipv6_names: &self.names.only_ipv6(),
         };
         let remembered = state.features.lock().clone();
-        let answer = |member| announced.iter().find(|(id, _)| *id == member).map(|(_, features)| *features);
-        let known = |member| answer(member).or_else(|| remembered.get(&member).copied());
+        let just_announced =
+            |member| announced.iter().find(|(id, _)| *id == member).map(|(_, features)| *features);
+        let last_announced = |member| just_announced(member).or_else(|| remembered.get(&member).copied());
         let lacks = |member, obstacle: Obstacle| {
             let features = match obstacle {
-                // A stepwise change makes new members non-voting for a while, so the primary checks this at
-                // each step.
-                Obstacle::NonVotingMembers if self.goal.is_some() => None,
-                // `review` checks the members that have not answered, because a forced change may ignore
-                // them.
-                Obstacle::NonVotingMembers if self.wanted().contains(member) => answer(member),
-                _ => known(member),
+                // A wish makes new members non-voting for a while, so the primary checks this at each step.
+                Obstacle::NonVotingMembers if self.is_wish() => return false,
+                // `check_silent_members` covers those that have not answered, unless the change is forced.
+                Obstacle::NonVotingMembers if self.wanted().contains(member) => just_announced(member),
+                _ => last_announced(member),
             };
             features.is_some_and(|features| obstacle.is_missing_from(features))
         };
-        let mut during_change = self.wanted().clone();
-        if let Some(goal) = &self.goal {
-            // A wish removes members only in its last step.
-            during_change
-                .nodes
-                .extend(self.present.nodes.iter().filter(|node| !goal.contains(node.id)).cloned());
-        }
-        if let Some(conflict) = usage.refusal([&self.present, &during_change, self.wanted()], lacks) {
+        let during_change = &self.members_during_change();
+        let transition = Transition { present: &self.present, during_change, wanted: self.wanted() };
+        if let Some(conflict) = usage.refusal(transition, lacks) {
             return Err(ChangeRefused::EarlierRelease(conflict.member, conflict.obstacle.name()));
         }
 
         // A member that has never answered may run the legacy library, which lacks IPv6. That matters only if
         // the set has not excluded that library already.
-        let is_unheard = |node: &&Node| self.present.contains(node.id) && known(node.id).is_none();
-        let begins_to_exclude_legacy = || self.adds_ipv6() && usage.obstacles(&self.present).is_empty();
-        if self.check > Check::Nothing
+        let is_unheard = |node: &&Node| self.present.contains(node.id) && last_announced(node.id).is_none();
+        let begins_to_exclude_legacy = || self.adds_ipv6() && usage.feature_uses(&self.present).is_empty();
+        if !self.is_forced()
             && begins_to_exclude_legacy()
             && let Some(node) = during_change.nodes.iter().find(is_unheard)
         {
@@ -431,6 +465,7 @@ impl Change {
         status: impl FnOnce() -> Option<Status>,
     ) -> Result<(), Refused> {
         let involves_non_voting = has_non_voting(&self.present) || has_non_voting(&self.members);
+        // The last change may be pending until the configuration in which it was submitted has been replaced.
         let may_be_pending = |last: Option<Term>| last.is_some_and(|last| last.configuration >= self.number);
         let needs_term = involves_non_voting || may_be_pending(*last.lock());
         // Do not hold the lock while calling `status`. That call waits for the event loop, where a diagnostic
@@ -438,7 +473,7 @@ impl Change {
         let term = if needs_term { status().as_ref().map(Term::of) } else { None };
 
         // Allow one membership change per term. An uncommitted change is dropped when its term ends, so it
-        // does not block later terms.
+        // does not block later terms. `last` is read again, because it was unlocked meanwhile.
         let mut last = last.lock();
         let is_restricted = involves_non_voting || may_be_pending(*last);
         let is_first_of_term =
@@ -472,14 +507,18 @@ fn responder(probes: &[Probe], member: MemberId) -> Option<Responder> {
 }
 
 /// The features of the members that have answered. A legacy member has none.
-fn announced(probes: &[Probe]) -> Vec<(MemberId, u64)> {
+fn announced_features(probes: &[Probe]) -> Vec<(MemberId, u64)> {
     let mut features = Vec::new();
     for (member, answer) in probes {
         if let Some((_, announcement)) = answer {
-            features.push((*member, announcement.map_or(0, |announced| announced.features)));
+            features.push((*member, announcement.map_or(LEGACY_FEATURES, |announced| announced.features)));
         }
     }
     features
+}
+
+fn is_absent(absent: &[(MemberId, Absence)], id: MemberId) -> bool {
+    absent.iter().any(|(member, _)| *member == id)
 }
 
 fn has_non_voting(members: &MemberSet) -> bool {
@@ -494,7 +533,7 @@ fn check_absences(
     mut absent: Vec<(MemberId, Absence)>,
     check: Check,
 ) -> Result<(), ChangeRefused> {
-    if !members.has_majority(|id| absent.iter().all(|(member, _)| *member != id)) {
+    if !members.has_majority(|id| !is_absent(&absent, id)) {
         if check > Check::Nothing {
             return Err(ChangeRefused::NoMajority(absent));
         }
@@ -510,10 +549,11 @@ fn check_absences(
         let is_promoted = votes(members, *member) && !votes(present, *member);
         let entries = present.get(*member).zip(members.get(*member));
         let stays_in_place = entries.is_some_and(|(old, new)| !is_move(old, new));
-        let is_moved = check == Check::Moved && !stays_in_place;
+        let is_checked_move = check == Check::Moved && !stays_in_place;
         // Ignore `NotFollowing` for a member whose address changes. Acknowledgements from its new address
         // count only after the change, so it cannot be seen to follow the primary yet.
-        is_added || is_promoted || (is_moved && *why != Absence::NotFollowing)
+        let is_missing_after_move = is_checked_move && *why != Absence::NotFollowing;
+        is_added || is_promoted || is_missing_after_move
     });
     if check >= Check::Newcomers && !absent.is_empty() {
         Err(ChangeRefused::Newcomers(absent))

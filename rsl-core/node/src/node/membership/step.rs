@@ -122,7 +122,8 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
         let lacks = |member, obstacle| {
             obstacle == releases::Obstacle::NonVotingMembers && (facts.lacks_non_voting)(member)
         };
-        if needs_joiners || releases::Usage::default().refusal([present, &next, wanted], lacks).is_some() {
+        let transition = releases::Transition { present, during_change: &next, wanted };
+        if needs_joiners || releases::Usage::default().refusal(transition, lacks).is_some() {
             return Step::Wait(Obstacle::EarlierRelease(of_earlier_release));
         }
     }

@@ -18,6 +18,9 @@ use crate::wire::Announcement;
 /// version 7 starts only a few entries later.
 const FOUNDING_PERIOD: Duration = Duration::from_secs(10);
 
+/// The feature bits of the legacy library, which announces nothing.
+pub(crate) const LEGACY_FEATURES: u64 = 0;
+
 /// A feature that a set can use from its founding, and that the legacy library lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
@@ -45,7 +48,7 @@ impl Obstacle {
             Obstacle::NonVotingMembers => features & Announcement::OPERATIONS == 0,
             // These features have no bit in the announcement, so only the legacy library, which announces
             // nothing, is known to lack them.
-            Obstacle::Ipv6 | Obstacle::StateOnDisk => features == 0,
+            Obstacle::Ipv6 | Obstacle::StateOnDisk => features == LEGACY_FEATURES,
         }
     }
 }
@@ -74,16 +77,32 @@ pub(crate) struct Usage<'a> {
     pub(crate) ipv6_names: &'a [Vec<u8>],
 }
 
-/// A member, and one use of a feature that it lacks.
+/// One use of a feature by a set.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FeatureUse {
+    obstacle: Obstacle,
+    /// The member that uses the feature, for example by its IPv6 address. `None` if the set as a whole does.
+    used_by: Option<MemberId>,
+}
+
+/// A stranded member, and one use of a feature that it lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Conflict {
     pub(crate) member: MemberId,
     pub(crate) obstacle: Obstacle,
-    /// The member whose entry uses the feature.
-    cause: Option<MemberId>,
-    /// Whether the member is a voter that the obstacle keeps from voting. Because of this field, promoting a
-    /// stranded member counts as a new conflict.
+    /// As in [`FeatureUse`].
+    used_by: Option<MemberId>,
+    /// Whether the member is a voter that the obstacle keeps from voting. The field only serves to compare
+    /// conflicts: it makes the promotion of a stranded member a new conflict.
     costs_vote: bool,
+}
+
+/// The members before, during and after a change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Transition<'a> {
+    pub(crate) present: &'a MemberSet,
+    pub(crate) during_change: &'a MemberSet,
+    pub(crate) wanted: &'a MemberSet,
 }
 
 impl Usage<'_> {
@@ -94,56 +113,64 @@ impl Usage<'_> {
         nodes.map(|node| node.id).collect()
     }
 
-    /// Each use of a feature, with the member whose entry uses it.
-    pub(crate) fn obstacles(self, members: &MemberSet) -> Vec<(Obstacle, Option<MemberId>)> {
-        let mut all = Vec::new();
+    /// Each use of a feature by a set with these members.
+    pub(crate) fn feature_uses(self, members: &MemberSet) -> Vec<FeatureUse> {
+        let mut uses = Vec::new();
         if self.is_pipelining {
-            all.push((Obstacle::Pipelining, None));
+            uses.push(FeatureUse { obstacle: Obstacle::Pipelining, used_by: None });
         }
-        let non_voting = members.nodes.iter().filter(|node| !node.is_voting());
-        all.extend(non_voting.map(|node| (Obstacle::NonVotingMembers, Some(node.id))));
-        all.extend(self.at_ipv6(members).into_iter().map(|member| (Obstacle::Ipv6, Some(member))));
+        for node in members.nodes.iter().filter(|node| !node.is_voting()) {
+            uses.push(FeatureUse { obstacle: Obstacle::NonVotingMembers, used_by: Some(node.id) });
+        }
+        for member in self.at_ipv6(members) {
+            uses.push(FeatureUse { obstacle: Obstacle::Ipv6, used_by: Some(member) });
+        }
         if self.stores_state {
-            all.push((Obstacle::StateOnDisk, None));
+            uses.push(FeatureUse { obstacle: Obstacle::StateOnDisk, used_by: None });
         }
-        all
+        uses
     }
 
-    /// The conflict for which a change from `present` to `wanted` is refused. On the way the set has the
-    /// members `during_change`. `lacks` tells whether a member is known to lack a feature [V7-56].
+    fn conflicts(self, members: &MemberSet, lacks: impl Fn(MemberId, Obstacle) -> bool) -> Vec<Conflict> {
+        let mut conflicts = Vec::new();
+        for FeatureUse { obstacle, used_by } in self.feature_uses(members) {
+            for node in members.nodes.iter().filter(|node| lacks(node.id, obstacle)) {
+                // A member that does not know non-voting members can still vote.
+                let costs_vote = node.is_voting() && obstacle != Obstacle::NonVotingMembers;
+                conflicts.push(Conflict { member: node.id, obstacle, used_by, costs_vote });
+            }
+        }
+        conflicts
+    }
+
+    /// The conflict for which a change is refused, if any. `lacks` tells whether a member is known to lack a
+    /// feature. Some conflicts are tolerated, so that a set can be repaired one member at a time [V7-56].
     pub(crate) fn refusal(
         self,
-        [present, during_change, wanted]: [&MemberSet; 3],
+        Transition { present, during_change, wanted }: Transition<'_>,
         lacks: impl Fn(MemberId, Obstacle) -> bool,
     ) -> Option<Conflict> {
-        let conflicts = |members: &MemberSet| {
-            let mut all = Vec::new();
-            for (obstacle, cause) in self.obstacles(members) {
-                for node in members.nodes.iter().filter(|node| lacks(node.id, obstacle)) {
-                    let costs_vote = node.is_voting() && obstacle != Obstacle::NonVotingMembers;
-                    all.push(Conflict { member: node.id, obstacle, cause, costs_vote });
-                }
-            }
-            all
-        };
-        let before = conflicts(present);
-        let after = conflicts(wanted);
-        let resolves_conflict = before.iter().any(|conflict| !after.contains(conflict));
-        conflicts(during_change).into_iter().find(|conflict| {
-            let is_new = !before.contains(conflict);
+        let before = self.conflicts(present, &lacks);
+        let after = self.conflicts(wanted, &lacks);
+        let resolves_some_conflict = before.iter().any(|conflict| !after.contains(conflict));
+
+        let is_tolerated = |conflict: &Conflict| {
+            let exists_already = before.contains(conflict);
             match conflict.obstacle {
                 // A member that counts non-voting members as voters could form a second majority. So even an
                 // existing conflict is tolerated only in a change that resolves a conflict.
-                Obstacle::NonVotingMembers => is_new || !resolves_conflict,
-                // These conflicts only keep one member from working. A new one is tolerated if it is
-                // temporary, and the change removes its cause or resolves another conflict.
+                Obstacle::NonVotingMembers => exists_already && resolves_some_conflict,
+                // These conflicts only keep one member from working. A new one is tolerated if it is a
+                // temporary effect of a repair.
                 Obstacle::Pipelining | Obstacle::Ipv6 | Obstacle::StateOnDisk => {
-                    let is_removed = conflict.cause.is_some_and(|cause| !wanted.contains(cause));
-                    let is_tolerated = !after.contains(conflict) && (resolves_conflict || is_removed);
-                    is_new && !is_tolerated
+                    let is_temporary = !after.contains(conflict);
+                    let removes_user = conflict.used_by.is_some_and(|user| !wanted.contains(user));
+                    let is_repair = resolves_some_conflict || removes_user;
+                    exists_already || (is_temporary && is_repair)
                 }
             }
-        })
+        };
+        self.conflicts(during_change, &lacks).into_iter().find(|conflict| !is_tolerated(conflict))
     }
 }
 
@@ -151,7 +178,9 @@ impl Usage<'_> {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Founding {
     #[default]
+    /// The replica has seen neither an election nor a chosen decree.
     NotSeen,
+    /// The first election has taken place, and the founding counts as in progress until this time.
     Until(Instant),
     Over,
 }
@@ -162,30 +191,39 @@ impl Founding {
     pub(crate) fn watch(&mut self, cx: &Context, identity: &IdentityState, turn: Turn<'_>) {
         let now = turn.now;
         match *self {
-            Founding::NotSeen if cx.core.passed() > Decree::ZERO => *self = Founding::Over,
-            Founding::NotSeen if matches!(cx.core.role(), Role::Primary | Role::Secondary) => {
-                *self = Founding::Until(now + FOUNDING_PERIOD);
-            }
-            Founding::Until(_) if !turn.is_periodic => {}
-            // A member that is added later is not a founder.
-            Founding::Until(end) if now >= end || cx.core.status().configuration > 1 => {
-                *self = Founding::Over
-            }
-            Founding::Until(_) if cx.core.passed() > Decree::ZERO => {
-                let unheard = identity.machine.features().filter(|(_, features)| features.is_none());
-                let members: Vec<String> = unheard.map(|(member, _)| member.to_string()).collect();
-                if !members.is_empty()
-                    && let Some(obstacles) = Founding::obstacles_for(cx, 0)
-                {
-                    tracing::warn!(
-                        members = members.join(", "),
-                        "the set is founded without these members, which must start with this release: a legacy member {obstacles}"
-                    );
+            Founding::NotSeen => {
+                if cx.core.passed() > Decree::ZERO {
+                    // The set was founded before this replica saw an election.
                     *self = Founding::Over;
+                } else if matches!(cx.core.role(), Role::Primary | Role::Secondary) {
+                    *self = Founding::Until(now + FOUNDING_PERIOD);
                 }
             }
-            Founding::NotSeen | Founding::Until(_) | Founding::Over => {}
+            Founding::Until(end) if turn.is_periodic => {
+                // After a change of the members, an absent member need not be a founder.
+                let is_founding = now < end && cx.core.status().configuration <= 1;
+                if !is_founding {
+                    *self = Founding::Over;
+                } else if cx.core.passed() > Decree::ZERO {
+                    self.warn_of_absent_founders(cx, identity);
+                }
+            }
+            Founding::Until(_) | Founding::Over => {}
         }
+    }
+
+    fn warn_of_absent_founders(&mut self, cx: &Context, identity: &IdentityState) {
+        let unheard = identity.machine.features().filter(|(_, features)| features.is_none());
+        let members: Vec<String> = unheard.map(|(member, _)| member.to_string()).collect();
+        if members.is_empty() {
+            return;
+        }
+        let Some(obstacles) = Founding::obstacles_for(cx, LEGACY_FEATURES) else { return };
+        tracing::warn!(
+            members = members.join(", "),
+            "the set is founded without these members, which must start with this release: a legacy member {obstacles}"
+        );
+        *self = Founding::Over;
     }
 
     /// Reports each member whose own messages show that its library lacks a feature that the set uses.
@@ -208,9 +246,9 @@ impl Founding {
             stores_state: cx.state.stored.is_on(),
             ipv6_names: &[],
         };
-        let hindering =
-            usage.obstacles(&members).into_iter().filter(|(obstacle, _)| obstacle.is_missing_from(features));
-        let mut texts: Vec<String> = hindering.map(|(obstacle, _)| obstacle.to_string()).collect();
+        let used = usage.feature_uses(&members).into_iter().map(|used| used.obstacle);
+        let missing = used.filter(|obstacle| obstacle.is_missing_from(features));
+        let mut texts: Vec<String> = missing.map(|obstacle| obstacle.to_string()).collect();
         texts.dedup();
         (!texts.is_empty()).then(|| texts.join("; it "))
     }
@@ -241,14 +279,21 @@ mod tests {
     fn refusal(usage: Usage<'_>, change: &str) -> Option<Obstacle> {
         let sets: Vec<MemberSet> = change.split(" > ").map(set).collect();
         let lacks = |member: MemberId, _| member.as_bytes()[0].is_ascii_uppercase();
-        Some(usage.refusal([&sets[0], &sets[1], sets.last().unwrap()], lacks)?.obstacle)
+        Some(
+            usage
+                .refusal(
+                    Transition { present: &sets[0], during_change: &sets[1], wanted: sets.last().unwrap() },
+                    lacks,
+                )?
+                .obstacle,
+        )
     }
 
     #[test]
     fn an_obstacle_hinders_only_who_lacks_it() {
-        let all = Usage { is_pipelining: true, stores_state: true, ipv6_names: &[] }.obstacles(&set("a6 b-"));
-        let hindering =
-            |features| all.iter().filter(|(obstacle, _)| obstacle.is_missing_from(features)).count();
+        let all =
+            Usage { is_pipelining: true, stores_state: true, ipv6_names: &[] }.feature_uses(&set("a6 b-"));
+        let hindering = |features| all.iter().filter(|used| used.obstacle.is_missing_from(features)).count();
         assert_eq!(
             [0, Announcement::LINKS, Announcement::LINKS | Announcement::OPERATIONS].map(hindering),
             [4, 1, 0]

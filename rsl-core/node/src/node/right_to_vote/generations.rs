@@ -68,10 +68,10 @@ pub(crate) struct Generations {
     /// For each peer, the id of the directory that its remembered generation belongs to. Covers only the
     /// reports received since this replica started.
     directories: MemberMap<DirectoryId>,
-    /// These two flags say what still has to be written to the identity file: a peer's new generation, or
-    /// only a peer's new log position.
-    has_new_generation: bool,
-    has_progress: bool,
+    /// The identity file must be written soon, for example because a peer has a new generation.
+    needs_write: bool,
+    /// A peer has a new log position, which may wait for a later write.
+    has_new_position: bool,
 }
 
 impl Generations {
@@ -99,8 +99,8 @@ impl Generations {
             peers: BTreeSet::new(),
             members: record.members.iter().map(last).collect(),
             directories: MemberMap::default(),
-            has_new_generation: false,
-            has_progress: false,
+            needs_write: false,
+            has_new_position: false,
         }
     }
 
@@ -249,8 +249,8 @@ impl Generations {
         }
         self.directories.insert(member, caller.directory);
         if last < Some(minimum) {
-            self.has_new_generation |= generation > last.map_or(0, |last| last.generation);
-            self.has_progress |= held.decree > Decree::ZERO;
+            self.needs_write |= generation > last.map_or(0, |last| last.generation);
+            self.has_new_position |= held.decree > Decree::ZERO;
             self.members.insert(member, LastReport { minimum, incarnation });
         }
     }
@@ -258,21 +258,21 @@ impl Generations {
     /// Forgets the directory generation of a member that runs the legacy library or an early release. Those
     /// libraries do not update the generation.
     pub(crate) fn forget(&mut self, member: MemberId) {
-        self.has_new_generation |= self.members.remove(&member).is_some();
+        self.needs_write |= self.members.remove(&member).is_some();
     }
 
     /// Whether the identity file needs a write for more than the peers' log positions.
     pub(crate) const fn is_unwritten(&self) -> bool {
-        self.has_new_generation
+        self.needs_write
     }
 
     /// Whether the identity file lacks a peer's new log position.
     pub(crate) const fn has_unwritten_progress(&self) -> bool {
-        self.has_progress
+        self.has_new_position
     }
 
     pub(crate) const fn note_unwritten(&mut self) {
-        self.has_new_generation = true;
+        self.needs_write = true;
     }
 
     pub(crate) fn write_into(&mut self, record: &mut DirectoryRecord) {
@@ -287,8 +287,8 @@ impl Generations {
                 record.ballots.insert(member, u32::try_from(held.ballot >> 32).unwrap_or(0));
             }
         }
-        self.has_new_generation = false;
-        self.has_progress = false;
+        self.needs_write = false;
+        self.has_new_position = false;
     }
 }
 
@@ -324,8 +324,8 @@ mod tests {
             peers: [member()].into(),
             members: MemberMap::default(),
             directories: MemberMap::default(),
-            has_new_generation: false,
-            has_progress: false,
+            needs_write: false,
+            has_new_position: false,
         }
     }
 

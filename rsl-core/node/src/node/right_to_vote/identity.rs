@@ -377,6 +377,7 @@ impl IdentityState {
         let is_unwritten = self.generations.is_unwritten();
         self.saving = Some(decree);
         self.publish();
+        // `publish` has cleared the mark, but the save may fail before it writes the file.
         if is_unwritten {
             self.generations.note_unwritten();
         }
@@ -396,7 +397,8 @@ impl IdentityState {
             self.record.has_non_voting = has_non_voting;
             self.write_urgently();
         }
-        self.follow(core, true, actions);
+        let includes_periodic_work = true;
+        self.follow(core, includes_periodic_work, actions);
     }
 
     /// If the replica has stopped because it diverged, returns what differed and in which range of decrees.

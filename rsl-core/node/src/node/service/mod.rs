@@ -304,7 +304,7 @@ impl Service {
             self.watch_rollout(cx);
             self.watch_agreement(cx, peers, now);
             self.watch_delegation(cx, now);
-            self.watch_versions(cx, peers);
+            self.plan_own_requests(cx, peers);
             self.note_failed_saves(cx);
             restart = self.watch_repairs(cx, now, is_periodic);
             self.send_reports(cx, peers, now, is_periodic, actions);
@@ -317,7 +317,7 @@ impl Service {
     fn find_present(&mut self, cx: &Context, peers: Peers<'_>, now: Instant, environment: &dyn Environment) {
         let members = &cx.members;
         let links = peers.links;
-        self.clock = Offset::of(Time::since_1970(environment.date()), environment.now());
+        self.clock = Offset::from_reading(Time::since_1970(environment.date()), environment.now());
         self.heard.retain(|member, heard| members.contains(*member) && now.since(heard.at) < REPORT_LIFETIME);
         self.sent.retain(|member, _| members.contains(*member));
         self.connected =
@@ -353,7 +353,7 @@ impl Service {
         drop(applied);
         let is_troubled =
             self.comparison.has_differences() || cx.state.service.repairs.lock().pending.is_some();
-        let has_majority_clock = cx.state.service.clock.lock().is_some_and(|clock| !clock.is_hearsay);
+        let has_majority_clock = cx.state.service.clock.lock().is_some_and(|clock| !clock.is_reported);
         let has_failed_save = cx.state.service.failed_save.lock().is_some();
         let routine = RoutineFacts { executed, clock: self.clock, has_majority_clock, has_failed_save };
 
@@ -406,12 +406,12 @@ impl Service {
         report.incarnation = peers.identity.machine.announcement().incarnation;
         report.sent_at = now;
         report.version = shared.traits.get().map_or(0, |traits| traits.version);
-        let own = self.clock.shows(now);
+        let own = self.clock.time_at(now);
         report.clock = own.0;
         report.majority_clock = shared
             .clock
             .lock()
-            .filter(|clock| !clock.is_hearsay)
+            .filter(|clock| !clock.is_reported)
             .map_or(0, |clock| clock.reached(own, now).0);
         report.waits_to_skip = self.awaited_skip(cx).map(|(position, _)| position);
 
@@ -504,14 +504,14 @@ impl Service {
     /// The status of the service. `None` unless the application is a `Replicated`.
     pub(crate) fn status(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Option<ServiceStatus> {
         let differ = |subject| peers.summaries.findings.iter().any(|finding| finding.subject == subject);
-        let (skew, time_ahead) = self.skew(cx, now).unzip();
+        let leads = self.leads(cx, now);
         Some(ServiceStatus {
             own_version: cx.state.service.traits.get()?.version,
             set_version: cx.state.service.applied.lock().rules.version,
             answers_differ: differ(Subject::Answers),
             states_differ: differ(Subject::State),
-            skew,
-            time_ahead,
+            skew: leads.map(|leads| leads.own_clock_seconds),
+            time_ahead: leads.map(|leads| leads.time_of_set),
         })
     }
 }

@@ -173,24 +173,22 @@ impl Service {
                 "it waits to skip the command at position {position}{others} (see docs/RECOVERY.md#a-poison-command)"
             ));
         }
+        if !cx.state.progress.lacks_state() {
+            return None;
+        }
         match cx.state.service.repairs.lock().pending {
             // The source was upgraded after the order.
-            Some(Repair::TakeState(source))
-                if cx.state.progress.lacks_state() && !self.can_load_state_of(cx, source) =>
-            {
-                Some(format!(
-                    "it has to copy the state of member {source}, which runs a newer build: upgrade this member too, or roll \
+            Some(Repair::TakeState(source)) if !self.can_load_state_of(cx, source) => Some(format!(
+                "it has to copy the state of member {source}, which runs a newer build: upgrade this member too, or roll \
                      that one back (see docs/SERVICES.md#upgrade-your-service)"
-                ))
-            }
-            Some(Repair::TakeState(source)) if cx.state.progress.lacks_state() => Some(format!(
+            )),
+            Some(Repair::TakeState(source)) => Some(format!(
                 "it copies the state of member {source}, as an operator has ordered \
                      (see docs/RECOVERY.md#a-service-that-is-not-deterministic)"
             )),
-            _ if cx.state.progress.lacks_state() => {
+            _ => {
                 Some(format!("it waits for the state of another member: {}", cx.state.service.refusal.get()?))
             }
-            _ => None,
         }
     }
 
@@ -213,6 +211,7 @@ impl Service {
         if self.repairing.reads_ahead != is_fetching {
             self.repairing.reads_ahead = is_fetching;
             cx.state.order.lock().set_reading_ahead(is_fetching);
+            // The empty list only wakes the execution thread.
             actions.push(Action::Apply(Vec::new()));
         }
     }

@@ -20,21 +20,33 @@ const MAX_SKEW: Duration = Duration::from_secs(2);
 /// also looks like skew.
 const SKEW_ALERT_DELAY: Duration = Duration::from_secs(15);
 
+/// How far two clocks are ahead of the majority's clock.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Leads {
+    /// The lead of this machine's clock. It is negative if the clock is behind.
+    pub(super) own_clock_seconds: f64,
+    pub(super) time_of_set: Duration,
+}
+
 /// The state for detecting clock skew.
 #[derive(Debug, Default)]
 pub(super) struct Skew {
     latest: LatestClock,
     /// The time at which the local clock started to differ from the majority's clock.
-    of_clock: Option<Instant>,
+    clock_wrong_since: Option<Instant>,
     /// When the time of the set was first found to be wrong.
-    of_set: Option<Instant>,
+    set_ahead_since: Option<Instant>,
 }
 
 /// Returns whether a condition has held at every check for at least `SKEW_ALERT_DELAY`. `holds` is the result
 /// of the current check.
 fn has_persisted(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool {
-    *since = holds.then(|| since.unwrap_or(now));
-    since.is_some_and(|since| now.since(since) >= SKEW_ALERT_DELAY)
+    if !holds {
+        *since = None;
+        return false;
+    }
+    let began_at = *since.get_or_insert(now);
+    now.since(began_at) >= SKEW_ALERT_DELAY
 }
 
 impl Service {
@@ -47,46 +59,50 @@ impl Service {
         let shares_own_clock = |member| member == own || peers.links.is_earlier_release(member);
         let others =
             voters().filter(|member| !shares_own_clock(*member)).filter_map(|member| heard.get(&member));
-        let others: Vec<_> = others.map(|heard| Offset::of(Time(heard.report.clock), heard.at)).collect();
+        let others: Vec<_> =
+            others.map(|heard| Offset::from_reading(Time(heard.report.clock), heard.at)).collect();
         let own_clock_count = voters().filter(|member| shares_own_clock(*member)).count();
         let quorum = voters().count() / 2 + 1;
-        let clocks = LatestClock::clocks(&others, (self.clock, own_clock_count), quorum);
-        let of_set = cx.state.service.applied.lock().time;
-        let latest = self.skew.latest.among(clocks, quorum, of_set, now);
+        let clocks = LatestClock::clocks(&others, self.clock, own_clock_count, quorum);
+        let time_of_set = cx.state.service.applied.lock().time;
+        let latest = self.skew.latest.among(clocks, quorum, time_of_set, now);
         let measured = MajorityClock::among(others, own_clock_count, quorum);
         // A secondary may be unable to reach any member but the primary. It then relies on the primary's
         // report of the majority's clock.
         let newest_report =
             heard.values().filter(|heard| heard.report.majority_clock > 0).max_by_key(|heard| heard.at);
-        let told = newest_report
-            .map(|heard| MajorityClock::told(Offset::of(Time(heard.report.majority_clock), heard.at)));
-        *cx.state.service.clock.lock() = measured.or(told).map(|clock| clock.with_latest(latest));
+        let reported = newest_report.map(|heard| {
+            MajorityClock::reported(Offset::from_reading(Time(heard.report.majority_clock), heard.at))
+        });
+        *cx.state.service.clock.lock() = measured.or(reported).map(|clock| clock.with_latest(latest));
 
-        let (skew, ahead) = self.skew(cx, now).unwrap_or_default();
-        if has_persisted(&mut self.skew.of_clock, skew.abs() > MAX_SKEW.as_secs_f64(), now) {
-            cx.reports.tell_wrong_clock(now, skew);
+        let leads = self.leads(cx, now).unwrap_or_default();
+        let is_clock_wrong = leads.own_clock_seconds.abs() > MAX_SKEW.as_secs_f64();
+        if has_persisted(&mut self.skew.clock_wrong_since, is_clock_wrong, now) {
+            cx.reports.tell_wrong_clock(now, leads.own_clock_seconds);
         }
-        if has_persisted(&mut self.skew.of_set, ahead > MAX_SKEW, now) {
-            cx.reports.tell_time_ahead(now, ahead);
+        if has_persisted(&mut self.skew.set_ahead_since, leads.time_of_set > MAX_SKEW, now) {
+            cx.reports.tell_time_ahead(now, leads.time_of_set);
         }
     }
 
-    /// Returns how far two clocks are ahead of the majority's clock: first the local clock (in seconds), then
-    /// the time of the set. Returns `None` if the application keeps no time, or too few clocks are known.
-    pub(super) fn skew(&self, cx: &Context, now: Instant) -> Option<(f64, Duration)> {
+    /// Returns `None` if the application keeps no time, or too few clocks are known.
+    pub(super) fn leads(&self, cx: &Context, now: Instant) -> Option<Leads> {
         let shared = &cx.state.service;
-        let own = self.clock.shows(now);
+        let own = self.clock.time_at(now);
         let clock = (*shared.clock.lock())?;
         if !shared.has_time() {
             return None;
         }
         let reached = clock.reached(own, now);
-        let after = |one: Time, other: Time| Duration::from_micros(one.0.saturating_sub(other.0));
-        let skew = after(own, reached).as_secs_f64() - after(reached, own).as_secs_f64();
-        Some((skew, after(shared.applied.lock().time, reached)))
+        let lead = |one: Time, other: Time| Duration::from_micros(one.0.saturating_sub(other.0));
+        Some(Leads {
+            own_clock_seconds: lead(own, reached).as_secs_f64() - lead(reached, own).as_secs_f64(),
+            time_of_set: lead(shared.applied.lock().time, reached),
+        })
     }
 
     pub(super) fn is_time_ahead(&self, cx: &Context, now: Instant) -> bool {
-        self.skew(cx, now).is_some_and(|(_, ahead)| ahead > MAX_SKEW)
+        self.leads(cx, now).is_some_and(|leads| leads.time_of_set > MAX_SKEW)
     }
 }

@@ -40,7 +40,7 @@ impl<A: Application> Core<A> {
             *service.load_error.lock() = Some(error.to_string());
             if OfNewerBuild::is(error) {
                 let mut applied = service.applied.lock();
-                applied.withdrawn = applied.withdrawn.max(decree);
+                applied.withdrawn_checkpoint = applied.withdrawn_checkpoint.max(decree);
             }
         })
     }
@@ -73,17 +73,17 @@ impl<A: Application> Core<A> {
         self.publish(&mut state, &service, None);
 
         let mut applied = service.applied.lock();
-        applied.restart(state.decree);
+        applied.restart_answers(state.decree);
         // The digests of the replaced state say nothing about the loaded state.
         applied.digests.clear();
         applied.earlier_digests.clear();
-        applied.left_out = Some(applied.checked_at);
+        applied.skipped_digest = Some(applied.digest_requested_at);
         applied.delegated = None;
         applied.last_delegated = None;
         applied.agreement = Agreement::new(service.digest_kind());
         let digest_to_verify = state.stored_verdict().and_then(|stored| applied.agreement.resume(*stored));
         applied.joined_at = None;
-        applied.to_check = digest_to_verify.unwrap_or(state.decree);
+        applied.must_match_from = digest_to_verify.unwrap_or(state.decree);
         drop(applied);
         self.set_alarm(&mut state, host)?;
         drop(state);

@@ -77,7 +77,7 @@ impl Answers {
             let mixed = (checksum ^ checksum >> 29).wrapping_mul(
                 (applied.decree.0 << 32 | u64::from(index) << 1 | 1).wrapping_mul(0x9E37_79B9_7F4A_7C15),
             );
-            applied.of_decree = applied.of_decree.wrapping_add(mixed);
+            applied.answers_of_decree = applied.answers_of_decree.wrapping_add(mixed);
             applied.command_checksums.add(Position { decree: applied.decree, index }, (mixed >> 32) as u32);
         }
         applied.lacks_answers = self.is_broken;

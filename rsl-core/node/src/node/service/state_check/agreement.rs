@@ -39,6 +39,19 @@ impl Checking {
             cx.state.service.wants_evaluation.store(true, Ordering::Relaxed);
         }
     }
+
+    /// Returns whether the set seems to be stalled for lack of a first checkpoint. New members cannot help to
+    /// form a majority until they have one, and meanwhile the set cannot agree on a digest either.
+    fn watch_first_checkpoint(&mut self, cx: &Context, now: Instant) -> bool {
+        let is_serving = cx.core.unready(now).is_none();
+        if is_serving {
+            self.served_at = Some(now);
+        }
+        let served_at = *self.served_at.get_or_insert(now);
+        let is_stalled = now.since(served_at) >= AGREEMENT_TIMEOUT;
+        let have_members_changed = || cx.state.configuration.lock().number > 1;
+        cx.files.current_checkpoint().is_none() && have_members_changed() && is_stalled
+    }
 }
 
 /// The result of the check, as this member reports it. The last comparison no longer applies if the member
@@ -58,25 +71,40 @@ pub(in crate::node::service) fn is_sound(report: &ServiceReport) -> bool {
 }
 
 impl Service {
-    /// Returns a decree if this member needs a digest after that decree, even if the set is idle.
-    ///
-    /// It needs one after each checkpoint, so that a restart can verify the checkpoint. If its state is
-    /// unchecked or it has skipped a digest, it asks after the minimum interval between digests.
+    /// Returns a decree if this member needs a digest after that decree, even if the set is idle. Of several
+    /// needs, the highest decree covers all.
     pub(in crate::node::service) fn wanted_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
-        applied.agreement.kind?;
-        let is_unchecked = applied.checked() == Checked::Unchecked;
-        let lacks_first = is_unchecked && applied.checked_at < applied.to_check;
-        let first =
-            if lacks_first { applied.joined_at.map(|joined| joined.max(applied.to_check)) } else { None };
-        // The minimum interval keeps a member in a crash loop from causing constant digests. An unchecked
-        // primary does not wait for it, because the whole set may have restarted, and then no member is
-        // ready.
-        let is_urgent = is_unchecked && cx.state.request_queue.is_open();
-        let may_ask = is_urgent || self.schedule.has_lasted(MIN_DIGEST_PAUSE);
-        let missing = if may_ask { applied.left_out.max(first) } else { None };
-        let saved = if cx.state.stored.is_on() { None } else { cx.files.current_checkpoint() };
-        let needs = [saved, applied.to_cover, missing, self.judging.wanted_digest(), self.delegation.owed()];
+        if !applied.has_digest() {
+            return None;
+        }
+        let missing = self.missing_digest(cx, applied);
+        // A digest after each checkpoint lets a restart verify that checkpoint.
+        let for_checkpoint = if cx.state.stored.is_on() { None } else { cx.files.current_checkpoint() };
+        let needs = [
+            missing,
+            for_checkpoint,
+            applied.awaits_digest_after,
+            self.judging.wanted_digest(),
+            self.delegation.owed(),
+        ];
         needs.into_iter().flatten().max()
+    }
+
+    /// The decree after which this member needs a digest because its state is unchecked, or because it has
+    /// skipped one. `None` while it is too early to ask.
+    fn missing_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
+        let is_unchecked = applied.checked() == Checked::Unchecked;
+        let is_check_requested = applied.digest_requested_at >= applied.must_match_from;
+        let for_readiness = if is_unchecked && !is_check_requested {
+            applied.joined_at.map(|joined| joined.max(applied.must_match_from))
+        } else {
+            None
+        };
+        // A minimum pause keeps a member in a crash loop from causing constant digests. An unchecked primary
+        // does not wait for it, because the whole set may have restarted, and then no member is ready.
+        let is_unchecked_primary = is_unchecked && cx.state.request_queue.is_open();
+        let may_ask = is_unchecked_primary || self.schedule.has_lasted(MIN_DIGEST_PAUSE);
+        if may_ask { applied.skipped_digest.max(for_readiness) } else { None }
     }
 
     /// Tells the other threads whether the members can agree on a digest that checks this state.
@@ -90,38 +118,38 @@ impl Service {
             member == cx.settings.engine.member || self.report_of(member).is_some_and(can_judge)
         });
         shared.can_be_judged.store(can_be_judged, Ordering::Relaxed);
-        let prevents_agreement = |member: &MemberId| match self.report_of(*member) {
-            _ if peers.links.is_earlier_release(*member) => true,
+        let prevents_agreement = |member: &MemberId| {
+            if peers.links.is_earlier_release(*member) {
+                return true;
+            }
+            let Some(report) = self.report_of(*member) else { return false };
             // A primary without a digest asks for none.
-            Some(report) if digest_kind(report).is_none() && *member == cx.core.promised().member => true,
-            Some(report) => !can_be_judged && !is_like_own(report),
-            None => false,
+            let is_primary_without_digest =
+                digest_kind(report).is_none() && *member == cx.core.promised().member;
+            // A member with another kind of digest matters only if the others are no majority.
+            is_primary_without_digest || (!is_like_own(report) && !can_be_judged)
         };
-        let is_mixed = self.connected.iter().any(prevents_agreement);
-        let slowest = self.present.iter().filter_map(|member| self.report_of(*member)?.digest_took).max();
+        let is_incomparable = self.connected.iter().any(prevents_agreement);
+        let slowest_of_others =
+            self.present.iter().filter_map(|member| self.report_of(*member)?.digest_took).max();
+        let owes_first_checkpoint = self.checking.watch_first_checkpoint(cx, now);
 
-        let checking = &mut self.checking;
-        if cx.core.unready(now).is_none() {
-            checking.served_at = Some(now);
-        }
-        let stalled = now.since(*checking.served_at.get_or_insert(now));
-        // New members cannot help to form a majority until they have a first checkpoint. If the set is
-        // stalled for that reason, it cannot agree on a digest either.
-        let is_first_needed = cx.files.current_checkpoint().is_none()
-            && cx.state.configuration.lock().number > 1
-            && stalled >= AGREEMENT_TIMEOUT;
         let mut applied = shared.applied.lock();
-        applied.is_incomparable = is_mixed;
-        applied.owes_first_checkpoint = is_first_needed;
+        applied.is_incomparable = is_incomparable;
+        applied.owes_first_checkpoint = owes_first_checkpoint;
+        let checking = &mut self.checking;
+        // Loading another state clears `joined_at`.
         checking.has_joined = applied.joined_at.is_some();
+
         // Limit the time for which a copy of this state waits for the check.
         if applied.checked().counts() || cx.state.progress.lacks_state() {
             checking.waits_since = None;
         } else {
             checking.waits_since.get_or_insert(now);
         }
-        let limit = AGREEMENT_TIMEOUT + applied.digest_took.max(slowest.unwrap_or_default()) * AWAITED_PAUSE;
-        let is_overdue = checking.waits_since.is_some_and(|since| now.since(since) >= limit);
+        let slowest_digest = applied.digest_took.max(slowest_of_others.unwrap_or_default());
+        let timeout = AGREEMENT_TIMEOUT + slowest_digest * AWAITED_PAUSE;
+        let is_overdue = checking.waits_since.is_some_and(|since| now.since(since) >= timeout);
         shared.is_check_overdue.store(is_overdue, Ordering::Relaxed);
     }
 
@@ -157,6 +185,7 @@ impl Service {
             if let Some(report) = self.report_of(*member)
                 && offers_checkpoints(report)
             {
+                // One source without a failure is enough.
                 let why = report.failed_proof.as_ref()?;
                 first_failure.get_or_insert((member, why));
             }

@@ -3,6 +3,7 @@
 //! Only members with the same version of the application are compared. This module reports that states
 //! differ, but takes no action. The digests in the log decide which state is wrong [V7-58].
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::recording::digest_kind;
@@ -23,9 +24,16 @@ pub(in crate::node::service) struct Comparison {
     /// The range of commands that contains the first differing answer, keyed by the peer's member id and
     /// incarnation.
     spans: BTreeMap<(MemberId, u64), Span>,
-    /// The members whose state differs. Each value holds the range of decrees in which the states diverged,
-    /// and the time of detection.
-    states: BTreeMap<MemberId, (Decrees, Instant)>,
+    /// The members whose state differs.
+    states: BTreeMap<MemberId, Divergence>,
+}
+
+/// A difference between another member's state and this one, as it was first detected.
+#[derive(Clone, Copy, Debug)]
+struct Divergence {
+    /// The range of decrees in which the states have diverged.
+    decrees: Decrees,
+    found_at: Instant,
 }
 
 fn digest_at(digests: &[(Decree, u64)], decree: Decree) -> Option<u64> {
@@ -43,20 +51,21 @@ struct Mismatch {
 
 /// Compares two lists of digests. Returns `None` if the newest common digests are equal, or there are none.
 fn find_mismatch(own: &[(Decree, u64)], other: &[(Decree, u64)]) -> Option<Mismatch> {
-    let mut newest = None;
-    let mut first_unequal = Decree::ZERO;
-    let mut last_equal = Decree::ZERO;
+    let mut newest_unequal = None;
+    let mut oldest_unequal = Decree::ZERO;
+    let mut newest_equal = Decree::ZERO;
+    // Walk backwards until the digests are equal.
     for &(decree, mine) in own.iter().rev() {
         let Some(theirs) = digest_at(other, decree) else { continue };
         if mine == theirs {
-            last_equal = decree;
+            newest_equal = decree;
             break;
         }
-        newest.get_or_insert((decree, mine, theirs));
-        first_unequal = decree;
+        newest_unequal.get_or_insert((decree, mine, theirs));
+        oldest_unequal = decree;
     }
-    let (decree, mine, theirs) = newest?;
-    Some(Mismatch { decree, mine, theirs, diverged_in: (last_equal.next(), first_unequal) })
+    let (decree, mine, theirs) = newest_unequal?;
+    Some(Mismatch { decree, mine, theirs, diverged_in: (newest_equal.next(), oldest_unequal) })
 }
 
 impl Comparison {
@@ -64,6 +73,7 @@ impl Comparison {
         !self.spans.is_empty() || !self.states.is_empty()
     }
 
+    /// The commands among which `member` has first answered differently, whatever its incarnation.
     pub(in crate::node::service) fn span_of(&self, member: MemberId) -> Option<Span> {
         self.spans.range((member, 0)..=(member, u64::MAX)).next().map(|(_, span)| *span)
     }
@@ -80,29 +90,33 @@ impl Comparison {
         self.answers.forget_others(members);
         for member in members.nodes.iter().map(|node| node.id) {
             let report = if applied.lacks_answers { None } else { reports.get(&member) };
+            // Without a report, the empty sample makes `answers` forget the member.
             let (incarnation, sample) =
                 report.map(|report| (report.incarnation, report.answers.clone())).unwrap_or_default();
             self.answers.hear(now, member, incarnation, sample);
         }
         self.answers.compare(now, |decree| applied.answers.after(decree));
-        let span = |(member, report): (&MemberId, &&ServiceReport)| {
-            let key = (*member, report.incarnation);
-            let known = [
-                self.answers.of(*member).map(span_of),
-                self.spans.get(&key).copied(),
-                applied.command_checksums.narrow(&report.command_checksums),
-            ];
-            // Each of these spans contains a difference. Pick the span that ends first, to find the earliest
-            // difference.
-            let span =
-                known.into_iter().flatten().min_by_key(|(from, to)| (*to, std::cmp::Reverse(*from)))?;
-            (!report.answers.is_empty()).then_some((key, span))
-        };
-        self.spans = reports.iter().filter_map(span).collect();
+
+        let previous_spans = std::mem::take(&mut self.spans);
+        for (&member, report) in reports {
+            if report.answers.is_empty() {
+                continue;
+            }
+            let key = (member, report.incarnation);
+            let from_decrees = self.answers.of(member).map(span_of);
+            let from_commands = applied.command_checksums.narrow(&report.command_checksums);
+            let candidates = [from_decrees, previous_spans.get(&key).copied(), from_commands];
+            // Each candidate contains a difference. The one that ends first leads to the earliest difference.
+            // Of those that end together, the shortest is best.
+            let best = candidates.into_iter().flatten().min_by_key(|(from, to)| (*to, Reverse(*from)));
+            if let Some(span) = best {
+                self.spans.insert(key, span);
+            }
+        }
     }
 
     /// Returns the position of the first command that the members answered differently, if it is known.
-    fn first_of(&self, difference: Difference, applied: &Applied) -> Option<CommandPosition> {
+    fn first_differing_command(&self, difference: Difference, applied: &Applied) -> Option<CommandPosition> {
         let span = match difference {
             Difference::Theirs(member, _) | Difference::Undecided(member, _) => self.span_of(member),
             Difference::Own(_) | Difference::Verdict { .. } => {
@@ -131,8 +145,11 @@ impl Comparison {
             else {
                 continue;
             };
-            let (decrees, since) = known.get(&member).copied().unwrap_or((diverged_in, now));
-            self.states.insert(member, (decrees, since));
+            let divergence =
+                known.get(&member).copied().unwrap_or(Divergence { decrees: diverged_in, found_at: now });
+            self.states.insert(member, divergence);
+
+            let Divergence { decrees, found_at } = divergence;
             let digest_of = |member| {
                 if member == own { Some(mine) } else { digest_at(&reports.get(&member)?.digests, decree) }
             };
@@ -140,10 +157,11 @@ impl Comparison {
                 return None;
             } else if members.has_majority(|member| digest_of(member) == Some(mine)) {
                 found.push(Difference::Theirs(member, decrees));
-            } else if now.since(since) >= MAJORITY_TIMEOUT {
+            } else if now.since(found_at) >= MAJORITY_TIMEOUT {
                 found.push(Difference::Undecided(member, decrees));
             }
         }
+        // An undecided difference is the more serious one, because this replica may be wrong.
         found.into_iter().max_by_key(|found| matches!(found, Difference::Undecided(..)))
     }
 }
@@ -171,24 +189,28 @@ impl Service {
 
         comparison.compare_answers(now, applied, members, &reports);
         let of_answers = comparison.answers.judge(now, own, members).map(|difference| Finding {
-            first: comparison.first_of(difference, applied),
+            first: comparison.first_differing_command(difference, applied),
             stops: cx.settings.stop_if_answers_differ,
             ..Finding::of(Subject::Answers, difference)
         });
 
         // A member that was offline may have applied a command that an operator later told the other members
         // to skip [V7-52].
-        let unskipped =
+        let missed_skip =
             skips.iter().find(|skip| skip.decree <= applied.decree && !applied.rules.skipped.contains(skip));
-        let unskipped =
-            unskipped.map(|skip| Finding::of(Subject::State, Difference::Own((skip.decree, skip.decree))));
+        let of_missed_skip =
+            missed_skip.map(|skip| Finding::of(Subject::State, Difference::Own((skip.decree, skip.decree))));
+
+        // Digests can be compared only between builds that compute them in the same way.
         reports.retain(|_, report| {
-            digest_kind(report).zip(shared.digest_kind()).is_some_and(|(other, own)| own.is_like(other))
+            let kinds = digest_kind(report).zip(shared.digest_kind());
+            kinds.is_some_and(|(their_kind, own_kind)| own_kind.is_like(their_kind))
         });
-        let of_digests =
-            comparison.compare_states(now, own, applied.digests.make_contiguous(), members, &reports);
-        let of_digests = of_digests.map(|difference| Finding::of(Subject::State, difference));
-        let of_state = unskipped.or(verdict).or(of_digests);
+        let own_digests = applied.digests.make_contiguous();
+        let digest_difference = comparison.compare_states(now, own, own_digests, members, &reports);
+        let of_digests = digest_difference.map(|difference| Finding::of(Subject::State, difference));
+
+        let of_state = of_missed_skip.or(verdict).or(of_digests);
         [of_answers, of_state].into_iter().flatten().collect()
     }
 }

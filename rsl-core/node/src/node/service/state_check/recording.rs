@@ -32,11 +32,13 @@ struct Voter<'a> {
 /// How the sender of a report computes its digest. `None` if the sender gives no digest.
 pub(in crate::node::service) fn digest_kind(report: &ServiceReport) -> Option<DigestKind> {
     let state = report.state.as_ref()?;
+    // Only a member with a digest fills in this field.
     report.reproduced?;
     Some(DigestKind { version: report.version, since: state.digest_since, scheme: state.digest_scheme })
 }
 
 impl<'a> Voter<'a> {
+    /// Returns `None` for a member that has no digest, or whose state is known to be wrong.
     fn new(kind: Option<DigestKind>, state: &StateReport, digests: &'a [(Decree, u64)]) -> Option<Voter<'a>> {
         let kind = kind?;
         if !state.is_sound {
@@ -57,7 +59,7 @@ impl<'a> Voter<'a> {
         Some(DigestRecord { decree, digest: self.digest_at(decree)?, since, scheme, basis })
     }
 
-    fn has(&self, record: DigestRecord) -> bool {
+    fn has_computed(&self, record: DigestRecord) -> bool {
         self.kind.scheme == record.scheme && self.digest_at(record.decree) == Some(record.digest)
     }
 }
@@ -69,7 +71,7 @@ struct Voters<'a> {
     majority: usize,
     /// The application version to assume for connected voters that have not reported theirs yet. This is the
     /// set's version, because their builds may be that old. `None` if all connected voters have reported.
-    unknown: Option<u32>,
+    unreported_version: Option<u32>,
 }
 
 impl Voters<'_> {
@@ -89,45 +91,52 @@ impl Voters<'_> {
     }
 
     /// The version of the oldest build that has computed the digest in `record`.
-    fn oldest_with(&self, record: DigestRecord) -> Option<u32> {
-        self.sound.iter().filter(|voter| voter.has(record)).map(|voter| voter.build).min()
+    fn oldest_build_with(&self, record: DigestRecord) -> Option<u32> {
+        self.sound.iter().filter(|voter| voter.has_computed(record)).map(|voter| voter.build).min()
     }
 
     /// The digest that a majority has at this decree, provided that every running voter with an older build
     /// has the same digest.
     fn agreed(&self, decree: Decree) -> Option<DigestRecord> {
-        self.sound.iter().find_map(|candidate| {
-            let record = candidate.record(decree, Basis::Majority)?;
-            let holders = self.sound.iter().filter(|voter| voter.has(record));
-            let oldest = self.oldest_with(record)?;
-            let is_older = |voter: &Voter<'_>| voter.build < oldest && voter.kind.is_like(candidate.kind);
-            let awaits_older_build =
-                self.sound.iter().any(is_older) || self.unknown.is_some_and(|version| version < oldest);
-            let since = holders.clone().map(|voter| voter.kind.since).max()?;
-            (holders.count() >= self.majority && !awaits_older_build)
-                .then_some(DigestRecord { since, ..record })
-        })
+        for candidate in &self.sound {
+            let Some(record) = candidate.record(decree, Basis::Majority) else { continue };
+            let holders = || self.sound.iter().filter(|voter| voter.has_computed(record));
+            if holders().count() >= self.majority && !self.awaits_older_build(record, candidate.kind) {
+                let since = holders().map(|voter| voter.kind.since).max()?;
+                return Some(DigestRecord { since, ..record });
+            }
+        }
+        None
+    }
+
+    /// Whether some voter may run an older build than all that have computed `record`. A voter whose digests
+    /// cannot be compared with those of `kind` does not count.
+    fn awaits_older_build(&self, record: DigestRecord, kind: DigestKind) -> bool {
+        let Some(oldest_holder) = self.oldest_build_with(record) else { return false };
+        let is_older = |voter: &Voter<'_>| voter.build < oldest_holder && voter.kind.is_like(kind);
+        self.sound.iter().any(is_older)
+            || self.unreported_version.is_some_and(|version| version < oldest_holder)
     }
 
     /// Looks for a voter whose digest differs from a digest that only newer builds have computed. If there
     /// are such voters, returns the digest of the one with the oldest build. Returns `None` until all digests
     /// have arrived, because a missing digest might still complete a majority.
     fn objection(&self, decree: Decree) -> Option<DigestRecord> {
-        let records: Option<Vec<DigestRecord>> =
-            self.sound.iter().map(|voter| voter.record(decree, Basis::OlderBuild(voter.build))).collect();
-        if self.unknown.is_some() {
+        let record_of = |voter: &Voter<'_>| voter.record(decree, Basis::OlderBuild(voter.build));
+        let have_all_arrived =
+            self.unreported_version.is_none() && self.sound.iter().all(|voter| record_of(voter).is_some());
+        if !have_all_arrived {
             return None;
         }
-        let all = Vec::from_iter(self.sound.iter().zip(records?));
-        let is_contradicted_by_newer = |(older, _): &&(&Voter<'_>, DigestRecord)| {
-            all.iter().any(|(other, theirs)| {
-                other.kind.is_like(older.kind) && self.oldest_with(*theirs) > Some(older.build)
-            })
+
+        // A digest whose oldest holder is newer than `voter` cannot be the digest of `voter`.
+        let is_contradicted_by = |voter: &Voter<'_>, other: &Voter<'_>| {
+            let oldest_holder = record_of(other).and_then(|record| self.oldest_build_with(record));
+            other.kind.is_like(voter.kind) && oldest_holder > Some(voter.build)
         };
-        all.iter()
-            .filter(is_contradicted_by_newer)
-            .min_by_key(|(older, _)| older.build)
-            .map(|(_, record)| *record)
+        let objectors =
+            self.sound.iter().filter(|voter| self.sound.iter().any(|other| is_contradicted_by(voter, other)));
+        record_of(objectors.min_by_key(|voter| voter.build)?)
     }
 }
 
@@ -147,7 +156,10 @@ fn due_readable<'a>(
         reports.filter_map(|report| report.state.as_ref()).map(|state| state.started_after).collect();
     starts.push(own_state.started_after);
     starts.sort_unstable();
-    let through = starts.into_iter().nth_back(majority - 1)?.min(applied.decree);
+    // A majority has found this decree in its log at its start.
+    let restarted_after = starts.into_iter().nth_back(majority - 1)?;
+    let through = restarted_after.min(applied.decree);
+    // Only a service without versions checks its commands for unknown fields.
     let has_no_versions = cx.state.service.traits.get()?.version == 0;
     let is_due = has_no_versions && applied.has_sealed_command && through > own_state.readable_through;
     is_due.then_some(through)
@@ -162,21 +174,22 @@ impl Service {
         let voter_ids = || cx.members.voters().map(|node| node.id);
         let majority = voter_ids().count() / 2 + 1;
         let reports = || voter_ids().filter_map(|member| self.report_of(member));
-        if applied.agreement.kind.is_none() {
+        if !applied.has_digest() {
             return due_readable(cx, applied, &own_state, reports(), majority).map(Kind::Readable);
         }
 
         let own_digests = Vec::from_iter(applied.digests.iter().copied());
         let own_kind = if applied.failed_digest.is_none() { applied.agreement.kind } else { None };
-        let others = reports()
+        let own_voter = Voter::new(own_kind, &own_state, &own_digests);
+        let other_voters = reports()
             .filter(|report| report.failed_digest.is_none())
             .filter_map(|report| Voter::new(digest_kind(report), report.state.as_ref()?, &report.digests));
-        let is_unknown =
+        let has_not_reported =
             |member| member != own && self.connected.contains(&member) && self.report_of(member).is_none();
         let voters = Voters {
-            sound: others.chain(Voter::new(own_kind, &own_state, &own_digests)).collect(),
+            sound: other_voters.chain(own_voter).collect(),
             majority,
-            unknown: voter_ids().any(is_unknown).then_some(applied.rules.version),
+            unreported_version: voter_ids().any(has_not_reported).then_some(applied.rules.version),
         };
         voters.newest_record(applied.agreement.newest()).map(Kind::Digest)
     }
@@ -194,8 +207,8 @@ mod tests {
     }
 
     /// The digest that a set of three records when only these voters run.
-    fn recorded(sound: &[Voter<'_>], unknown: Option<u32>) -> Option<(u64, Basis)> {
-        let voters = Voters { sound: sound.to_vec(), majority: 2, unknown };
+    fn recorded(sound: &[Voter<'_>], unreported_version: Option<u32>) -> Option<(u64, Basis)> {
+        let voters = Voters { sound: sound.to_vec(), majority: 2, unreported_version };
         assert_eq!(voters.newest_record(Decree(5)), None);
         voters.newest_record(Decree(4)).map(|record| (record.digest, record.basis))
     }

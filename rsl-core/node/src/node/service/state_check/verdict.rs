@@ -14,7 +14,7 @@ use crate::format::Subject;
 use crate::node::context::Context;
 use crate::node::service::Service;
 use crate::service_data::Basis;
-use crate::state_check::{Difference, Finding, MIN_DIGEST_PAUSE};
+use crate::state_check::{Difference, Finding, MIN_DIGEST_PAUSE, Verdict};
 use crate::types::{Decree, Instant, MemberId, RareBranch};
 
 /// How long an operator's choice of this member's state as correct stays in force. The operator's tool renews
@@ -47,6 +47,26 @@ impl Judging {
     pub(in crate::node::service) fn wanted_digest(&self) -> Option<Decree> {
         self.choice.map(|choice| choice.digest_after)
     }
+
+    /// Tells the readers and the engine when a verdict begins or ends.
+    fn announce(&mut self, cx: &mut Context, verdict: Option<Verdict>) {
+        let is_refuted = verdict.is_some_and(|verdict| verdict.stops);
+        cx.state.progress.set_refuted(is_refuted);
+        if self.is_refuted != is_refuted {
+            self.is_refuted = is_refuted;
+            cx.events.insert(0, Event::Refuted(is_refuted));
+        }
+        if self.has_verdict != verdict.is_some() {
+            self.has_verdict = verdict.is_some();
+            match verdict {
+                Some(verdict) if verdict.stops => RareBranch::Refuted.reached(),
+                Some(_) => RareBranch::Disputed.reached(),
+                // The digest mismatch is resolved. Tell the engine again whether it may save, because it
+                // stopped saving when a save was refused during the mismatch.
+                None => cx.events.push(Event::Command(Command::AllowSaveState(cx.state.allows_saving()))),
+            }
+        }
+    }
 }
 
 impl Service {
@@ -62,31 +82,40 @@ impl Service {
             return Err(
                 "its application offers no digest: use `rsl take-state` for each other member".to_owned()
             );
-        } else if cx.state.differs() {
+        }
+        if cx.state.differs() {
             return Err(
                 "it has stopped for a difference that only the state or log of another member repairs"
                     .to_owned(),
             );
-        } else if cx.state.progress.lacks_state() {
+        }
+        if cx.state.progress.lacks_state() {
+            // This member may have dropped its state for an earlier choice of another member.
             return self.withdraw_taking_state(cx);
-        } else if !cx.members.voters().any(|node| node.id == own) {
+        }
+        if !cx.members.voters().any(|node| node.id == own) {
             return Err(
                 "it has no vote. If only its state is right, make a new set from its files (see docs/RECOVERY.md#a-majority-is-gone)"
                     .to_owned(),
             );
         }
-        let after = self.judging.wanted_digest().unwrap_or_else(|| {
-            tracing::warn!("an operator has chosen the state of this replica as the right one");
-            cx.core.accepted()
-        });
-        // A member that has copied the state since the last digest needs another digest to confirm its copy.
-        let is_recorded = shared.applied.lock().reproduced() > Some(after);
-        let asks_again =
-            is_recorded && now >= self.judging.asks_again_at && self.schedule.has_lasted(MIN_DIGEST_PAUSE);
-        if asks_again || !is_recorded {
+
+        let mut digest_after = match self.judging.choice {
+            Some(renewed) => renewed.digest_after,
+            None => {
+                tracing::warn!("an operator has chosen the state of this replica as the right one");
+                cx.core.accepted()
+            }
+        };
+        let is_recorded = shared.applied.lock().reproduced() > Some(digest_after);
+        if !is_recorded {
+            // The pause before the next digest begins only when this one is in the log.
+            self.judging.asks_again_at = now + REPEAT_PAUSE;
+        } else if now >= self.judging.asks_again_at && self.schedule.has_lasted(MIN_DIGEST_PAUSE) {
+            // A member that has copied the state since the last digest needs another one to confirm its copy.
+            digest_after = cx.core.accepted();
             self.judging.asks_again_at = now + REPEAT_PAUSE;
         }
-        let digest_after = if asks_again { cx.core.accepted() } else { after };
         self.judging.choice = Some(Choice { expires_at: now + CHOICE_LIFETIME, digest_after });
         Ok(())
     }
@@ -99,26 +128,13 @@ impl Service {
         let has_state = !cx.state.progress.lacks_state();
         applied.agreement.is_chosen = self.judging.choice.is_some();
         let verdict = if has_state { applied.agreement.verdict() } else { None };
-        let withdrawn = if has_state { applied.withdrawn } else { Decree::ZERO };
-        let to_save = applied.agreement.to_save.max(withdrawn);
+        // A checkpoint must preserve a state that an operator has chosen, and must supersede one that a
+        // withdrawn build has saved.
+        let to_supersede = if has_state { applied.withdrawn_checkpoint } else { Decree::ZERO };
+        let to_save = applied.agreement.to_save.max(to_supersede);
         drop(applied);
 
-        let is_refuted = verdict.is_some_and(|verdict| verdict.stops);
-        cx.state.progress.set_refuted(is_refuted);
-        if self.judging.is_refuted != is_refuted {
-            self.judging.is_refuted = is_refuted;
-            cx.events.insert(0, Event::Refuted(is_refuted));
-        }
-        if self.judging.has_verdict != verdict.is_some() {
-            self.judging.has_verdict = verdict.is_some();
-            match verdict {
-                Some(verdict) if verdict.stops => RareBranch::Refuted.reached(),
-                Some(_) => RareBranch::Disputed.reached(),
-                // The digest mismatch is resolved. Tell the engine again whether it may save, because it
-                // stopped saving when a save was refused during the mismatch.
-                None => cx.events.push(Event::Command(Command::AllowSaveState(cx.state.allows_saving()))),
-            }
-        }
+        self.judging.announce(cx, verdict);
         if self.lacks_checkpoint(cx, to_save) {
             cx.events.push(Event::SaveCheckpoint(to_save));
         }
@@ -155,14 +171,17 @@ impl Service {
 
     /// The problem to report to the operator, if the state has failed to match a digest in the log.
     pub(crate) fn verdict_finding(&self, cx: &Context) -> Option<Finding> {
-        let own = cx.state.service.traits.get()?.version;
+        let own_version = cx.state.service.traits.get()?.version;
         if cx.state.progress.lacks_state() {
             return None;
         }
         let applied = cx.state.service.applied.lock();
         let verdict = applied.agreement.verdict()?;
+        // The alert names the version for a digest that was changed on purpose. That advice is withheld if
+        // this build has no field for a saved value, because following it would lose the value.
         let knows_all_values = !cx.state.service.has_unknown_values.load(Ordering::Relaxed);
-        let next_version = knows_all_values.then_some(own.max(applied.rules.version.saturating_add(1)));
+        let above_set_version = applied.rules.version.saturating_add(1);
+        let next_version = knows_all_values.then_some(own_version.max(above_set_version));
         Some(Finding::of(Subject::State, Difference::Verdict { verdict, next_version }))
     }
 }
