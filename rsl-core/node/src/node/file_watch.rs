@@ -151,6 +151,7 @@ impl FileWatch {
             // memory may be the last copy.
             Ok(Whereabouts::Gone) if !self.is_directory_deleted => {
                 self.is_directory_deleted = true;
+                // This event makes the engine stop serving and voting, as for a diverged replica.
                 cx.events.push(Event::Differs)
             }
             Ok(Whereabouts::Gone | Whereabouts::AtItsPath) => {}

@@ -157,7 +157,9 @@ impl ReplicaNode {
         }
         // Ignore the engine's `NoCheckpoint` if a checkpoint was saved. The application is notified of a
         // checkpoint before the engine is, and may add a member at once.
-        absent.retain(|(_, why)| *why != Absence::NoCheckpoint || self.cx.files.checkpoints().saved == 0);
+        let is_obsolete =
+            |why: &Absence| *why == Absence::NoCheckpoint && self.cx.files.checkpoints().saved > 0;
+        absent.retain(|(_, why)| !is_obsolete(why));
         absent
     }
 

@@ -83,7 +83,8 @@ impl ReplicaNode {
     /// Runs the engine once, over the pending events, the received messages and the requests that are due.
     /// Returns the clock reading that this iteration has used [PROTO-53].
     pub fn turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
-        self.run_turn(environment, actions, false)
+        let checks_skipped_steps = false;
+        self.run_turn(environment, actions, checks_skipped_steps)
     }
 
     /// For the simulator: like [`turn`](Self::turn), but also runs the engine steps that `turn` would skip as
@@ -92,14 +93,15 @@ impl ReplicaNode {
     /// # Panics
     /// If a skipped step has an effect.
     pub fn checked_turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
-        self.run_turn(environment, actions, true)
+        let checks_skipped_steps = true;
+        self.run_turn(environment, actions, checks_skipped_steps)
     }
 
     fn run_turn(
         &mut self,
         environment: &mut impl Environment,
         actions: &mut Vec<Action>,
-        is_checked: bool,
+        checks_skipped_steps: bool,
     ) -> Instant {
         if self.dispatcher.is_persisting {
             return environment.now();
@@ -122,7 +124,7 @@ impl ReplicaNode {
         self.dispatcher.add_requests(now, core.role(), core.is_pipelining(), &mut self.cx.events, actions);
         match self.concern(turn) {
             Concern::Everything => self.run_core(turn, actions),
-            _ if is_checked => self.check_short_turn(turn, actions),
+            _ if checks_skipped_steps => self.check_short_turn(turn, actions),
             concern => self.run_steps(concern, turn, actions),
         }
 
@@ -235,7 +237,8 @@ impl ReplicaNode {
         let mut deferred = DeferredEffects::default();
         let mut effects = mem::take(&mut self.dispatcher.output.effects);
         for mut effect in effects.drain(..) {
-            if self.member.review(&mut self.cx, now, &mut effect, actions) {
+            let is_kept = self.member.review(&mut self.cx, now, &mut effect, actions);
+            if is_kept {
                 let core = &self.cx.core;
                 self.dispatcher.order_effect(
                     now,

@@ -17,6 +17,9 @@ use crate::service_data::clients::{write_key, write_records};
 use crate::service_data::{Clients, DigestRecord, Key, RequestId, Rules, Time, load_head};
 use crate::state_check::StoredVerdict;
 
+const HEAD_KEY: u32 = 0;
+const TABLE_KEY: u32 = 1;
+
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
 /// Replaces `MAGIC` while the state is certainly wrong, so that an earlier release refuses the store instead
 /// of serving it [V7-58].
@@ -65,7 +68,7 @@ pub struct Notebook {
 /// Reads the header entry (key 0) of the store's metadata. Returns the position, the time, and the highest
 /// valid metadata key.
 pub fn read_head(note: ReadNote<'_>) -> io::Result<(StoredPosition, Time, u32)> {
-    let Some(head) = note(0)? else { return Ok(Default::default()) };
+    let Some(head) = note(HEAD_KEY)? else { return Ok(Default::default()) };
     let mut head =
         head.strip_prefix(MAGIC).or_else(|| head.strip_prefix(CONTRADICTED)).ok_or_else(unreadable_head)?;
     Ok((StoredPosition::read(&mut head)?, Time(head.read_u64::<LE>()?), head.read_u32::<LE>()?))
@@ -78,12 +81,12 @@ fn unreadable_head() -> io::Error {
 /// Reads the `StoredVerdict` at the end of the header entry (key 0) of the store's metadata. Earlier releases
 /// do not write that part.
 fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
-    let (applied_by, record) =
-        head.get(HEAD_LEN..).and_then(<[u8]>::split_first_chunk).unwrap_or((&[0; 4], &[]));
+    let verdict = head.get(HEAD_LEN..).unwrap_or_default();
+    let (applied_by, tail) = verdict.split_first_chunk().unwrap_or((&[0; 4], &[]));
     // A `DigestRecord` is a multiple of four bytes long. One extra byte means that the state did not match
     // that digest.
-    let (record, mark) = record.split_at(record.len() & !3);
-    let record = DigestRecord::decode(record);
+    let (record_bytes, mark) = tail.split_at(tail.len() - tail.len() % 4);
+    let record = DigestRecord::decode(record_bytes);
     let is_certain = head.starts_with(CONTRADICTED);
     let is_contradicted = is_certain || !mark.is_empty();
     if is_contradicted && record.is_none() {
@@ -105,14 +108,14 @@ impl Notebook {
     /// Reads all of the library's metadata entries (notes) from a store.
     pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Rules, Clients)> {
         let (_, time, last_key) = read_head(note)?;
-        let verdict = read_verdict(&note(0)?.unwrap_or_default())?;
+        let verdict = read_verdict(&note(HEAD_KEY)?.unwrap_or_default())?;
         let mut notebook = Notebook { last_key, verdict, ..Notebook::default() };
         let mut clients = Clients::default();
         let mut rules = Rules::default();
-        for key in 1..=last_key {
+        for key in TABLE_KEY..=last_key {
             let bytes = note(key)?.ok_or_else(|| io::Error::other(format!("note {key} is missing")))?;
             let mut unread = &bytes[..];
-            if key == 1 {
+            if key == TABLE_KEY {
                 (rules, clients, _) = load_head(&mut unread)?;
                 notebook.table_len = bytes.len();
                 continue;
@@ -153,7 +156,8 @@ impl Notebook {
         // metadata entries before rewriting that table.
         let are_too_many = self.last_key >= MAX_NOTES && self.last_key as usize >= self.table_len / 1024;
         let are_too_large = self.increments_len + answers.len() > self.table_len + MAX_EXCESS_BYTES;
-        let needs_table = self.last_key == 0 || are_too_many || are_too_large;
+        let lacks_table = self.last_key < TABLE_KEY;
+        let needs_table = lacks_table || are_too_many || are_too_large;
         if self.is_outdated || (needs_table && !answers.is_empty()) {
             let mut table = Vec::new();
             rules
@@ -161,18 +165,18 @@ impl Notebook {
                 .and_then(|()| clients.save(Time::default(), &mut table))
                 .expect("memory takes it");
             *self = Notebook {
-                last_key: 1,
+                last_key: TABLE_KEY,
                 table_len: table.len(),
                 verdict: self.verdict,
                 ..Notebook::default()
             };
-            notes.push((1, table));
+            notes.push((TABLE_KEY, table));
         } else if !answers.is_empty() {
             self.last_key += 1;
             self.increments_len += answers.len();
             notes.push((self.last_key, answers));
         }
-        notes.push((0, self.encode_head(position, time)));
+        notes.push((HEAD_KEY, self.encode_head(position, time)));
         Notes(notes)
     }
 

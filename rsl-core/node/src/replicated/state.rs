@@ -38,8 +38,15 @@ pub struct State<A> {
     pub(super) is_torn: bool,
     /// The digest that a snapshot has yielded since the last batch. It spares the proof a second pause.
     pub(super) snapshot_digest: OnceLock<u64>,
-    /// For a state on disk: the tracker of the store's metadata entries, and the time of the last sync.
-    notebook: Option<(Notebook, Instant)>,
+    /// `None` for a state in memory.
+    on_disk: Option<OnDisk>,
+}
+
+/// What the library tracks for a state on disk.
+struct OnDisk {
+    /// Which of the library's metadata entries the store has.
+    notebook: Notebook,
+    synced_at: Instant,
 }
 
 /// The parts of a [`Batch`] that do not come from the state.
@@ -67,7 +74,7 @@ impl<A: Application> State<A> {
             answers: Answers::default(),
             is_torn: false,
             snapshot_digest: OnceLock::new(),
-            notebook: None,
+            on_disk: None,
         }
     }
 
@@ -115,10 +122,11 @@ impl<A: Application> State<A> {
         // The store holds the rules, and the clock by which idempotency keys expire. Setting the time back
         // shifts that clock.
         let outdates_notes = turns_time_back || raises_version || !skips.is_empty();
-        if outdates_notes && let Some((notebook, _)) = &mut self.notebook {
+        if outdates_notes && let Some(OnDisk { notebook, .. }) = &mut self.on_disk {
             notebook.rewrite();
         }
 
+        // The batch is about to change the state, so its digest no longer holds.
         self.snapshot_digest.take();
         self.decree = decree;
         self.time = head.time;
@@ -137,7 +145,7 @@ impl<A: Application> State<A> {
         applying: &mut dyn FnMut(Option<u32>),
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> io::Result<()> {
-        let notebook = self.notebook.as_mut().map(|(notebook, _)| {
+        let notebook = self.on_disk.as_mut().map(|OnDisk { notebook, .. }| {
             (notebook, StoredPosition { set: host.set_identity(), decree: vote.decree() })
         });
         let time = self.time;
@@ -161,7 +169,7 @@ impl<A: Application> State<A> {
     /// The result of comparing a state on disk with the digests in the log. The next batch writes this result
     /// to the store.
     pub(super) fn stored_verdict(&mut self) -> Option<&mut StoredVerdict> {
-        self.notebook.as_mut().map(|(notebook, _)| &mut notebook.verdict)
+        self.on_disk.as_mut().map(|OnDisk { notebook, .. }| &mut notebook.verdict)
     }
 
     /// Writes `record`, a digest from the log that matches the current state, to the store's metadata. Does
@@ -172,27 +180,30 @@ impl<A: Application> State<A> {
         host: &impl CoreHost,
         clients: &Clients,
     ) -> io::Result<()> {
-        let (Some((notebook, synced)), Some(store)) = (&mut self.notebook, self.application.as_store())
+        let (Some(OnDisk { notebook, synced_at }), Some(store)) =
+            (&mut self.on_disk, self.application.as_store())
         else {
             return Ok(());
         };
         notebook.verdict.record = Some(record);
         let position = StoredPosition { set: host.set_identity(), decree: self.decree };
         store.sync(notebook.notes(position, self.time, &self.rules, clients))?;
-        *synced = host.now();
+        *synced_at = host.now();
         Ok(())
     }
 
     pub(super) fn is_sync_due(&self, host: &impl CoreHost) -> bool {
-        self.notebook.as_ref().is_some_and(|(_, synced)| host.now().since(*synced) >= SYNC_INTERVAL)
+        self.on_disk
+            .as_ref()
+            .is_some_and(|OnDisk { synced_at, .. }| host.now().since(*synced_at) >= SYNC_INTERVAL)
     }
 
     /// Makes a state on disk durable, and returns its position.
     pub(super) fn stored_position(&mut self, host: &impl CoreHost) -> io::Result<Option<StoredPosition>> {
         let Some(store) = self.application.as_store() else { return Ok(None) };
         store.sync(Notes::default())?;
-        if let Some((_, synced)) = &mut self.notebook {
-            *synced = host.now();
+        if let Some(OnDisk { synced_at, .. }) = &mut self.on_disk {
+            *synced_at = host.now();
         }
         read_position(&|key| store.note(key)).map(Some)
     }
@@ -236,7 +247,7 @@ impl<A: Application> State<A> {
             let notebook;
             (notebook, self.time, self.rules, clients) = Notebook::read(&note)?;
             TooOld::check(self.rules.version, own_version)?;
-            self.notebook = Some((notebook, host.now()));
+            self.on_disk = Some(OnDisk { notebook, synced_at: host.now() });
             let (stored, ..) = read_head(&note)?;
             self.decree = stored.decree;
         }

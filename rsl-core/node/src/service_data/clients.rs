@@ -291,7 +291,8 @@ impl Clients {
     /// application's state.
     pub fn save(&self, time: Time, into: &mut dyn Write) -> io::Result<()> {
         if self.keys.is_on() {
-            into.write_all(if self.keys.has_requests() { MAGIC_KEYS_WITH_REQUESTS } else { MAGIC_KEYS })?;
+            let magic = if self.keys.has_request_hashes() { MAGIC_KEYS_WITH_REQUESTS } else { MAGIC_KEYS };
+            into.write_all(magic)?;
             self.keys.save(into)?;
         }
         if time != Time::default() || self.earlier.is_some() {

@@ -35,6 +35,7 @@ impl Key {
     /// correct clocks again. So the retention is extended by the amount that the time of the set may be
     /// behind.
     pub(crate) fn written_at(self, written: Time, latest: Time, time_of_set: Time) -> Key {
+        // The time of the set at which the request is expected to be applied, so that its retention begins.
         let start = time_of_set.min(latest).max(written);
         Key {
             retention: self.retention.saturating_add(latest.0.saturating_sub(start.0)),
@@ -80,7 +81,7 @@ pub(crate) struct Keys {
     is_on: bool,
     /// True once the set has applied a request with a [`RequestHash`]. Until then, the table is saved in the
     /// format that release 1.2.0 reads.
-    has_requests: bool,
+    has_request_hashes: bool,
 }
 
 impl Keys {
@@ -88,13 +89,13 @@ impl Keys {
         self.is_on
     }
 
-    pub(crate) const fn has_requests(&self) -> bool {
-        self.has_requests
+    pub(crate) const fn has_request_hashes(&self) -> bool {
+        self.has_request_hashes
     }
 
     /// Whether the set has applied a request that needs the [feature](Key::feature) of this key.
     pub(crate) const fn uses_feature_of(&self, key: &Key) -> bool {
-        if key.request.is_some() { self.has_requests } else { self.is_on }
+        if key.request.is_some() { self.has_request_hashes } else { self.is_on }
     }
 
     pub(crate) const fn turned_back(&self) -> u64 {
@@ -123,21 +124,30 @@ impl Keys {
     ) -> Option<Result<&[u8], NoAnswer>> {
         let now = self.clock(time);
         let written = written.0.saturating_add(key.turned_back);
-        match self.known.get(&key.hash).filter(|first| now < first.until) {
-            Some(first) if first.contradicts(key.request, fingerprint) => Some(Err(NoAnswer::OtherCommand)),
-            Some(first) => {
-                Some(self.answered.get(&(first.until, key.hash)).map(|it| &**it).ok_or(NoAnswer::Lost))
+        if let Some(first) = self.known.get(&key.hash)
+            && now < first.until
+        {
+            if first.contradicts(key.request, fingerprint) {
+                return Some(Err(NoAnswer::OtherCommand));
             }
-            // An earlier copy of the request may have been applied, and its key may have expired since.
-            None if written.saturating_add(key.retention) <= now => Some(Err(NoAnswer::KeyExpired)),
-            None => self.is_full(key, now).then_some(Err(NoAnswer::KeysFull)),
+            let answer = self.answered.get(&(first.until, key.hash));
+            return Some(answer.map(|answer| &**answer).ok_or(NoAnswer::Lost));
         }
+        // An earlier copy of the request may have been applied, and its key may have expired since.
+        if written.saturating_add(key.retention) <= now {
+            return Some(Err(NoAnswer::KeyExpired));
+        }
+        if self.is_full(key, now) {
+            return Some(Err(NoAnswer::KeysFull));
+        }
+        None
     }
 
     /// Whether one more key would exceed the limit, even after the expired keys are dropped.
     fn is_full(&self, key: Key, now: u64) -> bool {
         let max_keys = usize::try_from(key.memory / KEY_COST).unwrap_or(usize::MAX);
         let excess = (self.known.len() + 1).saturating_sub(max_keys);
+        // Count the expired keys, but no more than are needed to make room.
         let until_now = ..=(now, [u64::MAX; 2]);
         let expired =
             self.answered.range(until_now).map(|(expiry, _)| expiry).chain(self.unanswered.range(until_now));
@@ -185,7 +195,7 @@ impl Keys {
     fn insert(&mut self, hash: Hash, first: FirstUse, answer: Option<Box<[u8]>>) {
         let expiry = (first.until, hash);
         self.is_on = true;
-        self.has_requests |= first.request.is_some();
+        self.has_request_hashes |= first.request.is_some();
         self.known.insert(hash, first);
         match answer {
             Some(answer) => {
@@ -205,7 +215,7 @@ impl Keys {
             let numbers = [hash[0], hash[1], first.until, first.command.stored];
             into.write_all(numbers.map(u64::to_le_bytes).as_flattened())?;
             write_bytes(self.answered.get(&(first.until, *hash)).map(|answer| &**answer), into)?;
-            if self.has_requests {
+            if self.has_request_hashes {
                 into.write_u8(first.request.is_some().into())?;
             }
             if let Some(request) = first.request.as_deref() {
@@ -215,8 +225,9 @@ impl Keys {
         Ok(())
     }
 
-    pub(crate) fn load(from: &mut dyn Read, has_requests: bool) -> io::Result<Keys> {
-        let mut keys = Keys { ahead: from.read_u64::<LE>()?, is_on: true, has_requests, ..Keys::default() };
+    pub(crate) fn load(from: &mut dyn Read, has_request_hashes: bool) -> io::Result<Keys> {
+        let mut keys =
+            Keys { ahead: from.read_u64::<LE>()?, is_on: true, has_request_hashes, ..Keys::default() };
         for _ in 0..from.read_u64::<LE>()? {
             let mut numbers = [0; 5];
             from.read_u64_into::<LE>(&mut numbers)?;
@@ -225,7 +236,7 @@ impl Keys {
                 return Err(io::Error::other("the idempotency keys are not in order"));
             }
             let answer = read_bytes(length, u64::MAX, from)?.map(Vec::into_boxed_slice);
-            let has_request = has_requests && from.read_u8()? != 0;
+            let has_request = has_request_hashes && from.read_u8()? != 0;
             let request = if has_request { Some(Box::new(read_request_hash(from)?)) } else { None };
             keys.insert([first, second], FirstUse { until, command: fingerprint.into(), request }, answer);
         }

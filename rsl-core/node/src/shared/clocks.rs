@@ -6,8 +6,8 @@
 //! therefore also use an upper bound, the latest plausible time [V7-62].
 //!
 //! With clocks at 10:00, 10:01 and 17:00, both values are 10:01. If the second member is down, a majority has
-//! reached only 10:00, but it may be as late as 17:00. `MajorityClock` gives the first value, and
-//! `LatestClock` the second.
+//! reached only 10:00, but 17:00 is plausible unless the clocks have agreed before. `MajorityClock` gives the
+//! first value, and `LatestClock` the second.
 
 use std::time::Duration;
 

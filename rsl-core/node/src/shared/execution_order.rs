@@ -170,10 +170,8 @@ impl ExecutionOrder {
                     assert!(vote.decree() >= self.newest, "decrees are queued in order [PROTO-138]");
                     self.newest = vote.decree();
                     state.progress.add_pending(1);
-                    // The memory limit does not apply to a vote that is not in the log yet, because that vote
-                    // is in memory anyway.
-                    let limit = if state.progress.is_logged(vote.decree()) { self.limit } else { u64::MAX };
-                    self.push_vote(vote, tokens, change, now, limit);
+                    let is_logged = state.progress.is_logged(vote.decree());
+                    self.push_vote(vote, tokens, change, now, is_logged);
                 }
                 Apply::Abort { token, reason } => {
                     self.notify(Notification::Abort(Cookie(token.0), reason.into()))
@@ -300,6 +298,7 @@ impl ExecutionOrder {
             if self.has_loop() {
                 return Due::CopyState;
             }
+            // No copy can arrive any more, so the queued decrees are abandoned below.
             self.has_gap = true;
         }
 
@@ -528,12 +527,17 @@ impl ExecutionOrder {
         tokens: Vec<RequestToken>,
         change: Option<ChangeToken>,
         since: Instant,
-        limit: u64,
+        is_logged: bool,
     ) {
         let decree = vote.decree();
-        if tokens.is_empty() && change.is_none() && !self.is_primary {
+        // The memory limit does not apply to a vote that is not in the log yet, because that vote is in
+        // memory anyway.
+        let limit = if is_logged { self.limit } else { u64::MAX };
+        let is_limited = limit < u64::MAX;
+        let has_local_caller = !tokens.is_empty() || change.is_some();
+        if !has_local_caller && !self.is_primary {
             match self.jobs.back_mut() {
-                Some(Job::ReadBack { last, .. }) if decree.follows(*last) && limit < u64::MAX => {
+                Some(Job::ReadBack { last, .. }) if decree.follows(*last) && is_limited => {
                     *last = decree;
                     return;
                 }

@@ -154,7 +154,8 @@ impl Leading {
             is_forced: offer.is_some_and(|offer| offer.is_forced),
         };
         let PendingChange { wanted, is_forced, .. } = change;
-        if self.attempts.follow(cx, now, wanted) {
+        let is_handing_over = self.attempts.follow(cx, now, wanted);
+        if is_handing_over {
             return Obstacle::Changing;
         }
 

@@ -97,7 +97,7 @@ pub(super) struct OpenWish {
 
 /// Whether the primary works on a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum QueuePosition {
     Current,
     Queued,
 }
@@ -132,7 +132,7 @@ impl OpenWish {
             return WishState::Invalid(format!("replica {} is not a member", view.own));
         }
         if self.unconfirmed.is_some() || offer.is_some() {
-            return self.wait(view, Place::Queued);
+            return self.wait(view, QueuePosition::Queued);
         }
         self.apply_edit(view, offer)
     }
@@ -146,7 +146,7 @@ impl OpenWish {
             Err(EditError::AlreadyDone(_)) if self.wish.is_repeated => lists.wanted.clone(),
             // Wait instead of refusing: another member has requested a change that may not show in the
             // configuration yet.
-            Err(_) if has_other_asker => return self.wait(view, Place::Queued),
+            Err(_) if has_other_asker => return self.wait(view, QueuePosition::Queued),
             Err(error) => return WishState::Invalid(error.into()),
         };
         let is_whole_list = matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel);
@@ -154,7 +154,7 @@ impl OpenWish {
         // The edit changes nothing, so there is nothing to offer.
         if is_same(&members, &lists.wanted) {
             if has_other_asker {
-                return self.wait(view, Place::Queued);
+                return self.wait(view, QueuePosition::Queued);
             }
             self.is_recorded = true;
             return progress(view, self.goal.insert(goal));
@@ -176,8 +176,9 @@ impl OpenWish {
 
         let is_forced = self.wish.is_forced;
         let newcomers = self.wish.newcomers.clone();
-        let place = if view.asker == Some(view.own) { Place::Current } else { Place::Queued };
-        let state = self.wait(view, place);
+        let position =
+            if view.asker == Some(view.own) { QueuePosition::Current } else { QueuePosition::Queued };
+        let state = self.wait(view, position);
         if let WishState::Offered(_) = state {
             self.goal = Some(goal);
             *offer = Some(WishOffer { members, is_patient: is_whole_list, is_forced, newcomers });
@@ -186,14 +187,15 @@ impl OpenWish {
     }
 
     /// Keeps the request pending, or refuses it once an obstacle has blocked it for `OBSTACLE_TIMEOUT`.
-    fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, place: Place) -> WishState {
-        let is_current = place == Place::Current;
+    fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, position: QueuePosition) -> WishState {
+        let is_current = position == QueuePosition::Current;
+        // A whole list waits for a majority instead of being refused.
+        let is_whole_list = matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel);
         let is_blocked = match obstacle {
+            // Such a primary takes no request at all. The other obstacles concern only the current one.
             Obstacle::EarlierPrimary(_) => true,
             Obstacle::EarlierRelease(_) | Obstacle::UnknownRelease(_) => is_current,
-            Obstacle::NoMajority(_) | Obstacle::Apart(_) => {
-                is_current && !matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel)
-            }
+            Obstacle::NoMajority(_) | Obstacle::Apart(_) => is_current && !is_whole_list,
             _ => false,
         };
         self.blocked_since = if is_blocked { self.blocked_since.or(Some(*now)) } else { None };

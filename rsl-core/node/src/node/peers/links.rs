@@ -230,10 +230,11 @@ impl Links {
     /// nobody answers, so nothing else would reveal a dead connection. Legacy members get no summaries and
     /// log each query, so they are not probed periodically.
     pub(crate) fn needs_probe(&self, now: Instant, member: MemberId) -> bool {
-        let is_stale = |at| now.since(at) >= REPEAT_INTERVAL && self.summarized_process(member).is_some();
-        self.links
-            .get(&member)
-            .is_some_and(|link| link.has_other_process || link.answered_at.is_none_or(is_stale))
+        let Some(link) = self.links.get(&member) else { return false };
+        // The peer has not answered the greeting yet.
+        let Some(answered_at) = link.answered_at else { return true };
+        let is_stale = now.since(answered_at) >= REPEAT_INTERVAL;
+        link.has_other_process || (is_stale && self.summarized_process(member).is_some())
     }
 
     /// The incarnation (process identifier) of the replica at this member's address, if its release supports

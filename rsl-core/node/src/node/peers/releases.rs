@@ -177,8 +177,8 @@ impl Usage<'_> {
 /// The progress of the set's founding, as this replica has observed it since startup.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Founding {
-    #[default]
     /// The replica has seen neither an election nor a chosen decree.
+    #[default]
     NotSeen,
     /// The first election has taken place, and the founding counts as in progress until this time.
     Until(Instant),
@@ -279,14 +279,9 @@ mod tests {
     fn refusal(usage: Usage<'_>, change: &str) -> Option<Obstacle> {
         let sets: Vec<MemberSet> = change.split(" > ").map(set).collect();
         let lacks = |member: MemberId, _| member.as_bytes()[0].is_ascii_uppercase();
-        Some(
-            usage
-                .refusal(
-                    Transition { present: &sets[0], during_change: &sets[1], wanted: sets.last().unwrap() },
-                    lacks,
-                )?
-                .obstacle,
-        )
+        let transition =
+            Transition { present: &sets[0], during_change: &sets[1], wanted: sets.last().unwrap() };
+        Some(usage.refusal(transition, lacks)?.obstacle)
     }
 
     #[test]

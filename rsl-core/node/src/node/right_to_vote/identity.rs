@@ -280,13 +280,16 @@ impl IdentityState {
     /// Those founders may have committed entries while this member was cut off. If one of them later loses
     /// its directory, the record shows that this founder has run before [V7-54].
     pub(crate) fn note_founders(&mut self, core: &Engine, actions: &mut Vec<Action>) {
-        let met = if self.record.past.voted_in == 0 && self.configuration.number == 1 {
+        let is_founding = self.record.past.voted_in == 0 && self.configuration.number == 1;
+        let founders = if is_founding {
             let (heard, stated) = self.machine.founders_met();
-            let all = self.founders_met() | heard | stated;
-            if all == 0 { (0, 0) } else { (ListHash::of(&self.configuration.members).sum(), all) }
+            self.founders_met() | heard | stated
         } else {
-            (0, 0)
+            0
         };
+        // The bits are stored with the hash of the list that they refer to.
+        let list_hash = if founders == 0 { 0 } else { ListHash::of(&self.configuration.members).sum() };
+        let met = (list_hash, founders);
         if self.record.met != met {
             self.record.met = met;
             self.generations.note_unwritten();
@@ -430,9 +433,12 @@ impl IdentityState {
         let claim = match self.machine.step(now, view(core)) {
             Some(Step::Ask) => return Some(self.query_peers(core)),
             Some(Step::Store(claim)) => Some(claim),
-            None if needs_write && now >= self.retry_at => None,
-            None => return None,
+            None => None,
         };
+        let is_write_due = claim.is_some() || (needs_write && now >= self.retry_at);
+        if !is_write_due {
+            return None;
+        }
         if let Some(claim) = claim {
             let settled_at = claim.settled.map_or(0, |_| environment.date().as_secs());
             self.record.identity = self.record.identity.claiming(claim, settled_at);

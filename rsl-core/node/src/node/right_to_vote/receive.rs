@@ -263,10 +263,12 @@ impl Member {
         let identity = &mut self.identity;
         // Trust the sender's log position `held` only after the sender has identified itself on this
         // connection. Until then, `arrival.caller` may describe a process that has exited.
-        let is_known = arrival.is_at_listed_address && identity.machine.has_checked(&arrival.from);
-        let held = if is_known { held } else { None };
+        let has_identified_itself =
+            arrival.is_at_listed_address && identity.machine.has_checked(&arrival.from);
+        let held = if has_identified_itself { held } else { None };
         let generations = &mut identity.generations;
         let Some(caller) = arrival.caller.as_ref().filter(|caller| caller.voting_status.is_some()) else {
+            // Only the legacy library and early releases announce no voting status.
             if held.is_some() {
                 generations.forget(arrival.member);
             }

@@ -192,9 +192,8 @@ impl Service {
         let wanted_after = self.unmet_digest_request(cx, applied);
         let leading = &mut self.leading;
         leading.awaited_after = if can_request { wanted_after } else { None };
-        if leading
-            .pending_digest
-            .is_some_and(|pending| pending.previous_handled_at != applied.digest_handled_at)
+        if let Some(pending) = leading.pending_digest
+            && pending.previous_handled_at != applied.digest_handled_at
         {
             leading.pending_digest = None;
         }
