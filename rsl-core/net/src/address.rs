@@ -33,6 +33,8 @@ impl Table {
         Table { stand_ins: BTreeMap::new(), addresses: BTreeMap::new(), callers: VecDeque::new(), last: 0 }
     }
 
+    /// Returns the stand-in of `address`, and assigns one if it has none. `is_caller` says that the address
+    /// comes from a connection.
     fn stand_in(&mut self, address: Ipv6Addr, is_caller: bool) -> Ipv4Addr {
         // An address from a host name or a setting is never evicted.
         if !is_caller {
@@ -49,6 +51,7 @@ impl Table {
         {
             self.addresses.remove(&oldest);
         }
+        // Take the next free number from 1 to `STAND_INS`, and wrap around at the end.
         let stand_in = loop {
             self.last = self.last % STAND_INS + 1;
             if !self.addresses.contains_key(&self.last.into()) {
@@ -72,14 +75,16 @@ fn to_ipv4(ip: IpAddr, is_caller: bool) -> Ipv4Addr {
 /// this process.
 #[must_use]
 pub fn stand_in(ip: IpAddr) -> Ipv4Addr {
-    to_ipv4(ip, false)
+    let is_caller = false;
+    to_ipv4(ip, is_caller)
 }
 
 /// Converts the local or remote address of a socket to IPv4. An IPv6 address is mapped to an IPv4
 /// placeholder, as in [`stand_in`]. Any host can connect, so the oldest of these mappings are evicted to
 /// limit their number.
 pub(crate) fn of_socket(address: SocketAddr) -> SocketAddrV4 {
-    SocketAddrV4::new(to_ipv4(address.ip(), true), address.port())
+    let is_caller = true;
+    SocketAddrV4::new(to_ipv4(address.ip(), is_caller), address.port())
 }
 
 /// Maps an IPv4 placeholder back to the IPv6 address that it represents. Any other address is returned

@@ -90,7 +90,7 @@ pub(super) struct Connection {
     packets_to_resend: Vec<Packet>,
     /// The earliest time at which another lane (a faster path, such as RDMA) may be offered or accepted on
     /// this connection.
-    pub(super) next_lane: Instant,
+    pub(super) next_lane_attempt: Instant,
     /// The address of the local end of a newly accepted lane (a faster path, such as RDMA). It is sent to the
     /// peer with the next status response.
     pub(super) lane_answer: Option<LaneAddress>,
@@ -134,14 +134,14 @@ impl Connection {
             lane: None,
             is_packet_on_lane: false,
             packets_to_resend: Vec::new(),
-            next_lane: Instant::default(),
+            next_lane_attempt: Instant::default(),
             lane_answer: None,
         })
     }
 
     /// Makes the connection fail when the peer has acknowledged nothing for `limit`.
-    pub(super) fn watched(self, limit: std::time::Duration) -> Connection {
-        socket::watch(&self.socket, limit);
+    pub(super) fn with_stall_timeout(self, limit: std::time::Duration) -> Connection {
+        socket::set_stall_timeout(&self.socket, limit);
         self
     }
 
@@ -183,11 +183,13 @@ impl Connection {
 
     /// Stops writing to the lane. Data that has already arrived on the lane is still read.
     #[cold]
-    fn leave_lane(&mut self, error: &io::Error) {
+    fn stop_writing_to_lane(&mut self, error: &io::Error) {
         let Some(lane) = &mut self.lane else { return };
         self.packets_to_resend.extend(lane.take_unconfirmed());
         let was_open = lane.fail();
-        if was_open && NoLane::of(error).is_none() {
+        // A closed trunk is reported once, and not for each of its lanes.
+        let needs_warning = NoLane::of(error).is_none();
+        if was_open && needs_warning {
             tracing::warn!(remote = %self.remote, %error, "a lane has failed: its packets go over TCP");
         } else {
             tracing::debug!(remote = %self.remote, %error, "no lane");
@@ -196,7 +198,7 @@ impl Connection {
 
     /// Closes the connection's lane (a faster path, such as RDMA). The connection continues over its socket.
     pub(super) fn end_lane(&mut self, error: &io::Error) {
-        self.leave_lane(error);
+        self.stop_writing_to_lane(error);
         self.lane = None;
     }
 
@@ -252,14 +254,15 @@ impl Connection {
         Ok(true)
     }
 
-    /// Reads from the socket, and decrypts if there is TLS.
+    /// Reads from the socket, and decrypts if there is TLS. Invalid data, and any failure during the
+    /// handshake, count as failures of TLS.
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Closed> {
         let Some(tls) = &mut self.tls else { return Ok(self.socket.read(buffer)?) };
-        let was_ready = tls.is_ready();
+        let was_handshaking = !tls.is_ready();
         tls.read(&mut Quiet(&mut self.socket), buffer).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => Closed::Socket(error),
             io::ErrorKind::InvalidData => Closed::Tls(error),
-            _ if !was_ready => Closed::Tls(error),
+            _ if was_handshaking => Closed::Tls(error),
             _ => Closed::Socket(error),
         })
     }
@@ -293,11 +296,11 @@ impl Connection {
         let Some(lane) = &mut self.lane else { return Ok(count) };
         let was_open = lane.is_open();
         match lane.receive(buffer, |payload| deliver(payload, self.tls.as_ref())) {
-            Ok(more) => {
+            Ok(lane_count) => {
                 if lane.is_open() && !was_open {
                     tracing::info!(remote = %self.remote, "packets take a lane");
                 }
-                Ok(count + more)
+                Ok(count + lane_count)
             }
             Err(Failed::Connection(closed)) => Err(closed),
             Err(Failed::Lane(error)) => {
@@ -366,7 +369,7 @@ impl Connection {
                     self.is_packet_on_lane = queue.is_started();
                     return Ok(());
                 }
-                Err(error) => self.leave_lane(&error),
+                Err(error) => self.stop_writing_to_lane(&error),
             }
         }
         // After a lane has failed, the socket resends its unconfirmed packets and the partly written one.
@@ -375,7 +378,7 @@ impl Connection {
                 queue.rewind();
             }
             if !self.packets_to_resend.is_empty() {
-                queue.put_first(std::mem::take(&mut self.packets_to_resend));
+                queue.requeue(std::mem::take(&mut self.packets_to_resend));
             }
         }
         self.transmit_on_socket(queue, done)
@@ -398,6 +401,7 @@ impl Connection {
                 Ok(0) if !queue.is_empty() => return Ok(()),
                 Ok(count) => {
                     total += count;
+                    // With TLS, `encrypt` has advanced the queue already.
                     if self.tls.is_none() {
                         queue.advance(count, done);
                     }
@@ -481,7 +485,7 @@ mod tests {
         let connection =
             Connection::new(socket, poll.registry(), token, direction, remote, &settings, &Tls::plain())
                 .unwrap()
-                .watched(Duration::from_secs(4));
+                .with_stall_timeout(Duration::from_secs(4));
         let socket = socket2::SockRef::from(&connection.socket);
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(4)));
         assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(2));

@@ -161,6 +161,7 @@ pub(super) fn decide_on_accept(
         (is_member, is_peer(from), from != ip, last_active, token)
     });
     match victim {
+        // A member's connection is closed only for the total limit, and not for a lack of descriptors.
         Some(victim) if full || !victim.is_member => AcceptDecision::Replace(victim.token),
         None if full => AcceptDecision::Refuse,
         // Accept even if file descriptors are scarce, because the last ones are reserved for members.

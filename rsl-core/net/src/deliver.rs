@@ -51,8 +51,9 @@ struct PeerFacts {
     alert_size: Option<u64>,
     /// Whether a peer with an accepted certificate is recognized at any address.
     known_by_certificate: bool,
-    /// The announcements received in this pass of the poll loop, with one entry for each message that can
-    /// carry an `Announcement`.
+    /// The announcements received in this pass of the poll loop. The caller pairs them with the messages by
+    /// order: the nth entry belongs to the nth `NetEvent::Message` for which `Announcement::fits` holds. An
+    /// entry is `None` if the sender attached no announcement, as a legacy replica does.
     announcements: Vec<Option<Announcement>>,
     /// The feature bits that each peer has announced in its replies, by the peer's address.
     features: BTreeMap<SocketAddrV4, u64>,
@@ -67,10 +68,9 @@ struct PeerFacts {
 pub(super) struct Arrived {
     pub(super) has_bytes: bool,
     pub(super) has_packet: bool,
-    /// Whether a packet came from a member. A member is recognized by its id, together with its address or
-    /// certificate.
-    pub(super) is_member: bool,
-    member: Option<MemberId>,
+    /// The member that sent the last packet with a recognized sender. A member is recognized by its id,
+    /// together with its address or certificate.
+    pub(super) member: Option<MemberId>,
 }
 
 impl Reception {
@@ -84,7 +84,7 @@ impl Reception {
 
     /// Sets the current configuration number. Only messages of this configuration show that a peer is
     /// healthy.
-    pub(super) const fn enter(&mut self, configuration: u32) {
+    pub(super) const fn set_configuration(&mut self, configuration: u32) {
         self.facts.configuration = configuration;
     }
 
@@ -116,7 +116,7 @@ impl Reception {
         std::mem::take(&mut self.facts.lanes)
     }
 
-    pub(super) fn take_elsewhere(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
+    pub(super) fn take_unexpected_sources(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
         std::mem::take(&mut self.facts.unexpected_sources)
     }
 
@@ -147,10 +147,15 @@ impl Reception {
         let count = connection.receive(&mut self.buffer, |payload, tls| handler.deliver(payload, tls))?;
         handler.stats.bytes_received += count as u64;
         connection.member = handler.arrived.member.or(connection.member);
+
         // Report progress on a packet that is slow to arrive, because it shows that the sender is alive.
-        let since = if handler.arrived.has_packet { now } else { connection.partial_since.unwrap_or(now) };
-        connection.partial_since = if connection.buffered() > 0 { Some(since) } else { None };
-        if count > 0 && now.since(since) >= SLOW_TRANSFER {
+        let packet_started_at = match connection.partial_since {
+            Some(started_at) if !handler.arrived.has_packet => started_at,
+            // No packet was incomplete, or that packet is complete now. Any buffered bytes begin a new one.
+            _ => now,
+        };
+        connection.partial_since = if connection.buffered() > 0 { Some(packet_started_at) } else { None };
+        if count > 0 && now.since(packet_started_at) >= SLOW_TRANSFER {
             self.progressing.extend(connection.member);
         }
         Ok(Arrived { has_bytes: count > 0, ..handler.arrived })
@@ -198,8 +203,9 @@ impl PayloadHandler<'_> {
         // Messages without a member id skip the certificate check, because anonymous queries are harmless.
         let must_be_named = self.checks_members && !member.is_empty();
         if must_be_named && tls.is_some_and(|tls| !tls.names(member)) {
-            return Err(Closed::Tls(not_named(member)));
+            return Err(Closed::Tls(wrong_certificate_error(member)));
         }
+        // A peer sends its requests on its own connection, so only answers may arrive on this replica's.
         if from.direction == Direction::Outbound && !kind.traits().is_answer {
             stats.unexpected_messages += 1;
             tracing::debug!(from = %from.address, id = %kind, "message on an outbound connection dropped");
@@ -209,11 +215,12 @@ impl PayloadHandler<'_> {
         let announcement = Announcement::find(&message, payload);
 
         // Identify the sender. `known_ip` is the address at which this replica can reach it.
-        let is_certified =
+        let trusts_any_source =
             self.facts.known_by_certificate && tls.is_some() && from.direction == Direction::Inbound;
         let known_ip = match self.peers.index_of(member) {
-            Some(index) => self.recognize(index, &message, is_certified),
-            None if is_certified => claimed_address(&message, announcement.as_ref(), *from.address.ip()),
+            Some(index) => self.recognize(index, &message, trusts_any_source),
+            // The sender is not in this replica's configuration, so only its own word gives its address.
+            None if trusts_any_source => claimed_address(&message, announcement.as_ref(), *from.address.ip()),
             None => None,
         };
         if Announcement::fits(&message) {
@@ -229,7 +236,8 @@ impl PayloadHandler<'_> {
     /// Records what the sender has announced in a message that can carry an announcement.
     fn record_announcement(&mut self, announcement: Option<Announcement>) {
         let from = self.origin;
-        // Only an outbound connection tells whose packet port the sender has.
+        // Features are stored by the address of the peer's packet port. That is the remote address only on an
+        // outbound connection.
         if from.direction == Direction::Outbound {
             match announcement {
                 Some(announcement) => self.facts.features.insert(from.address, announcement.features),
@@ -242,28 +250,35 @@ impl PayloadHandler<'_> {
         self.facts.announcements.push(announcement);
     }
 
-    /// Verifies that `message` really comes from the peer at index `index`, whose id it carries. Returns the
-    /// peer's current address on success [HARD-104]. If `is_certified`, any source address will do.
-    fn recognize(&mut self, index: usize, message: &Message, is_certified: bool) -> Option<Ipv4Addr> {
+    /// Checks that `message` comes from an address of the peer at `index`, whose id it carries. Returns the
+    /// address at which this replica reaches that peer, or `None` if the sender is not recognized [HARD-104].
+    fn recognize(&mut self, index: usize, message: &Message, trusts_any_source: bool) -> Option<Ipv4Addr> {
         let header = message.header();
+        let direction = self.origin.direction;
         let source = *self.origin.address.ip();
         let current_ip = self.peers[index].ip();
         let host = self.peers.host_mut(index);
-        if source == current_ip {
-            host.has_answered |= self.origin.direction == Direction::Outbound;
-        } else if !host.addresses.contains(&source) {
-            if !is_certified || current_ip.is_unspecified() {
-                if self.origin.direction == Direction::Inbound {
-                    self.facts.unexpected_sources.insert(header.member, source);
-                }
-                return None;
+
+        let is_known_source = source == current_ip || host.addresses.contains(&source);
+        // Until the peer's host name is resolved, there is no address to return in place of the source.
+        let is_resolved = !current_ip.is_unspecified();
+        if is_known_source {
+            // An answer on this replica's own connection proves that the address in use works.
+            host.has_answered |= source == current_ip && direction == Direction::Outbound;
+        } else if trusts_any_source && is_resolved {
+            // The peer connects through a proxy, for example. Connections from there count as a peer's.
+            host.certified_source = Some(source);
+        } else {
+            // The peer may have moved. The caller resolves its name again, and tells the operator.
+            if direction == Direction::Inbound {
+                self.facts.unexpected_sources.insert(header.member, source);
             }
-            host.calls_from = Some(source);
+            return None;
         }
-        self.arrived.is_member = true;
+
         self.arrived.member = Some(header.member);
         if message.traits().is_from_member && header.configuration == self.facts.configuration {
-            self.peers.get_mut(index).heard();
+            self.peers.get_mut(index).mark_healthy();
         }
         Some(current_ip)
     }
@@ -289,7 +304,7 @@ fn claimed_address(
 }
 
 /// The error for a member that uses the certificate of another member.
-pub(super) fn not_named(member: MemberId) -> io::Error {
+pub(super) fn wrong_certificate_error(member: MemberId) -> io::Error {
     let reason = format!("the certificate of the peer does not name member {member}");
     io::Error::new(io::ErrorKind::PermissionDenied, reason)
 }

@@ -44,7 +44,8 @@ impl PacketService {
     pub fn set_addresses(&mut self, now: Instant, member: MemberId, addresses: Vec<Ipv4Addr>) {
         let Some(index) = self.peers.index_of(member) else { return };
         let peer = &self.peers[index];
-        let has_several = peer.node.ip.is_unspecified() && addresses.len() > 1;
+        let is_known_by_name = peer.node.ip.is_unspecified();
+        let has_several = is_known_by_name && addresses.len() > 1;
         let is_idle = !peer.connected && peer.unsent == 0;
         let should_connect = has_several && is_idle;
         if should_connect && let Some(greeting) = &self.greeting {

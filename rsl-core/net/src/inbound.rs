@@ -48,6 +48,7 @@ impl Inbound {
     pub(super) fn deadline(&self, send_timeout: Duration) -> Option<Instant> {
         let buffered = self.connection.buffered() as u64;
         let expects_bytes = !self.has_sent_packet || buffered > 0;
+        // While bytes wait in the socket, this replica causes the delay and not the peer.
         if !expects_bytes || self.connection.readable {
             return None;
         }
@@ -135,7 +136,7 @@ impl PacketService {
             ) {
                 Ok(arrived) => {
                     inbound.has_sent_packet |= arrived.has_packet;
-                    inbound.is_member |= arrived.is_member;
+                    inbound.is_member |= arrived.member.is_some();
                     // Restart the timeout between packets. For the first packet, it runs from the accept.
                     let begins_later_packet = was_between_packets && inbound.has_sent_packet;
                     if begins_later_packet || arrived.has_packet {
@@ -198,14 +199,14 @@ impl PacketService {
             tracing::debug!(%remote, "connection refused: one from the same address and port is open");
             return;
         }
-        let full = self.inbound.len() >= self.settings.max_inbound;
+        let is_full = self.inbound.len() >= self.settings.max_inbound;
         let is_peer = |ip| self.is_peer(ip);
         let open = self.open_connections();
         match connection_limits::decide_on_accept(
             *remote.ip(),
             &open,
             is_peer,
-            full,
+            is_full,
             limits::is_scarce(&socket),
         ) {
             AcceptDecision::Accept => {}
@@ -235,7 +236,7 @@ impl PacketService {
                 self.stats.accepted += 1;
                 self.inbound.addresses.insert(remote);
                 let inbound = Inbound {
-                    connection: connection.watched(self.stall_timeout),
+                    connection: connection.with_stall_timeout(self.stall_timeout),
                     queue: SendQueue::default(),
                     last_active: now,
                     packet_started_at: now,

@@ -52,6 +52,7 @@ impl Listener {
 
     /// Notes that a connection is waiting. This does not end a pause after a failure.
     pub(crate) fn ready(&mut self) {
+        // The default time is in the past, and so means at once.
         self.accept_at.get_or_insert_default();
     }
 

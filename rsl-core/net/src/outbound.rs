@@ -23,6 +23,7 @@ const IDLE_RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// The longest pause after failed TLS handshakes.
 const MAX_TLS_PAUSE: Duration = Duration::from_secs(5);
 
+/// The connection to one address, if it is open, and the packets that wait for it.
 #[derive(Debug, Default)]
 pub(super) struct Outbound {
     pub(super) connection: Option<Connection>,
@@ -34,6 +35,22 @@ pub(super) struct Outbound {
     /// The backoff after a failed TLS handshake, which doubles with each failure. Only received data resets
     /// it, because a client finds out only after the handshake that the server has rejected it [TLS-29].
     tls_pause: Duration,
+}
+
+impl Outbound {
+    /// Sets when to connect again after `closed` has ended. The delay avoids reconnecting rapidly to a peer
+    /// that refuses or closes connections [WIRE-26] [HARD-26].
+    fn delay_next_attempt(&mut self, now: Instant, closed: &Connection, reason: &Closed) {
+        self.next_attempt = if closed.connecting {
+            now + RECONNECT_PAUSE
+        } else {
+            now.max(self.last_attempt + RECONNECT_PAUSE)
+        };
+        if matches!(reason, Closed::Tls(_)) {
+            self.tls_pause = (2 * self.tls_pause).clamp(RECONNECT_PAUSE, MAX_TLS_PAUSE);
+            self.next_attempt = self.next_attempt.max(now + self.tls_pause);
+        }
+    }
 }
 
 /// All outbound connections.
@@ -117,6 +134,7 @@ impl PacketService {
         Some(outbound.next_attempt.max(outbound.last_attempt + IDLE_RECONNECT_PAUSE))
     }
 
+    /// Completes the connections that are being opened, and reads the answers on the open ones.
     pub(super) fn read_outbound(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         let mut connected = Vec::new();
         let mut broken = Vec::new();
@@ -133,6 +151,7 @@ impl PacketService {
                         connected.push(address);
                     }
                     Ok(false) => {
+                        // Not connected yet. Wait for the socket's next event.
                         connection.readable = false;
                         connection.writable = false;
                         continue;
@@ -180,7 +199,7 @@ impl PacketService {
         let index = self.peers.with_address(address).next();
         let owner = index.map(|index| self.peers[index].key);
         let packet = Packet::new(greeting.frame.clone(), now + self.settings.send_timeout, owner);
-        let is_queued = outbound.queue.push_first(packet);
+        let is_queued = outbound.queue.push_greeting(packet);
         if is_queued && let Some(index) = index {
             self.peers.get_mut(index).submitted(now);
         }
@@ -251,31 +270,16 @@ impl PacketService {
                 self.outbound.tokens.remove(&token);
             }
             outbound.queue.rewind();
-            // The packets stay if the connection never opened, or if this service imitates a legacy replica.
-            if self.greeting.is_some() && !connection.connecting {
-                for packet in outbound.queue.clear() {
-                    self.stats.packets_aborted += 1;
-                    if let Some(peer) = self.peers.owner(packet.owner) {
-                        peer.finished(now);
-                    }
-                }
-                for index in self.peers.with_address(address) {
-                    self.outbound.reset.insert(self.peers[index].node.id);
-                }
-                self.pending_work.is_unfinished = true;
-            }
-            was_idle_attempt = connection.connecting && outbound.queue.is_empty();
-            // Delay the next attempt, to avoid reconnecting rapidly to a peer that refuses or closes
-            // connections [WIRE-26] [HARD-26].
-            outbound.next_attempt = if connection.connecting {
+            outbound.delay_next_attempt(now, &connection, reason);
+
+            let imitates_legacy = self.greeting.is_none();
+            if connection.connecting {
+                // Nothing was sent, so the packets wait for the next attempt.
                 self.stats.connect_failures += 1;
-                now + RECONNECT_PAUSE
-            } else {
-                now.max(outbound.last_attempt + RECONNECT_PAUSE)
-            };
-            if matches!(reason, Closed::Tls(_)) {
-                outbound.tls_pause = (2 * outbound.tls_pause).clamp(RECONNECT_PAUSE, MAX_TLS_PAUSE);
-                outbound.next_attempt = outbound.next_attempt.max(now + outbound.tls_pause);
+                was_idle_attempt = outbound.queue.is_empty();
+            } else if !imitates_legacy {
+                let packets = outbound.queue.clear();
+                self.abort_packets(now, address, packets);
             }
         }
         if matches!(reason, Closed::Packet(_)) {
@@ -285,6 +289,25 @@ impl PacketService {
             self.report_unreachable(now, address, reason, events);
         }
         self.forget_if_unused(address);
+    }
+
+    /// Drops the packets of a closed connection, and notes for `take_reset` that the peers there lose them.
+    fn abort_packets(
+        &mut self,
+        now: Instant,
+        address: SocketAddrV4,
+        packets: impl IntoIterator<Item = Packet>,
+    ) {
+        for packet in packets {
+            self.stats.packets_aborted += 1;
+            if let Some(peer) = self.peers.owner(packet.owner) {
+                peer.finished(now);
+            }
+        }
+        for index in self.peers.with_address(address) {
+            self.outbound.reset.insert(self.peers[index].node.id);
+        }
+        self.pending_work.is_unfinished = true;
     }
 
     fn report_unreachable(
@@ -307,9 +330,8 @@ impl PacketService {
     /// Removes the entry for `address` if it has no peer, no connection and no queued packets [WIRE-17].
     pub(super) fn forget_if_unused(&mut self, address: SocketAddrV4) {
         let is_idle = |outbound: &Outbound| outbound.connection.is_none() && outbound.queue.is_empty();
-        if self.outbound.get(address).is_some_and(is_idle)
-            && self.peers.with_address(address).next().is_none()
-        {
+        let has_peer = self.peers.with_address(address).next().is_some();
+        if !has_peer && self.outbound.get(address).is_some_and(is_idle) {
             self.outbound.all.retain(|(known, _)| *known != address);
             self.reception.forget(address);
         }
@@ -450,7 +472,7 @@ impl PacketService {
         });
         match connection {
             Ok(connection) => {
-                outbound.connection = Some(connection.watched(self.stall_timeout));
+                outbound.connection = Some(connection.with_stall_timeout(self.stall_timeout));
                 self.outbound.tokens.insert(token.0, address);
                 Ok(())
             }

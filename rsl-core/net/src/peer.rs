@@ -157,7 +157,7 @@ impl Peer {
     pub(super) fn sent(&mut self, now: Instant) {
         self.finished(now);
         self.connected = true;
-        self.heard();
+        self.mark_healthy();
     }
 
     /// Records that a packet timed out. Returns whether this timeout caused the peer to be marked as failed.
@@ -182,7 +182,7 @@ impl Peer {
 
     /// Marks the peer as healthy, after a successful send or a received message with the current
     /// configuration number [WIRE-29].
-    pub(super) fn heard(&mut self) {
+    pub(super) fn mark_healthy(&mut self) {
         self.failures = 0;
         self.failed_at = None;
     }
@@ -251,7 +251,7 @@ mod tests {
         assert!(peer.timed_out(at(7)));
         assert!(!peer.timed_out(at(8)), "reported once");
         assert_eq!((peer.failed_at, peer.connected, peer.last_send), (Some(at(7)), false, Some(at(8))));
-        peer.heard();
+        peer.mark_healthy();
         assert_eq!(peer.health().failed_at, None);
     }
 

@@ -29,7 +29,7 @@ pub(super) struct Host {
     pub(super) addresses: Vec<Ipv4Addr>,
     /// The latest source address, such as a proxy's, that the peer has used although it is not in
     /// `addresses`. The peer was recognized by its certificate.
-    pub(super) calls_from: Option<Ipv4Addr>,
+    pub(super) certified_source: Option<Ipv4Addr>,
     /// Whether the peer has answered at the address in use.
     pub(super) has_answered: bool,
 }
@@ -49,8 +49,7 @@ impl Peers {
         let mut old: BTreeMap<MemberId, (Peer, Host)> =
             old.list.into_iter().zip(old.hosts).map(|(peer, host)| (peer.node.id, (peer, host))).collect();
         for (index, node) in nodes.iter().enumerate() {
-            // The comparison ignores whether the member votes.
-            let known = old.remove(&node.id).filter(|(peer, _)| peer.node.voting(true) == node.voting(true));
+            let known = old.remove(&node.id).filter(|(peer, _)| is_same_except_voting(&peer.node, node));
             let (mut peer, host) =
                 known.unwrap_or_else(|| (Peer::new(self.new_key(), node.clone()), Host::default()));
             // Update the node even for a known peer. A non-voting member has a marker in its host name, which
@@ -93,7 +92,7 @@ impl Peers {
     /// The index of a peer that has this IP address, or connects from it.
     pub(super) fn with_ip(&self, ip: Ipv4Addr) -> Option<usize> {
         let in_use = self.by_address.range((ip, 0, 0)..=(ip, u16::MAX, usize::MAX)).next();
-        let has_ip = |host: &Host| host.addresses.contains(&ip) || host.calls_from == Some(ip);
+        let has_ip = |host: &Host| host.addresses.contains(&ip) || host.certified_source == Some(ip);
         in_use.map(|(_, _, index)| *index).or_else(|| self.hosts.iter().position(has_ip))
     }
 
@@ -119,6 +118,11 @@ impl Peers {
         }
         changed
     }
+}
+
+/// Compares two nodes as if both were voting members.
+fn is_same_except_voting(one: &Node, other: &Node) -> bool {
+    one.voting(true) == other.voting(true)
 }
 
 #[cfg(test)]

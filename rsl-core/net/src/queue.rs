@@ -71,8 +71,8 @@ impl Packet {
         Packet { frame, deadline, owner, reported: false, furthest_written: 0, begun_at: None }
     }
 
-    /// The same packet, to be sent again.
-    pub(super) fn repeated(&self) -> Packet {
+    /// The same packet, to be sent again. The copy has no owner, because the original already counts as sent.
+    pub(super) fn copy_for_resending(&self) -> Packet {
         Packet::new(self.frame.clone(), self.deadline, None)
     }
 }
@@ -83,7 +83,9 @@ impl Packet {
 #[derive(Debug, Default)]
 pub(super) struct SendQueue {
     packets: VecDeque<Packet>,
+    /// How many bytes of the first packet are written.
     written: usize,
+    /// The total size of `packets`.
     bytes: u64,
     /// Whether a partly written packet has made progress since the last
     /// [`take_progress`](Self::take_progress).
@@ -98,10 +100,11 @@ impl SendQueue {
 
     /// Inserts `packet` at the front of a new connection's queue, unless it is already first. Returns whether
     /// the packet was inserted.
-    pub(super) fn push_first(&mut self, packet: Packet) -> bool {
+    pub(super) fn push_greeting(&mut self, packet: Packet) -> bool {
         assert_eq!(self.written, 0, "nothing has been written to a new connection");
-        let frame = &packet.frame.message;
-        let is_new = self.packets.front().is_none_or(|first| first.frame.message.as_ptr() != frame.as_ptr());
+        // All copies of a greeting share one buffer, so its address identifies the greeting.
+        let buffer = packet.frame.message.as_ptr();
+        let is_new = self.packets.front().is_none_or(|first| first.frame.message.as_ptr() != buffer);
         if is_new {
             self.bytes += packet.frame.len() as u64;
             self.packets.push_front(packet);
@@ -111,7 +114,7 @@ impl SendQueue {
 
     /// Inserts `packets` at the front of the queue. If the first packet is partly written, they are inserted
     /// right after it.
-    pub(super) fn put_first(&mut self, packets: Vec<Packet>) {
+    pub(super) fn requeue(&mut self, packets: Vec<Packet>) {
         let index = usize::from(self.is_started());
         for packet in packets.into_iter().rev() {
             self.bytes += packet.frame.len() as u64;
@@ -199,6 +202,7 @@ impl SendQueue {
             packet.deadline = packet.deadline.max(now + timeout);
         }
         let Some(first) = self.packets.front_mut() else { return false };
+        // The progress was on an earlier packet, which is complete now.
         if first.furthest_written == 0 {
             return false;
         }

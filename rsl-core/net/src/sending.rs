@@ -26,8 +26,8 @@ impl PacketService {
         let announcement =
             self.greeting.as_ref().map(|greeting| greeting.announcement.with(chosen_decree, lane));
         let frame = Frame::new(message, announcement.as_ref())?;
-        let is_pipelined = matches!(message, Message::Vote(vote) if vote.is_linked())
-            || message.kind() == Kind::ForwardPlaced;
+        let is_linked_vote = matches!(message, Message::Vote(vote) if vote.is_linked());
+        let is_pipelined = is_linked_vote || message.kind() == Kind::ForwardPlaced;
         self.pending_work.has_packets = true;
         match to {
             Destination::AllPeers => {
@@ -88,6 +88,7 @@ impl PacketService {
         let length = frame.len() as u64;
         let fits = |queue: &SendQueue| {
             let has_room = queue.len() < MAX_ANSWERS && queue.bytes() + length <= self.settings.packet_limit;
+            // An empty queue takes any answer, or an oversized one could never be sent.
             has_room || queue.is_empty()
         };
         match queue {

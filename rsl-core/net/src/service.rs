@@ -174,7 +174,7 @@ impl PacketService {
     /// is unchanged keeps its counters and resolved address. All other peers start with fresh
     /// state [PROTO-158].
     pub fn set_peers(&mut self, configuration: u32, peers: &[Node]) {
-        self.reception.enter(configuration);
+        self.reception.set_configuration(configuration);
         self.peers.replace(peers);
         for address in self.outbound.addresses(|_, _| true) {
             self.forget_if_unused(address);
@@ -271,7 +271,7 @@ impl PacketService {
     /// Returns the peers that have connected from an unexpected address since the last call, each with that
     /// address [HARD-104].
     pub fn take_elsewhere(&mut self) -> BTreeMap<MemberId, Ipv4Addr> {
-        self.reception.take_elsewhere()
+        self.reception.take_unexpected_sources()
     }
 
     /// Returns whether this replica can send to some peer, but has no inbound connection from any
@@ -292,7 +292,8 @@ impl PacketService {
     pub fn turn(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.reception.begin_turn();
         self.end_refused(now, events);
-        if self.begin_turn(now) {
+        let has_work = self.begin_turn(now);
+        if has_work {
             self.serve_connections(now, events);
         }
         self.reported_ends = std::mem::take(&mut self.ended);

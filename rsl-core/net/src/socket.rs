@@ -109,7 +109,9 @@ fn retry_interrupted(
             remaining => set(socket, remaining).and_then(|()| call()),
         };
     }
-    set(socket, timeout).and(result)
+    // Restore the socket's full timeout.
+    set(socket, timeout)?;
+    result
 }
 
 /// How many times, and at what interval, a server tries to bind its port before its start fails [WIRE-6].
@@ -198,6 +200,7 @@ pub(super) fn connect(local: Ipv4Addr, remote: SocketAddrV4) -> io::Result<TcpSt
     let socket = Socket::new(Domain::for_address(remote), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_tcp_nodelay(true)?;
     socket.set_nonblocking(true)?;
+    // A socket cannot have a source address of the other IP version. The system then chooses one.
     if local.is_ipv6() == remote.is_ipv6() {
         socket.bind(&local.into())?;
     }
@@ -234,6 +237,7 @@ pub(super) fn listed_source(listed: &[Ipv4Addr], remote: SocketAddrV4) -> Option
 /// `usual` does. The check is needed because a host name may resolve differently here than at the peers, for
 /// example to loopback.
 fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
+    // Only the network part counts, which is taken to be 24 bits in IPv4 and 64 bits in IPv6.
     let common_bits = |ip| match (ip, remote) {
         (IpAddr::V4(ip), IpAddr::V4(remote)) => {
             Some((ip.to_bits() ^ remote.to_bits()).leading_zeros().min(24))
@@ -249,7 +253,7 @@ fn is_as_near(listed: IpAddr, usual: IpAddr, remote: IpAddr) -> bool {
 /// Makes a connection fail if the peer sends no TCP acknowledgement for `limit`. Keep-alive probes cover idle
 /// connections, and keep firewalls from dropping them. By default, Linux would retry for 15 minutes. Windows
 /// gives up after about 20 s, or ten probes.
-pub(super) fn watch(socket: &mio::net::TcpStream, limit: Duration) {
+pub(super) fn set_stall_timeout(socket: &mio::net::TcpStream, limit: Duration) {
     let second = Duration::from_secs(1);
     let probes = TcpKeepalive::new().with_time((limit / 2).max(second)).with_interval(second);
     let watched = SockRef::from(socket).set_tcp_keepalive(&probes);

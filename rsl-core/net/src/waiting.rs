@@ -114,7 +114,9 @@ impl PacketService {
         if token == self.poller.listener_token() {
             return self.listener.ready();
         }
-        if !token.0.is_multiple_of(TOKENS) {
+        // Each connection has two tokens: an even one for its socket, and the next one for its lane.
+        let is_lane = !token.0.is_multiple_of(TOKENS);
+        if is_lane {
             return self.lane_ready(token);
         }
         if let Some(connection) = self.connection(token.0) {
@@ -127,7 +129,8 @@ impl PacketService {
     /// Notes that the lane with this token is ready. The next [`turn`](Self::turn) handles it.
     pub fn lane_ready(&mut self, token: Token) {
         self.pending_work.has_events = true;
-        if let Some(lane) = self.connection(token.0 - 1).and_then(|connection| connection.lane.as_mut()) {
+        let socket_token = token.0 - 1;
+        if let Some(lane) = self.connection(socket_token).and_then(|connection| connection.lane.as_mut()) {
             lane.notified();
         }
     }

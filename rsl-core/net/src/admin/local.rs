@@ -54,6 +54,7 @@ impl LocalServer {
 
 impl Drop for LocalServer {
     fn drop(&mut self) {
+        // Wait for the thread only if it was told to stop.
         if self.entrance.close().is_ok() {
             // If the thread panicked, it has already reported the panic.
             let _ = self.thread.take().map(JoinHandle::join);

@@ -57,6 +57,7 @@ pub(super) fn user(stream: &Stream) -> Option<u32> {
     rsl_core_system::peer_user(&stream.0)
 }
 
+/// Whether the file at `path` is a socket on which nobody listens, or its counterpart from Windows.
 fn is_left_over(path: &Path) -> bool {
     let Ok(found) = fs::symlink_metadata(path) else { return false };
     if found.is_file() {
@@ -109,9 +110,10 @@ impl Listener {
             }
             match self.socket.accept().and_then(|(stream, _)| Stream::accepted(stream.into(), timeout)) {
                 Ok(stream) => return Some(stream),
-                // After an error other than `WouldBlock`, such as a lack of descriptors, no event follows. So
-                // retry after a pause.
-                Err(error) => wait = (error.kind() != io::ErrorKind::WouldBlock).then_some(ACCEPT_PAUSE),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => wait = None,
+                // After any other error, such as a lack of descriptors, no event follows. So retry after a
+                // pause.
+                Err(_) => wait = Some(ACCEPT_PAUSE),
             }
         }
     }
@@ -119,6 +121,7 @@ impl Listener {
 
 /// Connects to the socket at `path`, and sets `timeout` as the read timeout.
 pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
+    // The address is built only for its clearer error about a long path.
     address(path)?;
     let stream = UnixStream::connect(path)?;
     stream.set_read_timeout(Some(timeout))?;

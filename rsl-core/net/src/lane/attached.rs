@@ -116,14 +116,25 @@ impl Attached {
     /// Advances the handshake after a packet has arrived. Returns whether that packet was the peer's
     /// greeting, which is its first packet on the lane.
     fn advance_handshake(&mut self) -> io::Result<bool> {
-        let was_greeting = matches!(self.state, State::Greeted | State::Accepted);
-        if self.state == State::Accepted {
-            self.greet()?;
-            self.state = State::Answered;
-        } else if self.state != State::Failed {
-            self.state = State::Open;
+        match self.state {
+            // The greeting of the offering end has arrived. Reply with this end's.
+            State::Accepted => {
+                self.greet()?;
+                self.state = State::Answered;
+                Ok(true)
+            }
+            // The reply to this end's greeting has arrived.
+            State::Greeted => {
+                self.state = State::Open;
+                Ok(true)
+            }
+            // The peer sends an ordinary packet only once it knows that the lane works both ways.
+            State::Offered | State::Answered | State::Open => {
+                self.state = State::Open;
+                Ok(false)
+            }
+            State::Failed => Ok(false),
         }
-        Ok(was_greeting)
     }
 
     /// Handles a poll event for the lane.
@@ -194,7 +205,7 @@ impl Attached {
                     let first_completed = done.len();
                     queue.advance(count, done);
                     for packet in &done[first_completed..] {
-                        self.unconfirmed.push_back((self.written, packet.repeated()));
+                        self.unconfirmed.push_back((self.written, packet.copy_for_resending()));
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,

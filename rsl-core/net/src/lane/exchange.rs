@@ -77,22 +77,25 @@ impl PacketService {
                 continue;
             }
 
-            connection.next_lane = now + OFFER_PAUSE;
+            connection.next_lane_attempt = now + OFFER_PAUSE;
             let limit = self.settings.packet_limit;
+            // The peer's end is unknown until the peer answers.
+            let peer = None;
             let attach = |lane| {
                 Attached::new(
                     lane,
-                    None,
+                    peer,
                     greeting.frame.clone(),
                     self.poller.registry(),
-                    token(connection),
+                    lane_token(connection),
                     limit,
                     now,
                 )
             };
             match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
                 Ok(lane) => {
-                    let offer = greeting.announcement.with(None, Some(lane.address()));
+                    let no_chosen_decree = None;
+                    let offer = greeting.announcement.with(no_chosen_decree, Some(lane.address()));
                     // Encoding cannot fail, because the same greeting was encoded successfully before.
                     if let Ok(frame) = Frame::new(&greeting.message, Some(&offer)) {
                         outbound.queue.push(Packet::new(frame, now + self.settings.send_timeout, None));
@@ -114,7 +117,7 @@ impl PacketService {
         if let Err(error) = lane.answered(now, peer) {
             if matches!(NoLane::of(&error), Some(NoLane::SameProcess)) {
                 // A later offer would fail too, so make none.
-                connection.next_lane = Instant(u64::MAX);
+                connection.next_lane_attempt = Instant(u64::MAX);
             }
             connection.end_lane(&error);
         }
@@ -128,13 +131,21 @@ impl PacketService {
         if !allows_lane(connection, lanes, now) {
             return;
         }
-        connection.next_lane = now + ACCEPT_PAUSE;
+        connection.next_lane_attempt = now + ACCEPT_PAUSE;
         let limit = self.settings.packet_limit;
-        let token = self::token(connection);
+        let lane_token = lane_token(connection);
         // A new offer means that the peer has closed its end of any earlier lane, so close this end too.
         connection.end_lane(&io::ErrorKind::ConnectionReset.into());
         let attach = |lane| {
-            Attached::new(lane, Some(peer), greeting.frame.clone(), self.poller.registry(), token, limit, now)
+            Attached::new(
+                lane,
+                Some(peer),
+                greeting.frame.clone(),
+                self.poller.registry(),
+                lane_token,
+                limit,
+                now,
+            )
         };
         match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
             Ok(lane) => {
@@ -174,14 +185,11 @@ impl PacketService {
     /// Returns the local lane address to attach to `message`, if any. When a peer offers a lane (a faster
     /// path, such as RDMA), only the next status response to that peer carries this address.
     pub(crate) fn lane_answer(&mut self, to: Destination, message: &Message) -> Option<LaneAddress> {
-        match (to, message) {
-            (Destination::Connection(ConnectionId(id)), Message::StatusResponse(_))
-                if self.lanes.kind.is_some() =>
-            {
-                self.connection(usize::try_from(id).ok()?)?.lane_answer.take()
-            }
-            _ => None,
+        let Destination::Connection(ConnectionId(id)) = to else { return None };
+        if self.lanes.kind.is_none() || !matches!(message, Message::StatusResponse(_)) {
+            return None;
         }
+        self.connection(usize::try_from(id).ok()?)?.lane_answer.take()
     }
 
     /// Returns the provider of lanes (faster paths, such as RDMA) for a transfer from the peer whose learn
@@ -203,11 +211,12 @@ impl PacketService {
     }
 }
 
+/// Whether this kind of lane suits the connection, and the pause after the last attempt is over.
 fn allows_lane(connection: &Connection, lanes: &LaneKind, now: Instant) -> bool {
-    connection.next_lane <= now && lanes.suits(connection)
+    connection.next_lane_attempt <= now && lanes.suits(connection)
 }
 
-fn token(connection: &Connection) -> Token {
+fn lane_token(connection: &Connection) -> Token {
     // A connection's id is its socket's token, so it fits in `usize`. The lane uses the next token.
     Token(usize::try_from(connection.id.0).map_or(usize::MAX, |id| id + 1))
 }

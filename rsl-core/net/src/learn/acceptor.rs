@@ -39,8 +39,7 @@ struct Client {
     /// The TLS session, or `None` if the connection is unencrypted.
     tls: Option<Session>,
     remote: SocketAddrV4,
-    /// When the connection was accepted.
-    since: Instant,
+    accepted_at: Instant,
     received: Vec<u8>,
     request: Option<Request>,
     /// The address of the lane (a faster path, such as RDMA) that the client has offered for the reply, if
@@ -51,6 +50,12 @@ struct Client {
 }
 
 impl Client {
+    /// Whether a member has sent a complete request. A silent connection gets no preference, even from a
+    /// member's address.
+    const fn has_member_request(&self) -> bool {
+        self.is_member && self.request.is_some()
+    }
+
     /// Reads as much of the request as has arrived.
     fn read(&mut self, members: &[(MemberId, Ipv4Addr)]) -> Result<(), Closed> {
         let mut buffer = [0; learn::MAX_REQUEST as usize];
@@ -205,7 +210,8 @@ impl Acceptor {
     /// When the acceptor must run next, even if no event arrives.
     pub(super) fn deadline(&self) -> Option<Instant> {
         let incomplete = self.clients.values().filter(|client| client.request.is_none());
-        let request_deadline = incomplete.map(|client| client.since + self.settings.receive_timeout).min();
+        let request_deadline =
+            incomplete.map(|client| client.accepted_at + self.settings.receive_timeout).min();
         // Waiting clients normally need no timer, because each answering thread wakes the acceptor when it
         // ends. If creating a thread has failed, the acceptor must retry at `serve_after`.
         let has_waiting = self.clients.values().any(|client| client.request.is_some());
@@ -242,7 +248,7 @@ impl Acceptor {
         remote: SocketAddrV4,
         members: &[(MemberId, Ipv4Addr)],
     ) {
-        let scarce = limits::is_scarce(&stream);
+        let are_descriptors_scarce = limits::is_scarce(&stream);
         let is_peer = |ip: Ipv4Addr| members.iter().any(|(_, address)| *address == ip);
         let is_member = is_peer(*remote.ip());
         let tls = match Session::server(&self.source.tls()) {
@@ -253,24 +259,26 @@ impl Acceptor {
             stream,
             tls,
             remote,
-            since: now,
+            accepted_at: now,
             received: Vec::new(),
             request: None,
             lane: None,
             is_member,
         };
+        // Read before the limits are applied, because the request may show that the client is a member.
         if let Err(error) = client.read(members) {
             return self.log_closed(now, remote, &error);
         }
-        let full = self.clients.len() >= MAX_WAITING;
-        let has_member_request = client.is_member && client.request.is_some();
-        if full || !has_member_request {
+
+        let is_full = self.clients.len() >= MAX_WAITING;
+        let is_exempt_from_limits = client.has_member_request() && !is_full;
+        if !is_exempt_from_limits {
             match connection_limits::decide_on_accept(
                 *remote.ip(),
                 &self.open_connections(),
                 is_peer,
-                full,
-                scarce,
+                is_full,
+                are_descriptors_scarce,
             ) {
                 AcceptDecision::Accept => {}
                 AcceptDecision::Replace(token) => self.close_client(now, token, CloseReason::Surplus),
@@ -290,9 +298,9 @@ impl Acceptor {
         let describe = |(&token, client): (&usize, &Client)| OpenConnection {
             token,
             from: *client.remote.ip(),
-            is_member: client.is_member && client.request.is_some(),
+            is_member: client.has_member_request(),
             has_sent_packet: client.request.is_some(),
-            last_active: client.since,
+            last_active: client.accepted_at,
         };
         self.clients.iter().map(describe).collect()
     }
@@ -328,7 +336,7 @@ impl Acceptor {
     /// arrived [HARD-102].
     fn close_silent(&mut self, now: Instant) {
         let timeout = self.settings.receive_timeout;
-        let is_late = |client: &Client| client.request.is_none() && client.since + timeout <= now;
+        let is_late = |client: &Client| client.request.is_none() && client.accepted_at + timeout <= now;
         let late = self.clients.iter().filter(|(_, client)| is_late(client));
         for token in late.map(|(&token, _)| token).collect::<Vec<usize>>() {
             self.close_client(now, token, CloseReason::Silent);
@@ -342,7 +350,8 @@ impl Acceptor {
     fn serve(&mut self, now: Instant) {
         while now >= self.serve_after {
             let waiting = self.clients.iter().filter(|(_, client)| client.request.is_some());
-            let next = waiting.min_by_key(|(token, client)| (!client.is_member, client.since, **token));
+            // Members come first, and then the oldest connection.
+            let next = waiting.min_by_key(|(token, client)| (!client.is_member, client.accepted_at, **token));
             let Some((&token, next)) = next else { return };
             if !self.has_thread_for(next) {
                 return;
@@ -366,7 +375,8 @@ impl Acceptor {
         let mut served = self.shared.served.lock();
         if served.len() < max_threads {
             let non_members = served.values().filter(|served| !served.is_member).count();
-            return client.is_member || non_members < max_threads - max_threads / 4;
+            let reserved_for_members = max_threads / 4;
+            return client.is_member || non_members < max_threads - reserved_for_members;
         }
 
         // Abort one transfer at a time.
@@ -391,6 +401,7 @@ impl Acceptor {
         let settings = self.settings.clone();
         let source = Arc::clone(&self.source);
         let work = move || {
+            // Only members get a lane.
             let lane = if is_member { lane } else { None };
             if let Err(error) = answer(&stream, tls.as_mut(), remote, &request, lane, &settings, &*source) {
                 tracing::debug!(%remote, %error, "learn request failed");

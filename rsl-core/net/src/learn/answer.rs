@@ -9,7 +9,7 @@ use super::server::{LearnSettings, LearnSource};
 use super::transfer_limit::TransferLimit;
 use crate::address::real_ip;
 use crate::admin::{Caller, Requester};
-use crate::deliver::not_named;
+use crate::deliver::wrong_certificate_error;
 use crate::lane::{LaneStream, Lanes};
 use crate::tls::Session;
 use crate::wire::{LaneAddress, Message, admin, lane_trailer};
@@ -35,7 +35,8 @@ struct ReplyChannel<'a> {
 impl ReplyChannel<'_> {
     /// Accepts the lane (a faster path, such as RDMA) that the client has offered, if this replica supports
     /// that kind of lane.
-    fn accept(&mut self, offered: &LaneAddress, lanes: &dyn Lanes, timeout: Duration) -> io::Result<()> {
+    fn accept_lane(&mut self, offered: &LaneAddress, lanes: &dyn Lanes, timeout: Duration) -> io::Result<()> {
+        // A lane bypasses TLS, so an encrypted connection may use only a trusted one.
         if self.tls.is_some() && !lanes.is_trusted() {
             return Ok(());
         }
@@ -61,8 +62,10 @@ impl ReplyChannel<'_> {
         }
     }
 
-    fn finish(&mut self) -> io::Result<()> {
-        self.lane.as_mut().map_or(Ok(()), |lane| lane.finish(&|| require_open(self.stream)))
+    /// Ends the reply on the lane, if one is in use, and waits until it has arrived.
+    fn finish_lane(&mut self) -> io::Result<()> {
+        let Some(lane) = &mut self.lane else { return Ok(()) };
+        lane.finish(&|| require_open(self.stream))
     }
 }
 
@@ -82,48 +85,72 @@ fn require_open(stream: &TcpStream) -> io::Result<()> {
 /// for the reply.
 pub(super) fn answer(
     stream: &TcpStream,
-    mut tls: Option<&mut Session>,
+    tls: Option<&mut Session>,
     remote: SocketAddrV4,
     request: &Request,
-    lane: Option<LaneAddress>,
+    offered_lane: Option<LaneAddress>,
     settings: &LearnSettings,
     source: &dyn LearnSource,
 ) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_write_timeout(Some(nonzero_timeout(settings.send_timeout)))?;
     let time_limit = TransferLimit::new(settings.grace, settings.min_rate);
-    let message = match request {
-        Request::Member(message) => message,
-        Request::Tool(request) => {
-            // A member reports its new address with this request, so its certificate must name it.
-            if let admin::Request::OwnMove { sender, .. } = request
-                && source.tls().checks_members()
-                && tls.as_ref().is_some_and(|session| !session.names(*sender))
-            {
-                return Err(not_named(*sender));
+    let channel = ReplyChannel { stream, tls, lane: None };
+    match request {
+        Request::Member(message) => {
+            answer_member(channel, remote, message, offered_lane, time_limit, settings, source)
+        }
+        Request::Tool(request) => answer_tool(channel, remote, request, time_limit, source),
+    }
+}
+
+/// Sends a member a status, the fetched data, or nothing. The protocol has no error reply, so a refused or
+/// invalid request gets an empty reply, which ends like any other.
+fn answer_member(
+    mut channel: ReplyChannel<'_>,
+    remote: SocketAddrV4,
+    message: &Message,
+    offered_lane: Option<LaneAddress>,
+    time_limit: TransferLimit,
+    settings: &LearnSettings,
+    source: &dyn LearnSource,
+) -> io::Result<()> {
+    // 1. A status goes over the socket. Only the client of a fetch offers a lane.
+    if let Message::StatusQuery(query) = message
+        && let Some(response) = source.status(query, remote)
+    {
+        channel.send(&response)?;
+    }
+
+    // 2. Fetched data goes over the offered lane, if this replica can use it.
+    let sends_data = is_fetch_to_serve(message, remote, source);
+    if let (Some(offered), Some(lanes)) = (offered_lane, source.lanes()) {
+        channel.accept_lane(&offered, &*lanes, settings.send_timeout)?;
+    }
+    let mut writer = TimedWriter::new(&mut channel, time_limit);
+    if sends_data {
+        source.answer_fetch(message, &mut writer)?;
+    }
+    let size = writer.sent;
+
+    // 3. Mark the end of the reply by shutting down the socket. Send no TLS close_notify, because a legacy
+    // client would then drop the last bytes [TLS-26].
+    channel.finish_lane()?;
+    tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size, "learn request served");
+    channel.stream.shutdown(Shutdown::Write)
+}
+
+/// Whether `message` asks for votes or a checkpoint, and `source` agrees to serve them. Logs a refusal.
+fn is_fetch_to_serve(message: &Message, remote: SocketAddrV4, source: &dyn LearnSource) -> bool {
+    match message {
+        Message::FetchVotes(header) | Message::FetchCheckpoint(header) => {
+            let is_served = source.serves(header);
+            if !is_served {
+                tracing::debug!(%remote, request = %message.kind(), "learn request refused");
             }
-            return answer_tool(
-                ReplyChannel { stream, tls, lane: None },
-                remote,
-                request,
-                time_limit,
-                source,
-            );
+            is_served
         }
-    };
-    // A status query is answered here. A fetch is answered below, once its transport is chosen.
-    let is_fetch = match message {
-        Message::StatusQuery(query) => {
-            if let Some(response) = source.status(query, remote) {
-                send(stream, tls.as_deref_mut(), &response)?;
-            }
-            false
-        }
-        Message::FetchVotes(header) | Message::FetchCheckpoint(header) if !source.serves(header) => {
-            tracing::debug!(%remote, request = %message.kind(), "learn request refused");
-            false
-        }
-        Message::FetchVotes(_) | Message::FetchCheckpoint(_) => true,
+        Message::StatusQuery(_) => false,
         // The remaining message types are not valid requests on the learn port [WIRE-32].
         Message::Vote(_)
         | Message::VoteAccepted(_)
@@ -136,23 +163,10 @@ pub(super) fn answer(
         | Message::Join(_)
         | Message::JoinRequest(_)
         | Message::Bootstrap(_) => false,
-    };
-    let mut channel = ReplyChannel { stream, tls, lane: None };
-    if let (Some(offered), Some(lanes)) = (lane, source.lanes()) {
-        channel.accept(&offered, &*lanes, settings.send_timeout)?;
     }
-    let mut into = TimedWriter { channel: &mut channel, time_limit, sent: 0, idle_since: Instant::now() };
-    if is_fetch {
-        source.answer_fetch(message, &mut into)?;
-    }
-    let sent = into.sent;
-    channel.finish()?;
-    tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size = sent, "learn request served");
-    // Mark the end of the reply by shutting down the socket. Send no TLS close_notify, because a legacy
-    // client would then drop the last bytes [TLS-26].
-    stream.shutdown(Shutdown::Write)
 }
 
+/// Answers an administration request. `source` decides what the requester's certificate permits.
 fn answer_tool(
     mut channel: ReplyChannel<'_>,
     remote: SocketAddrV4,
@@ -160,14 +174,22 @@ fn answer_tool(
     time_limit: TransferLimit,
     source: &dyn LearnSource,
 ) -> io::Result<()> {
-    let is_certified = channel.tls.as_ref().is_some_and(|tls| tls.names_administrator());
-    let caller = if is_certified { Caller::Certified } else { Caller::Other };
+    // A member reports its new address with this request, so its certificate must name it.
+    if let admin::Request::OwnMove { sender, .. } = request
+        && source.tls().checks_members()
+        && channel.tls.as_ref().is_some_and(|session| !session.names(*sender))
+    {
+        return Err(wrong_certificate_error(*sender));
+    }
+
+    let is_administrator = channel.tls.as_ref().is_some_and(|tls| tls.names_administrator());
+    let caller = if is_administrator { Caller::Certified } else { Caller::Other };
     let certificate = channel.tls.as_ref().and_then(|tls| tls.peer_certificate());
     let credentials =
         certificate.map_or_else(|| "without TLS".to_owned(), |certificate| format!("with {certificate}"));
-    let sender = Requester { caller, name: format!("{} {credentials}", real_ip(*remote.ip())) };
-    let mut into = TimedWriter { channel: &mut channel, time_limit, sent: 0, idle_since: Instant::now() };
-    source.administer_for(request, &sender, &mut into)?;
+    let requester = Requester { caller, name: format!("{} {credentials}", real_ip(*remote.ip())) };
+
+    source.administer_for(request, &requester, &mut TimedWriter::new(&mut channel, time_limit))?;
     channel.stream.shutdown(Shutdown::Write)
 }
 
@@ -179,10 +201,16 @@ struct TimedWriter<'a, 'b> {
     idle_since: Instant,
 }
 
+impl<'a, 'b> TimedWriter<'a, 'b> {
+    fn new(channel: &'a mut ReplyChannel<'b>, time_limit: TransferLimit) -> Self {
+        TimedWriter { channel, time_limit, sent: 0, idle_since: Instant::now() }
+    }
+}
+
 impl io::Write for TimedWriter<'_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = &bytes[..bytes.len().min(CHUNK)];
-        self.time_limit.excuse(self.idle_since.elapsed());
+        self.time_limit.extend(self.idle_since.elapsed());
         if !self.time_limit.allows(self.sent) {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the receiver is too slow"));
         }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::transfer_limit::TransferLimit;
 use crate::address::real;
-use crate::deliver::not_named;
+use crate::deliver::wrong_certificate_error;
 use crate::lane::{LaneStream, Lanes};
 use crate::limits;
 use crate::socket::Quiet;
@@ -194,9 +194,15 @@ impl LearnStream {
     /// Without TLS, the check always passes.
     pub fn of_member(self, server: SocketAddrV4, member: MemberId) -> Result<LearnStream, LearnError> {
         if self.tls.as_ref().is_some_and(|tls| !tls.names(member)) {
-            return Err(LearnError::Io { server, error: not_named(member) });
+            return Err(LearnError::Io { server, error: wrong_certificate_error(member) });
         }
         Ok(self)
+    }
+
+    /// Notes that the transfer has timed out, and returns the error for that.
+    fn record_timeout(&mut self, reason: &'static str) -> io::Error {
+        self.has_timed_out = true;
+        io::Error::new(io::ErrorKind::TimedOut, reason)
     }
 
     fn read_socket(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -227,6 +233,7 @@ impl LearnStream {
                 lane.send(&[], &|| self.canceller.check())?;
                 LaneState::Accepted(lane)
             }
+            // The server has ignored the offer, so these bytes already belong to the answer.
             _ => LaneState::Unused(start.to_vec()),
         };
         Ok(())
@@ -253,19 +260,20 @@ impl Read for LearnStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let result = self.receive(buffer);
         self.canceller.check()?;
-        let why = match result {
-            Err(error) if is_timeout(&error) => "nothing was received within the receive timeout",
-            Ok(count) => {
-                self.received += count as u64;
-                if count == 0 || self.time_limit.allows(self.received) {
-                    return Ok(count);
-                }
-                "the server is too slow"
+        let count = match result {
+            Ok(count) => count,
+            Err(error) if is_timeout(&error) => {
+                return Err(self.record_timeout("nothing was received within the receive timeout"));
             }
             Err(error) => return Err(error),
         };
-        self.has_timed_out = true;
-        Err(io::Error::new(io::ErrorKind::TimedOut, why))
+        self.received += count as u64;
+        let is_complete = count == 0;
+        if is_complete || self.time_limit.allows(self.received) {
+            Ok(count)
+        } else {
+            Err(self.record_timeout("the server is too slow"))
+        }
     }
 }
 
@@ -329,7 +337,10 @@ pub(crate) fn open_stream(
     canceller.watch(&stream)?;
     let mut tls = Session::client(tls, server)?;
     let mut lane = LaneState::Unused(Vec::new());
-    if let Some(lanes) = lanes.filter(|lanes| tls.is_none() || lanes.is_trusted()) {
+    // A lane bypasses TLS, so an encrypted connection may offer only a trusted one.
+    if let Some(lanes) = lanes
+        && (tls.is_none() || lanes.is_trusted())
+    {
         match LaneStream::new(lanes, None, timeouts.receive) {
             Ok(offered) => {
                 request = offer_lane(&request, &offered.address());
@@ -364,7 +375,9 @@ fn send_on(mut socket: impl Read + Write, tls: Option<&mut Session>, mut bytes: 
         }
         error
     };
-    if !tls.handshake(&mut socket).map_err(timed_out)? {
+    // On a blocking socket, the handshake stays incomplete only if a timeout has expired.
+    let is_complete = tls.handshake(&mut socket).map_err(timed_out)?;
+    if !is_complete {
         return Err(timed_out(io::ErrorKind::WouldBlock.into()));
     }
     while !bytes.is_empty() {

@@ -205,7 +205,7 @@ enum Accepting {
 struct HostedAcceptor {
     acceptor: Acceptor,
     /// Dropping this tells the server that the acceptor has ended.
-    _ends: Sender<()>,
+    _alive: Sender<()>,
 }
 
 impl event_loop::Client for HostedAcceptor {
@@ -227,6 +227,7 @@ impl event_loop::Client for HostedAcceptor {
 pub(super) struct Shared {
     pub(super) stopping: AtomicBool,
     pub(super) waker: Waker,
+    /// The connections that are being answered, by the number of their [`Slot`].
     pub(super) served: Mutex<BTreeMap<u64, Served>>,
     /// The number of connections that wait for a thread.
     pub(super) waiting: AtomicUsize,
@@ -272,11 +273,15 @@ impl LearnServer {
         let shared = acceptor.shared();
         let acceptor = match host {
             Some((place, _)) => {
-                let (ends, ended) = mpsc::channel();
-                place.start(Box::new(HostedAcceptor { acceptor, _ends: ends }));
+                let (alive, ended) = mpsc::channel();
+                place.start(Box::new(HostedAcceptor { acceptor, _alive: alive }));
                 Accepting::EventLoop(ended)
             }
-            None => Accepting::Thread(Some(spawn("rsl-learn-accept", source, move || acceptor.run(), ())?)),
+            None => {
+                let no_guard = ();
+                let thread = spawn("rsl-learn-accept", source, move || acceptor.run(), no_guard)?;
+                Accepting::Thread(Some(thread))
+            }
         };
         Ok(LearnServer { address, shared, acceptor })
     }
@@ -309,10 +314,10 @@ impl Drop for LearnServer {
             Accepting::EventLoop(ended) => drop(ended.recv()),
         }
         let mut served = self.shared.served.lock();
-        for served in served.values() {
+        for connection in served.values() {
             // This ends the reads and writes of the thread that answers. An error means that the connection
             // is already closed.
-            drop(served.stream.shutdown(Shutdown::Both));
+            drop(connection.stream.shutdown(Shutdown::Both));
         }
         let deadline = Instant::now() + STOP_TIMEOUT;
         while !served.is_empty() {

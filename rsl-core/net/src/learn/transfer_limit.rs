@@ -18,7 +18,7 @@ impl TransferLimit {
     }
 
     /// Extends the time limit by `time`. Use this for delays that were not spent waiting for the peer.
-    pub(super) const fn excuse(&mut self, time: Duration) {
+    pub(super) const fn extend(&mut self, time: Duration) {
         self.grace = self.grace.saturating_add(time);
     }
 

@@ -1,6 +1,11 @@
 //! The certificates in use. They are updated when their source changes, and when they expire or become
 //! valid [TLS-37].
+//!
+//! A bad update of the source must not cut a running process off from its peers. So each update is compared
+//! with a *fallback*, which still has the last good certificates. If the fallback offers a better certificate
+//! of this process, it stays in use and the operator gets an alert. Otherwise it is dropped.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -42,8 +47,8 @@ impl Loaded {
 #[derive(Debug)]
 struct Fallback {
     /// The last content of the source that needed no fallback.
-    earlier: Certificates,
-    /// That content and the present one, so that new authorities and revocation lists apply at once.
+    last_good: Certificates,
+    /// That content and the latest one, so that new authorities and revocation lists apply at once.
     merged: Loaded,
 }
 
@@ -52,7 +57,8 @@ impl Fallback {
         let Loaded { certificates, policy } = &self.merged;
         let mut candidates = candidates(&policy.rules, certificates);
         // A new certificate comes last, because it may pass only thanks to an issuer that the peers lack.
-        candidates.sort_by_key(|own| !self.earlier.own.iter().any(|earlier| Arc::ptr_eq(earlier, own)));
+        let is_new = |own: &Arc<_>| !self.last_good.own.iter().any(|known| Arc::ptr_eq(known, own));
+        candidates.sort_by_key(is_new);
         check.choose(candidates, policy)
     }
 }
@@ -61,12 +67,14 @@ impl Fallback {
 #[derive(Debug)]
 pub(super) struct Active {
     source: CertificateSource,
-    /// A hash of the content of the source, or why the source cannot be read.
+    /// A hash of the content of the source, or why the source cannot be read. A change of either causes a
+    /// reload.
     digest: Result<Thumbprint, String>,
     loaded_at: UnixTime,
     /// What the source held when it was last read.
-    present: Loaded,
+    latest: Loaded,
     fallback: Option<Fallback>,
+    /// The certificate that this process presents. It comes from `latest` or from `fallback`.
     choice: Choice,
     /// What is wrong with the source while earlier certificates stay in use. A restart would lose those.
     source_flaw: Option<String>,
@@ -82,19 +90,20 @@ impl Active {
         check: SelfCheck<'_>,
     ) -> Result<Active, TlsError> {
         let content = source.read()?;
-        let present = Loaded::new(rules, content.decode());
+        let latest = Loaded::new(rules, content.decode());
         let choice =
-            present.choose(check).ok_or_else(|| no_certificate(rules, &source, &present.certificates))?;
+            latest.choose(check).ok_or_else(|| no_certificate(rules, &source, &latest.certificates))?;
         let previous = previous.filter(|previous| previous.rules().thumbprints == rules.thumbprints);
         let mut active = Active {
             source,
             digest: Ok(content.digest()),
             loaded_at: check.now,
-            fallback: previous.map(|previous| previous.fallback_for(&present)),
-            present,
+            fallback: previous.map(|previous| previous.fallback_for(&latest)),
+            latest,
             choice,
             source_flaw: None,
         };
+        // So far the choice considers only the latest content. Replace it if the fallback has a better one.
         if active.fallback.is_some() {
             active.select(check);
         }
@@ -103,7 +112,7 @@ impl Active {
     }
 
     fn rules(&self) -> &Rules {
-        &self.present.policy.rules
+        &self.latest.policy.rules
     }
 
     const fn is_flawed(&self) -> bool {
@@ -127,7 +136,9 @@ impl Active {
     /// whether the TLS configuration must be rebuilt.
     pub(super) fn refresh(&mut self, check: SelfCheck<'_>) -> bool {
         let is_reloaded = self.reload(check.now);
-        let has_changed = self.select(check) || is_reloaded;
+        // Select even without a reload, because a certificate may have expired or become valid.
+        let is_choice_changed = self.select(check);
+        let has_changed = is_reloaded || is_choice_changed;
         if has_changed {
             self.report();
         }
@@ -145,67 +156,85 @@ impl Active {
         }
         self.digest = digest;
         self.loaded_at = now;
+        // If the source cannot be read, the loaded certificates stay. `select` reports the error in `digest`.
         if let Ok(content) = content {
             tracing::info!(path = %self.source.path().display(), "TLS certificates were read again");
             let mut found = content.decode();
             // A file that has become unusable keeps its revocation lists, whatever its name: a failed
             // download leaves an empty file.
-            found.lists.keep(self.lists(), |path| found.useless.iter().any(|useless| useless == path));
+            let is_unusable = |path: &Path| found.useless.iter().any(|unusable| unusable == path);
+            found.lists.copy_from(self.revocation_lists(), is_unusable);
             let next = Loaded::new(self.rules(), found);
             self.fallback = Some(self.fallback_for(&next));
-            self.present = next;
+            self.latest = next;
         }
         true
     }
 
-    fn lists(&self) -> &Lists {
-        &self.fallback.as_ref().map_or(&self.present, |fallback| &fallback.merged).certificates.lists
-    }
-
-    /// Builds the fallback for the new content `next`, by merging the earlier certificates into it.
-    fn fallback_for(&self, next: &Loaded) -> Fallback {
-        let earlier = self.fallback.as_ref().map_or(&self.present.certificates, |fallback| &fallback.earlier);
-        let mut merged = next.certificates.clone();
-        // The earlier ones come first, because a certificate may have lost the issuers that are sent with it.
-        merged.own.splice(..0, earlier.own.iter().cloned());
-        for (all, previous) in [
-            (&mut merged.roots, &earlier.roots),
-            (&mut merged.own_roots, &earlier.own_roots),
-            (&mut merged.intermediates, &earlier.intermediates),
-        ] {
-            all.retain(|certificate| !previous.contains(certificate));
-            all.extend_from_slice(previous);
+    /// All known revocation lists, including those that only the fallback still has.
+    fn revocation_lists(&self) -> &Lists {
+        match &self.fallback {
+            Some(fallback) => &fallback.merged.certificates.lists,
+            None => &self.latest.certificates.lists,
         }
-        // An authority must not outlive its revocations.
-        merged.lists.keep(self.lists(), |_| true);
-        Fallback { earlier: earlier.clone(), merged: Loaded::new(&next.policy.rules, merged) }
     }
 
-    /// Chooses from the present content, or from the fallback if that does better. Returns whether anything
-    /// has changed.
+    /// Builds the fallback for the new content `next`, by merging the last good certificates into it.
+    fn fallback_for(&self, next: &Loaded) -> Fallback {
+        let last_good = match &self.fallback {
+            Some(fallback) => &fallback.last_good,
+            None => &self.latest.certificates,
+        };
+        let mut merged = next.certificates.clone();
+        // The last good ones come first, because the update may have lost the issuers that are sent with a
+        // certificate.
+        merged.own.splice(..0, last_good.own.iter().cloned());
+        append_without_duplicates(&mut merged.roots, &last_good.roots);
+        append_without_duplicates(&mut merged.own_roots, &last_good.own_roots);
+        append_without_duplicates(&mut merged.intermediates, &last_good.intermediates);
+        // The earlier authorities stay trusted, so all their revocation lists must stay too.
+        merged.lists.copy_from(self.revocation_lists(), |_| true);
+        Fallback { last_good: last_good.clone(), merged: Loaded::new(&next.policy.rules, merged) }
+    }
+
+    /// Chooses this process's certificate from the latest content, or from the fallback if that has a better
+    /// one. Returns whether the certificate or a flaw has changed.
     fn select(&mut self, check: SelfCheck<'_>) -> bool {
-        let previous = self.fallback.as_ref().and_then(|fallback| fallback.choose(check));
-        // A lower rank is better.
-        let (choice, source_flaw) = match (self.present.choose(check), previous) {
-            (None, None) => return false,
-            (None, Some(previous)) => (
-                previous,
-                Some(no_certificate(self.rules(), &self.source, &self.present.certificates).to_string()),
-            ),
-            (Some(new), Some(previous)) if previous.rank < new.rank => {
-                let flaw = new.flaw.as_deref().unwrap_or("it is about to expire");
-                (previous, Some(format!("certificate {}: {flaw}", Thumbprint::sha1(&new.own.cert[0]))))
+        let from_fallback = self.fallback.as_ref().and_then(|fallback| fallback.choose(check));
+        let from_latest = self.latest.choose(check);
+        match (from_latest, from_fallback) {
+            // No certificate matches the settings, so the one in use stays.
+            (None, None) => false,
+            // The update has removed this process's certificate.
+            (None, Some(from_fallback)) => {
+                let flaw = no_certificate(self.rules(), &self.source, &self.latest.certificates).to_string();
+                self.set_choice(from_fallback, Some(flaw))
             }
-            (Some(new), _) => {
-                // Drop the fallback, unless an unusable revocation list has spoiled the comparison by failing
-                // every certificate.
-                if new.flaw.is_none() || self.present.certificates.lists.unusable.is_empty() {
+            // The update has brought a worse certificate. A lower rank is better.
+            (Some(worse), Some(from_fallback)) if from_fallback.rank < worse.rank => {
+                // A certificate that has no flaw now can rank worse only because it expires soon.
+                let reason = worse.flaw.as_deref().unwrap_or("it is about to expire");
+                let flaw = format!("certificate {}: {reason}", Thumbprint::sha1(&worse.own.cert[0]));
+                self.set_choice(from_fallback, Some(flaw))
+            }
+            // The latest content is at least as good, so the fallback is not needed.
+            (Some(from_latest), _) => {
+                // An unusable revocation list fails every certificate, so a bad update would rank no worse.
+                let has_unusable_list = !self.latest.certificates.lists.unusable.is_empty();
+                let is_comparison_unreliable = has_unusable_list && from_latest.flaw.is_some();
+                if !is_comparison_unreliable {
                     self.fallback = None;
                 }
-                (new, None)
+                self.set_choice(from_latest, None)
             }
-        };
-        let source_flaw = self.digest.clone().err().or(source_flaw);
+        }
+    }
+
+    /// Stores `choice`, and what is wrong with the source. Returns whether either has changed.
+    fn set_choice(&mut self, choice: Choice, content_flaw: Option<String>) -> bool {
+        // If the source cannot be read at all, that matters more than a flaw of what it last held.
+        let read_error = self.digest.clone().err();
+        let source_flaw = read_error.or(content_flaw);
         let is_other_certificate = choice.own.cert[0] != self.choice.own.cert[0];
         if is_other_certificate {
             let thumbprint = Thumbprint::sha1(&choice.own.cert[0]);
@@ -218,12 +247,13 @@ impl Active {
         has_changed
     }
 
+    /// Logs every problem of the certificates.
     fn report(&self) {
-        for reason in &self.present.certificates.ignored {
+        for reason in &self.latest.certificates.ignored {
             tracing::warn!(reason, "a certificate file is ignored, or a part of it");
         }
         if self.rules().validate_chain && self.rules().check_revocation {
-            for reason in &self.lists().unusable {
+            for reason in &self.revocation_lists().unusable {
                 tracing::error!(
                     reason,
                     "a revocation list cannot be used: peers are refused until it is repaired or removed"
@@ -245,4 +275,10 @@ impl Active {
             tracing::warn!(%thumbprint, reason, "the own TLS certificate has a flaw");
         }
     }
+}
+
+/// Puts `additional` at the end of `certificates`, and removes the copies that `certificates` had of them.
+fn append_without_duplicates<T: Clone + PartialEq>(certificates: &mut Vec<T>, additional: &[T]) {
+    certificates.retain(|certificate| !additional.contains(certificate));
+    certificates.extend_from_slice(additional);
 }

@@ -115,6 +115,7 @@ impl Trust {
         let parsed = parsed(certificate)?;
         search.check_validity_and_purpose(&parsed)?;
         check_critical_extensions(&parsed)?;
+        // The peer presents a trusted root itself. `own_roots` do not count here.
         if is_self_issued(&parsed) && self.roots.contains(certificate) {
             return Ok(());
         }
@@ -130,7 +131,7 @@ impl<'a> Search<'a> {
         let name = Name::new(child.issuer());
         let has_name =
             |der: &&CertificateDer<'_>| parse(der).is_some_and(|der| Name::new(der.subject()) == name);
-        let mut failure = None;
+        let mut first_error = None;
         for issuer in self.trust.issuers_of(&child).iter().chain(self.sent.iter().filter(has_name)) {
             self.attempts += 1;
             if self.attempts > MAX_ATTEMPTS || path.len() > MAX_CHAIN {
@@ -149,10 +150,10 @@ impl<'a> Search<'a> {
             });
             match result {
                 Ok(()) => return Ok(()),
-                Err(error) => failure = failure.or(Some(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(failure.unwrap_or_else(|| {
+        Err(first_error.unwrap_or_else(|| {
             format!(
                 "its issuer {:?} is not trusted here, or signs with an unsupported algorithm",
                 child.issuer().to_string()
@@ -213,7 +214,8 @@ impl<'a> Search<'a> {
             // This issuer has no basic constraints extension. That is allowed for trusted roots, because old
             // roots lack it. However, many self-signed member certificates lack it too. So if this process
             // holds the issuer's private key, the issuer must be an X.509 version 1 root.
-            Ok(None) => self.trust.roots.contains(der) || (is_root && issuer.version() == X509Version::V1),
+            Ok(None) if self.trust.roots.contains(der) => true,
+            Ok(None) => self.trust.own_roots.contains(der) && issuer.version() == X509Version::V1,
             Err(_) => false,
         };
         let may_sign =
@@ -226,13 +228,13 @@ impl<'a> Search<'a> {
 
     /// Checks revocation and name constraints for a complete chain. `path` ends with a root.
     fn check_complete_chain(&self, path: &[&CertificateDer<'_>]) -> Result<(), String> {
-        let links = path.iter().map(|der| parsed(der)).collect::<Result<Vec<_>, _>>()?;
+        let chain = path.iter().map(|der| parsed(der)).collect::<Result<Vec<_>, _>>()?;
         if self.check_revocation {
-            for pair in links.windows(2) {
+            for pair in chain.windows(2) {
                 self.trust.lists.check(&pair[0], &pair[1], self.trust.issuers_of(&pair[0]))?;
             }
         }
-        let is_unconstrained = links[1..].iter().all(|issuer| matches!(issuer.name_constraints(), Ok(None)));
+        let is_unconstrained = chain[1..].iter().all(|issuer| matches!(issuer.name_constraints(), Ok(None)));
         if !is_unconstrained {
             self.check_names(path).map_err(|error| format!("a chain with name constraints: {error}"))?;
         }

@@ -106,6 +106,7 @@ fn read_directory(directory: &Path) -> io::Result<Content> {
         let path = entry?.path();
         // Editors, copying programs and macOS store their own data in files whose names begin with a dot.
         let is_hidden = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+        // A resource fork of macOS has the extension of its file, so it needs a test of its own.
         let is_resource_fork =
             path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"._"));
         if path.is_dir() || is_resource_fork {
@@ -113,12 +114,13 @@ fn read_directory(directory: &Path) -> io::Result<Content> {
         }
         if has_known_name(&path) {
             files.push(File { bytes: read_file(&path, MAX_FILE), path, lists_only: false });
-        } else if !is_hidden
-            && let Ok(bytes) = read_file(&path, MAX_OTHER_FILE)
+        } else if is_hidden {
+            continue;
+        } else if let Ok(bytes) = read_file(&path, MAX_OTHER_FILE)
             && formats::has_list(&bytes)
         {
             files.push(File { path, bytes: Ok(bytes), lists_only: true });
-        } else if !is_hidden {
+        } else {
             skipped.push(path);
         }
         if files.len() > MAX_FILES {
@@ -249,7 +251,8 @@ pub(super) struct Certificates {
     pub(super) lists: Lists,
     /// The files with keys or certificates that cannot be used, and why.
     pub(super) ignored: Vec<String>,
-    /// The files that hold no usable certificate, key or revocation list.
+    /// The files that hold no usable certificate, key or revocation list. A reload keeps the revocation lists
+    /// that such a file had before.
     pub(super) useless: Vec<PathBuf>,
     /// The Windows certificate chain engine. If set, it validates chains, and the roots and revocation lists
     /// in this struct are not used for that.
@@ -299,6 +302,7 @@ impl DecodedItems {
                 Item::Unusable(kind, reason) if may_hide_list(kind) => {
                     self.lists.unusable.push(format!("{}: {reason}", path.display()));
                 }
+                // Of a file with an unrecognized name, only revocation lists count.
                 Item::Unusable(..) | Item::Certificate(_) | Item::Key(_) if *lists_only => {}
                 Item::Unusable(_, reason) => self.ignored.push(format!("{}: {reason}", path.display())),
                 Item::Certificate(der) if self.certificates.contains(&der) => {}
@@ -354,7 +358,8 @@ fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec
         let signs =
             |issuer: &&CertificateDer<'static>| !chain.contains(issuer) && is_signed_by(&last, issuer);
         let Some(issuer) = all.iter().find(signs) else { break };
-        if is_signed_by(issuer, issuer) {
+        let is_root = is_signed_by(issuer, issuer);
+        if is_root {
             break;
         }
         chain.push(issuer.clone());

@@ -46,6 +46,7 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Vec<Item> {
     if text.contains(BEGIN) {
         let mut items: Vec<Item> =
             text.split(BEGIN).skip(1).flat_map(|part| decode_pem_section(path, part)).collect();
+        // Splitting at BEGIN lines misses a revocation list whose beginning is cut off.
         if text.matches("-----END X509 CRL").count() > text.matches("-----BEGIN X509 CRL").count() {
             items.push(Item::Unusable(Kind::List, "a BEGIN line is missing".to_owned()));
         }
@@ -84,19 +85,21 @@ fn base64(text: &str) -> Option<Vec<u8>> {
 /// parsers skip a section that is truncated or starts in the middle of a line, so they could silently lose a
 /// revocation list.
 fn decode_pem_section(path: &Path, text: &str) -> Vec<Item> {
-    let (label, rest) = text.split_once(DASHES).unwrap_or((text, ""));
+    let (label, after_label) = text.split_once(DASHES).unwrap_or((text, ""));
     let kind = match label {
         _ if label.contains("CRL") => Kind::List,
         _ if label.ends_with("PRIVATE KEY") || label.ends_with("CERTIFICATE") => Kind::Other,
         "PKCS7" | "PKCS12" | "CMS" => Kind::Unknown,
-        _ if rest.is_empty() => Kind::Unknown,
+        // The file ends within the BEGIN line, so the label may be incomplete.
+        _ if after_label.is_empty() => Kind::Unknown,
+        // Other sections, such as the parameters of a key, are of no use here.
         _ => return Vec::new(),
     };
     let unusable = |reason: &str| vec![Item::Unusable(kind, reason.to_owned())];
-    if label.starts_with("ENCRYPTED") || rest.contains("Proc-Type: 4,ENCRYPTED") {
+    if label.starts_with("ENCRYPTED") || after_label.contains("Proc-Type: 4,ENCRYPTED") {
         return unusable("the private key is encrypted; store it without a password");
     }
-    match rest.split_once("-----END ").and_then(|(body, _)| base64(body)) {
+    match after_label.split_once("-----END ").and_then(|(body, _)| base64(body)) {
         Some(der) => decode_der_objects(path, &der, kind),
         None => unusable("malformed PEM"),
     }
@@ -106,19 +109,19 @@ fn decode_pem_section(path: &Path, text: &str) -> Vec<Item> {
 fn decode_der_objects(path: &Path, mut bytes: &[u8], kind: Kind) -> Vec<Item> {
     let mut items = Vec::new();
     loop {
-        let Some((rest, any)) = Any::from_ber(bytes).ok().filter(|(_, any)| any.tag() == Tag::Sequence)
+        let Some((unparsed, any)) = Any::from_ber(bytes).ok().filter(|(_, any)| any.tag() == Tag::Sequence)
         else {
             items.push(Item::Unusable(kind, "neither PEM nor complete DER".to_owned()));
             return items;
         };
-        let der = &bytes[..bytes.len() - rest.len()];
+        let der = &bytes[..bytes.len() - unparsed.len()];
         match pkcs7(&any) {
             Some(parts) => {
                 items.extend(parts.into_iter().flat_map(|part| decode_der_object(path, part, kind)))
             }
             None => items.extend(decode_der_object(path, der, kind)),
         }
-        bytes = rest;
+        bytes = unparsed;
         if bytes.iter().all(|byte| byte.is_ascii_whitespace() || *byte == 0) {
             return items;
         }
@@ -136,6 +139,7 @@ fn decode_der_object(path: &Path, der: &[u8], kind: Kind) -> Vec<Item> {
     if X509Certificate::from_der(der).is_ok() {
         return vec![Item::Certificate(der.to_vec().into())];
     }
+    // What remains is a private key, or a PKCS#12 archive.
     if !pkcs12::is_archive(der) {
         let unknown =
             |_| Item::Unusable(kind, "no certificate, revocation list, or key without a password".to_owned());
@@ -180,9 +184,9 @@ fn pkcs7<'a>(file: &Any<'a>) -> Option<Vec<&'a [u8]>> {
 fn parts(mut bytes: &[u8]) -> Option<Vec<(&[u8], Any<'_>)>> {
     let mut parts = Vec::new();
     while !bytes.is_empty() {
-        let (rest, part) = Any::from_ber(bytes).ok()?;
-        parts.push((&bytes[..bytes.len() - rest.len()], part));
-        bytes = rest;
+        let (unparsed, part) = Any::from_ber(bytes).ok()?;
+        parts.push((&bytes[..bytes.len() - unparsed.len()], part));
+        bytes = unparsed;
     }
     Some(parts)
 }

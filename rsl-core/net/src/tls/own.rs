@@ -85,10 +85,11 @@ impl SelfCheck<'_> {
         mut candidates: Vec<Arc<CertifiedKey>>,
         policy: &Arc<Policy>,
     ) -> Option<Choice> {
-        let first = Arc::clone(candidates.first()?);
+        let preferred = Arc::clone(candidates.first()?);
         let after_margin =
             UnixTime::since_unix_epoch(Duration::from_secs(self.now.as_secs()) + EXPIRY_MARGIN);
-        let is_named = |own: &Arc<CertifiedKey>| {
+        // A certificate is pinned if the settings name its thumbprint, and it is not revoked.
+        let is_pinned = |own: &Arc<CertifiedKey>| {
             policy.rules.thumbprints.iter().flatten().any(|thumbprint| thumbprint.names(&own.cert[0]))
                 && !policy.is_revoked(&own.cert, self.now)
         };
@@ -96,8 +97,8 @@ impl SelfCheck<'_> {
         // the legacy library. The self-check must not overrule that, because the peers may have other
         // settings.
         let stays_valid = |own: &CertifiedKey| is_valid(own, self.now) && is_valid(own, after_margin);
-        if candidates.iter().any(|own| is_named(own) && stays_valid(own)) {
-            candidates.retain(is_named);
+        if candidates.iter().any(|own| is_pinned(own) && stays_valid(own)) {
+            candidates.retain(is_pinned);
         }
 
         let defects = |own: &CertifiedKey, time| Defects {
@@ -110,10 +111,10 @@ impl SelfCheck<'_> {
         };
         let (rank, own) =
             candidates.into_iter().map(|own| (rank(&own), own)).min_by_key(|(rank, _)| *rank)?;
-        let skipped = if Arc::ptr_eq(&own, &first) { None } else { self.flaw(&first, policy) };
+        let skipped = if Arc::ptr_eq(&own, &preferred) { None } else { self.flaw(&preferred, policy) };
         Some(Choice {
             flaw: self.flaw(&own, policy),
-            skipped: skipped.map(|flaw| (Thumbprint::sha1(&first.cert[0]), flaw)),
+            skipped: skipped.map(|flaw| (Thumbprint::sha1(&preferred.cert[0]), flaw)),
             own,
             policy: Arc::clone(policy),
             rank,

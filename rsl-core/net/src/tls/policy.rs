@@ -163,6 +163,7 @@ impl Policy {
             let Some(rule) = rule.as_ref().filter(|rule| subject.as_ref() == Some(&rule.subject)) else {
                 continue;
             };
+            // A certificate does not count as its own issuer.
             let is_listed = |issuer: &[u8]| {
                 issuer != &certificate[..] && rule.issuers.iter().any(|named| named.names(issuer))
             };

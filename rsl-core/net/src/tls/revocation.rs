@@ -99,7 +99,7 @@ pub(super) struct Lists {
 impl Lists {
     /// Copies revocation lists from `earlier`, and skips duplicates. Only lists for whose file
     /// `selects_path` returns true are copied.
-    pub(super) fn keep(&mut self, earlier: &Lists, selects_path: impl Fn(&Path) -> bool) {
+    pub(super) fn copy_from(&mut self, earlier: &Lists, selects_path: impl Fn(&Path) -> bool) {
         for list in earlier.usable.iter().filter(|list| selects_path(&list.path)) {
             if !self.usable.iter().any(|known| known.der == list.der) {
                 self.usable.push(Arc::clone(list));
@@ -118,9 +118,11 @@ impl Lists {
         let lists = || self.usable.iter().filter(|list| list.issuer == name);
         let list = lists().find(|list| match list.reasons.get(serial) {
             None | Some(&ReasonCode::RemoveFromCRL) => false,
+            // A hold applies until a later list of the issuer lifts it.
             Some(&ReasonCode::CertificateHold) => {
                 !lists().any(|later| later.releases(list, serial) && later.is_signed_by(issuer))
             }
+            // Any other revocation is final. `check` verifies the list's signature separately.
             Some(_) => true,
         })?;
         Some(&list.path)

@@ -1,4 +1,8 @@
 //! Holds the TLS settings, and derives the TLS configuration for new connections from them.
+//!
+//! New connections are in one of three modes: `Plain`, `Tls` or `Refused`. A setter that fails leaves `Tls`
+//! as it is, but turns `Plain` into `Refused`, so that a mistake never leads to unencrypted traffic. Only
+//! working settings, or an explicit request to turn TLS off, end `Refused`.
 
 use std::io;
 use std::path::PathBuf;
@@ -21,8 +25,8 @@ use super::{Thumbprint, ThumbprintError};
 use crate::types::MemberId;
 
 /// How often the certificates are reloaded and this process's own certificate is selected again.
-const REFRESH: Duration = Duration::from_secs(5);
-const WATCHER: &str = "rsl-certificates";
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const WATCHER_THREAD_NAME: &str = "rsl-certificates";
 
 /// Why TLS settings are refused. The previous settings stay in force [TLS-7].
 #[derive(Debug, thiserror::Error)]
@@ -104,15 +108,19 @@ pub(crate) enum Mode {
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Switch>);
 
+/// The state that all clones of a [`Tls`] share.
 #[derive(Debug)]
 struct Switch {
+    /// Derived from `settings`. Connections read it without the lock.
     mode: ArcSwap<Mode>,
     settings: Mutex<Settings>,
+    /// See [`Tls::set_member_names`].
     checks_members: AtomicBool,
+    /// See [`Tls::set_end_refused`].
     ends_refused: AtomicBool,
     /// Whether the thread that watches the certificates was stopped. If so, the next connection restarts that
     /// thread.
-    is_paused: AtomicBool,
+    is_watcher_stopped: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -124,8 +132,23 @@ struct Settings {
     active: Option<Active>,
     /// The members that use these settings.
     members: Vec<Weak<MemberId>>,
-    /// The thread that refreshes `active`. It ends when the sender is dropped.
-    watcher: Option<(mpsc::Sender<()>, JoinHandle<()>)>,
+    watcher: Option<Watcher>,
+}
+
+/// The thread that refreshes the certificates in [`Settings::active`].
+#[derive(Debug)]
+struct Watcher {
+    /// The thread ends when this sender is dropped.
+    keep_running: mpsc::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+/// What the caller of a setter asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Intent {
+    SetRules,
+    /// `set_thumbprints` was called without any thumbprint, which is the legacy way to turn TLS off [TLS-4].
+    TurnOff,
 }
 
 impl Default for Tls {
@@ -138,7 +161,7 @@ impl Tls {
     /// Creates settings with TLS turned off. Connections are unencrypted until a setter turns TLS on.
     #[must_use]
     pub fn plain() -> Tls {
-        Tls::with(Mode::Plain)
+        Tls::with_mode(Mode::Plain)
     }
 
     /// Returns the process-wide TLS settings. The setters of the C, C++ and .NET interfaces change them.
@@ -152,16 +175,16 @@ impl Tls {
     /// which peers are accepted. The client uses the server's address as the server name.
     #[must_use]
     pub fn custom(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Tls {
-        Tls::with(Mode::Tls { client, server, policy: None, expires: None, is_flawed: false })
+        Tls::with_mode(Mode::Tls { client, server, policy: None, expires: None, is_flawed: false })
     }
 
-    fn with(mode: Mode) -> Tls {
+    fn with_mode(mode: Mode) -> Tls {
         Tls(Arc::new(Switch {
             mode: ArcSwap::from_pointee(mode),
             settings: Mutex::default(),
             checks_members: AtomicBool::new(false),
             ends_refused: AtomicBool::new(false),
-            is_paused: AtomicBool::new(false),
+            is_watcher_stopped: AtomicBool::new(false),
         }))
     }
 
@@ -192,7 +215,8 @@ impl Tls {
         matches!(*self.mode(), Mode::Tls { is_flawed: true, .. })
     }
 
-    /// Tells the self-check that `member` presents the certificate, for as long as the result lives.
+    /// Registers `member` as a user of these settings, for as long as the result lives. If peers check member
+    /// ids, this process prefers a certificate that names all registered members.
     #[doc(hidden)]
     #[must_use]
     pub fn register(&self, member: MemberId) -> Arc<MemberId> {
@@ -201,6 +225,7 @@ impl Tls {
         settings.members.retain(|other| other.strong_count() > 0);
         settings.members.push(Arc::downgrade(&member));
         drop(settings);
+        // Select the certificate again, because the present one may not name the new member.
         if self.checks_members() {
             self.refresh(UnixTime::now());
         }
@@ -268,7 +293,9 @@ impl Tls {
         let mut settings = self.0.settings.lock();
         if settings.active.is_some() {
             let check = SelfCheck { now: UnixTime::now(), members: &self.members_to_name(&settings) };
-            let active = Active::new(&settings.rules, source.clone(), None, check)?;
+            // The certificates of the old source are no fallback for the new one.
+            let previous = None;
+            let active = Active::new(&settings.rules, source.clone(), previous, check)?;
             self.activate(&mut settings, active)?;
         }
         settings.source = Some(source);
@@ -293,8 +320,8 @@ impl Tls {
         check_revocation: bool,
     ) -> Result<(), TlsError> {
         let read = |text: Option<&str>| text.map(Thumbprint::from_setting).transpose();
-        let turns_off = a.is_none() && b.is_none();
-        let changed = self.change(turns_off, |rules| {
+        let intent = if a.is_none() && b.is_none() { Intent::TurnOff } else { Intent::SetRules };
+        let changed = self.update_rules(intent, |rules| {
             Ok(Rules {
                 thumbprints: vec![read(a)?, read(b)?],
                 validate_chain,
@@ -302,10 +329,7 @@ impl Tls {
                 ..rules.clone()
             })
         });
-        // If a thumbprint is malformed, report that instead, because it explains why no certificate was
-        // found.
-        let malformed = [a, b].into_iter().flatten().find_map(Thumbprint::flaw);
-        changed.map_err(|error| malformed.map_or(error, TlsError::from))
+        changed.map_err(|error| blame_malformed_thumbprint(error, [a, b].into_iter().flatten()))
     }
 
     /// Accepts peers by the subject and the issuer of their certificate. `a` and `b` each hold a subject, and
@@ -325,7 +349,7 @@ impl Tls {
         b: Option<(&str, &str)>,
         consider_thumbprints: bool,
     ) -> Result<(), TlsError> {
-        self.change(false, |rules| {
+        self.update_rules(Intent::SetRules, |rules| {
             let has_thumbprints = consider_thumbprints && rules.has_thumbprints();
             let read = |given: Option<(&str, &str)>| {
                 given.map(|(subject, issuers)| subject_rule(subject, issuers, has_thumbprints)).transpose()
@@ -345,7 +369,7 @@ impl Tls {
         let read = |list: &[String]| {
             list.iter().map(|text| Thumbprint::from_setting(text)).collect::<Result<Vec<_>, _>>()
         };
-        let changed = self.change(false, |_| {
+        let changed = self.update_rules(Intent::SetRules, |_| {
             let issuers = read(issuers)?;
             let rule =
                 |subject: &String| Some(SubjectRule { subject: subject.clone(), issuers: issuers.clone() });
@@ -357,50 +381,56 @@ impl Tls {
                 consider_thumbprints: true,
             })
         });
-        let malformed = thumbprints.iter().find_map(|text| Thumbprint::flaw(text));
-        changed.map_err(|error| malformed.map_or(error, TlsError::from))
+        changed.map_err(|error| blame_malformed_thumbprint(error, thumbprints.iter().map(String::as_str)))
     }
 
-    /// Applies the TLS rules that `new` returns. On failure, the previous TLS settings stay in force. If
-    /// there are no working settings, all connections are refused. While connections are refused, `turns_off`
-    /// allows this call to turn TLS off.
-    fn change(
+    /// Applies the rules that `derive_rules` makes from the present ones. On failure, working TLS settings
+    /// stay in force. If there are none, all connections are refused.
+    fn update_rules(
         &self,
-        turns_off: bool,
-        new: impl FnOnce(&Rules) -> Result<Rules, TlsError>,
+        intent: Intent,
+        derive_rules: impl FnOnce(&Rules) -> Result<Rules, TlsError>,
     ) -> Result<(), TlsError> {
         let mut settings = self.0.settings.lock();
-        let changed = new(&settings.rules).and_then(|mut rules| {
-            if turns_off && self.is_refusing() {
-                rules.subjects.clear();
-            }
-            self.apply(&mut settings, rules, turns_off)
-        });
-        changed.inspect_err(|error| {
+        let result = derive_rules(&settings.rules).and_then(|rules| self.apply(&mut settings, rules, intent));
+        if let Err(error) = &result {
             let in_force = self.is_enabled();
             tracing::error!(%error, in_force, "TLS settings refused");
             if !in_force {
                 self.0.mode.store(Arc::new(Mode::Refused));
             }
-        })
+        }
+        result
     }
 
-    fn apply(&self, settings: &mut Settings, rules: Rules, turns_off: bool) -> Result<(), TlsError> {
+    /// Turns TLS on with `rules`, or off if they are empty.
+    fn apply(&self, settings: &mut Settings, mut rules: Rules, intent: Intent) -> Result<(), TlsError> {
+        // While connections are refused, any subjects are left from a failed call. They must not keep TLS on.
+        if intent == Intent::TurnOff && self.is_refusing() {
+            rules.subjects.clear();
+        }
         if rules.is_empty() {
             // If TLS was requested but could not be set up, merely clearing the subjects must not allow
             // unencrypted connections.
-            if turns_off || !self.is_refusing() {
+            let keeps_refusing = intent == Intent::SetRules && self.is_refusing();
+            if !keeps_refusing {
                 self.0.mode.store(Arc::new(Mode::Plain));
             }
             settings.rules = rules;
             settings.active = None;
             return Ok(());
         }
-        // Keep the subjects even if no certificate is found below. See `set_subjects`.
-        if !self.is_enabled() && !rules.has_thumbprints() {
+
+        // Rules are normally stored only on success, at the end. Subjects that come before any thumbprints
+        // are stored even on failure, because the next call may name this process's certificate [HARD-701].
+        let may_await_thumbprints = !self.is_enabled() && !rules.has_thumbprints();
+        if may_await_thumbprints {
             settings.rules = rules.clone();
         }
-        let source = settings.source.clone().map_or_else(CertificateSource::from_environment, Ok)?;
+        let source = match &settings.source {
+            Some(source) => source.clone(),
+            None => CertificateSource::from_environment()?,
+        };
         let check = SelfCheck { now: UnixTime::now(), members: &self.members_to_name(settings) };
         let active = Active::new(&rules, source, settings.active.as_ref(), check)?;
         self.activate(settings, active)?;
@@ -411,7 +441,7 @@ impl Tls {
     fn activate(&self, settings: &mut Settings, active: Active) -> Result<(), TlsError> {
         self.0.mode.store(Arc::new(active.mode()?));
         settings.active = Some(active);
-        self.watch(settings);
+        self.start_watcher(settings);
         Ok(())
     }
 
@@ -429,20 +459,21 @@ impl Tls {
         }
     }
 
-    fn watch(&self, settings: &mut Settings) {
+    /// Starts the watcher thread, unless it runs already or TLS is off.
+    fn start_watcher(&self, settings: &mut Settings) {
         if settings.watcher.is_some() || settings.active.is_none() {
             return;
         }
         let switch = Arc::downgrade(&self.0);
-        let (sender, stop) = mpsc::channel();
+        let (keep_running, stop) = mpsc::channel();
         let body = move || {
-            while stop.recv_timeout(REFRESH) == Err(RecvTimeoutError::Timeout) {
+            while stop.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let Some(switch) = switch.upgrade() else { return };
                 Tls(switch).refresh(UnixTime::now());
             }
         };
-        match thread::Builder::new().name(WATCHER.to_owned()).spawn(body) {
-            Ok(thread) => settings.watcher = Some((sender, thread)),
+        match thread::Builder::new().name(WATCHER_THREAD_NAME.to_owned()).spawn(body) {
+            Ok(thread) => settings.watcher = Some(Watcher { keep_running, thread }),
             Err(error) => tracing::warn!(%error, "changed and expired certificates are not noticed"),
         }
     }
@@ -453,13 +484,13 @@ impl Tls {
     pub fn stop_watching(&self) {
         // A log callback may call this function on the watcher thread. That thread holds the settings lock,
         // so continuing would deadlock.
-        if thread::current().name() == Some(WATCHER) {
+        if thread::current().name() == Some(WATCHER_THREAD_NAME) {
             return;
         }
-        let Some((sender, watcher)) = self.0.settings.lock().watcher.take() else { return };
-        self.0.is_paused.store(true, Ordering::Relaxed);
-        drop(sender);
-        if watcher.join().is_err() {
+        let Some(watcher) = self.0.settings.lock().watcher.take() else { return };
+        self.0.is_watcher_stopped.store(true, Ordering::Relaxed);
+        drop(watcher.keep_running);
+        if watcher.thread.join().is_err() {
             tracing::error!("the thread that watches the TLS certificates has panicked");
         }
     }
@@ -467,12 +498,21 @@ impl Tls {
     /// Reloads the certificates and restarts the watcher thread, if [`stop_watching`](Self::stop_watching)
     /// has stopped it.
     pub(super) fn resume_watching(&self) {
-        if self.0.is_paused.load(Ordering::Relaxed) {
+        if self.0.is_watcher_stopped.load(Ordering::Relaxed) {
             self.refresh(UnixTime::now());
-            self.0.is_paused.store(false, Ordering::Relaxed);
-            self.watch(&mut self.0.settings.lock());
+            self.0.is_watcher_stopped.store(false, Ordering::Relaxed);
+            self.start_watcher(&mut self.0.settings.lock());
         }
     }
+}
+
+/// Replaces `error` by the flaw of the first malformed thumbprint, if there is one, because that flaw
+/// explains why no certificate was found.
+fn blame_malformed_thumbprint<'a>(
+    error: TlsError,
+    mut thumbprints: impl Iterator<Item = &'a str>,
+) -> TlsError {
+    thumbprints.find_map(Thumbprint::flaw).map_or(error, TlsError::from)
 }
 
 /// Parses a subject and its list of issuers. `has_thumbprints` means that peers can also be accepted by

@@ -94,7 +94,9 @@ impl Thumbprint {
     /// possibly misread it.
     pub(super) fn flaw(text: &str) -> Option<ThumbprintError> {
         if has_legacy_length(text) {
-            read(text, |_, _| false).err()
+            // The legacy reading skips no separator, so each character must be a digit.
+            let skips_nothing = |_, _| false;
+            read(text, skips_nothing).err()
         } else {
             text.parse::<Thumbprint>().err()
         }

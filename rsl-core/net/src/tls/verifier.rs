@@ -23,6 +23,7 @@ struct Verifier {
     policy: Arc<Policy>,
     provider: Arc<CryptoProvider>,
     started: std::time::Instant,
+    /// Limits how often the acceptance of each certificate is logged.
     accepted: Mutex<LogLimit<Thumbprint>>,
 }
 
@@ -67,12 +68,15 @@ macro_rules! signatures {
                 webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
             // A TLS 1.2 signature scheme does not specify the curve, so try every algorithm of the scheme.
             let schemes = self.provider.signature_verification_algorithms.mapping.iter();
-            schemes
+            let is_valid = schemes
                 .filter(|(scheme, _)| *scheme == signature.scheme)
                 .flat_map(|(_, algorithms)| algorithms.iter())
-                .any(|algorithm| key.verify_signature(*algorithm, message, signature.signature()).is_ok())
-                .then(HandshakeSignatureValid::assertion)
-                .ok_or(CertificateError::BadSignature.into())
+                .any(|algorithm| key.verify_signature(*algorithm, message, signature.signature()).is_ok());
+            if is_valid {
+                Ok(HandshakeSignatureValid::assertion())
+            } else {
+                Err(CertificateError::BadSignature.into())
+            }
         }
 
         fn verify_tls13_signature(

@@ -115,12 +115,15 @@ pub(super) fn is_self_signed(certificate: &X509Certificate<'_>) -> bool {
     // an unsupported salt or key length with the same error as a wrong signature.
     let is_unusual = certificate.signature_algorithm.algorithm == OID_PKCS1_RSASSAPSS
         || matches!(certificate.public_key().parsed(), Ok(PublicKey::RSA(key)) if !(2048..=8192).contains(&key.key_size()));
-    is_self_issued(certificate)
-        && match certificate.verify_signature(None) {
-            Ok(()) => true,
-            Err(X509Error::SignatureVerificationError) if !is_unusual => false,
-            Err(_) => !names_another_key(certificate),
-        }
+    if !is_self_issued(certificate) {
+        return false;
+    }
+    match certificate.verify_signature(None) {
+        Ok(()) => true,
+        Err(X509Error::SignatureVerificationError) if !is_unusual => false,
+        // The signature cannot be checked, so rely on the key identifiers.
+        Err(_) => !names_another_key(certificate),
+    }
 }
 
 /// Whether the key identifiers show that the certificate was signed with a key other than its own.

@@ -75,7 +75,7 @@ impl Carrier {
 
     /// Runs this carrier on the event loop `place`, until the trunk fails or has no lanes left.
     pub(super) fn start(mut self, place: Place) {
-        socket::watch(&self.socket, socket::STALL);
+        socket::set_stall_timeout(&self.socket, socket::STALL);
         let registry = place.registry();
         let token = Token(place.first_token());
         if let Err(error) =
@@ -83,6 +83,7 @@ impl Carrier {
         {
             self.fail(&error);
         }
+        // Start even after a failure. The first turn then finds the trunk removed, and frees the place.
         place.start(Box::new(self));
     }
 
@@ -163,7 +164,8 @@ impl Client for Carrier {
         if self.trunks.table.lock().remove_if_unused(self.id) {
             return Turn::End;
         }
-        Turn::Within(self.readable.then_some(Duration::ZERO))
+        // The socket is still readable if the reads of this turn were used up. No event will say so again.
+        if self.readable { Turn::Within(Some(Duration::ZERO)) } else { Turn::Within(None) }
     }
 
     fn panicked(&mut self, text: String) {

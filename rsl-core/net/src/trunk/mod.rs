@@ -109,16 +109,18 @@ impl Access {
     /// When `received` does not hold the number of a lane (a stream between two replicas) that waits for a
     /// trunk. This keeps strangers out, because only the member that has offered the lane knows that number.
     pub(super) fn accept(&self, socket: TcpStream, remote: SocketAddrV4, received: &[u8]) -> io::Result<()> {
-        let (lane, rest) = frame::read_hello(received).ok_or(io::ErrorKind::InvalidData)?;
+        let (lane, after_hello) = frame::read_hello(received).ok_or(io::ErrorKind::InvalidData)?;
         let mut table = self.trunks.table.lock();
         if !table.is_waiting(lane) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "it names no lane that was offered"));
         }
         let place = self.place.beside();
-        let trunk = table.add_trunk(place.clone(), None, Vec::new());
+        // Only a trunk that this process has opened has a route.
+        let route = None;
+        let trunk = table.add_trunk(place.clone(), route, Vec::new());
         table.bind(lane, trunk);
         drop(table);
-        Carrier::new(Arc::clone(&self.trunks), trunk, socket, remote, rest).start(place);
+        Carrier::new(Arc::clone(&self.trunks), trunk, socket, remote, after_hello).start(place);
         Ok(())
     }
 }

@@ -129,8 +129,23 @@ impl LaneEnd {
         self.notify();
     }
 
-    /// Appends a frame header for this lane to the trunk's output.
-    fn send(&mut self, trunk: &mut Trunk, length: Option<usize>) {
+    /// Begins a frame whose `length` bytes of payload the caller appends.
+    fn send_data_header(&mut self, trunk: &mut Trunk, length: usize) {
+        self.send_header(trunk, Some(length));
+    }
+
+    /// Sends an empty frame, which only reports how many bytes were read here.
+    fn send_acknowledgement(&mut self, trunk: &mut Trunk) {
+        self.send_header(trunk, Some(0));
+    }
+
+    /// Tells the remote end that the lane is closed.
+    fn send_close(&mut self, trunk: &mut Trunk) {
+        self.send_header(trunk, None);
+    }
+
+    /// Appends a frame header for this lane to the trunk's output. A frame without a length closes the lane.
+    fn send_header(&mut self, trunk: &mut Trunk, length: Option<usize>) {
         if trunk.out.is_empty() {
             trunk.place.wake();
         }
@@ -205,7 +220,8 @@ impl Table {
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
         {
             trunk.lanes -= 1;
-            end.send(trunk, None);
+            end.send_close(trunk);
+            // Wake the carrier even if it has output already, because it must end if this was its last lane.
             trunk.place.wake();
         }
     }
@@ -215,14 +231,14 @@ impl Table {
     pub(super) fn write(&mut self, lane: u64, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).filter(|end| !end.has_ended).ok_or(NoLane::Ended)?;
         let trunk = end.trunk.and_then(|id| self.trunks.get_mut(&id)).ok_or(NoLane::Ended)?;
-        let used = if end.last_round == trunk.round { end.quota_used } else { 0 };
-        let window = usize::try_from(WINDOW - (end.written - end.confirmed)).unwrap_or(usize::MAX);
-        let max_length = window.min(QUOTA_PER_WRITE - used).min(MAX_PAYLOAD);
+        let quota_used = if end.last_round == trunk.round { end.quota_used } else { 0 };
+        let free_window = usize::try_from(WINDOW - (end.written - end.confirmed)).unwrap_or(usize::MAX);
+        let max_length = free_window.min(QUOTA_PER_WRITE - quota_used).min(MAX_PAYLOAD);
         if max_length == 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let length = buffers.iter().map(|buffer| buffer.len()).sum::<usize>().min(max_length);
-        end.send(trunk, Some(length));
+        end.send_data_header(trunk, length);
         let mut remaining = length;
         for buffer in buffers {
             let part = &buffer[..remaining.min(buffer.len())];
@@ -231,7 +247,7 @@ impl Table {
         }
         end.written += length as u64;
         end.last_round = trunk.round;
-        end.quota_used = used + length;
+        end.quota_used = quota_used + length;
         if end.quota_used == QUOTA_PER_WRITE {
             trunk.blocked.push(lane);
         }
@@ -254,7 +270,7 @@ impl Table {
         if end.read - end.reported >= WINDOW / 4
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
         {
-            end.send(trunk, Some(0));
+            end.send_acknowledgement(trunk);
         }
         Ok(count)
     }
@@ -295,8 +311,8 @@ impl Table {
     /// # Errors
     /// When the bytes are not valid frames.
     pub(super) fn receive(&mut self, id: TrunkId, input: &[u8]) -> io::Result<usize> {
-        let mut rest = input;
-        while let Some(frame) = Frame::take(&mut rest)? {
+        let mut unparsed = input;
+        while let Some(frame) = Frame::take(&mut unparsed)? {
             self.bind(frame.lane, id);
             // Frames for a lane that has ended may still be on their way.
             let end = self.ends.get_mut(&frame.lane).filter(|end| end.trunk == Some(id) && !end.has_ended);
@@ -304,7 +320,7 @@ impl Table {
                 end.receive(&frame);
             }
         }
-        Ok(input.len() - rest.len())
+        Ok(input.len() - unparsed.len())
     }
 
     /// Removes a trunk if it has no lanes. Returns whether it is gone.
@@ -325,6 +341,7 @@ impl Table {
         self.trunks.remove(&id).map_or(0, |trunk| trunk.lanes)
     }
 
+    /// Removes all trunks, and wakes their carriers so that they end.
     pub(super) fn cut(&mut self) {
         let trunks: Vec<_> = self.trunks.iter().map(|(id, trunk)| (*id, trunk.place.clone())).collect();
         for (id, place) in trunks {
@@ -333,6 +350,7 @@ impl Table {
         }
     }
 
+    /// The number of trunks, and the number of lanes on them.
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.trunks.len(), self.trunks.values().map(|trunk| trunk.lanes).sum())
     }
