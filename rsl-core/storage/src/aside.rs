@@ -21,7 +21,8 @@ fn unused_name(disk: &dyn Disk, file: &Path) -> io::Result<PathBuf> {
     for number in 2u64.. {
         match disk.open(&path, OpenMode::Read) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => break,
-            found => drop(found?),
+            Err(error) => return Err(error),
+            Ok(_) => {}
         }
         path = with_suffix(file, &format!(".{number}{SET_ASIDE}"));
     }
@@ -57,14 +58,11 @@ impl Directory {
             self.disk.rename(&copy, &unused_name(&*self.disk, log)?)?;
             self.disk.sync_dir(self.path())
         };
+        // A torn record was never acknowledged, so a full disk that cannot take its copy must not block
+        // startup.
+        let is_only_torn = !has_records && !matches!(end.tail, Tail::Damaged(_));
         match keep() {
-            // If the disk is full, do not save a copy of the partly written record. That record was never
-            // acknowledged, so a failure to save it must not block startup.
-            Err(error)
-                if error.kind() == io::ErrorKind::StorageFull
-                    && !has_records
-                    && !matches!(end.tail, Tail::Damaged(_)) =>
-            {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && is_only_torn => {
                 tracing::warn!(path = %log.display(), "the disk is full, so the torn end of the log is not kept");
                 Ok(())
             }
@@ -80,7 +78,8 @@ impl Directory {
             to.write_at(offset - start, &piece)?;
             offset += PIECE;
         }
-        to.sync().map(|()| path)
+        to.sync()?;
+        Ok(path)
     }
 }
 
@@ -96,8 +95,9 @@ fn end_of_data(file: &dyn DiskFile, start: u64) -> io::Result<u64> {
     let mut offset = start;
     let mut end = start;
     while offset < size {
-        let last = read_piece(file, offset, size)?.iter().rposition(|byte| *byte != 0);
-        end = last.map_or(end, |last| (offset + last as u64 + 1).next_multiple_of(crate::format::PAGE));
+        if let Some(last_nonzero) = read_piece(file, offset, size)?.iter().rposition(|byte| *byte != 0) {
+            end = (offset + last_nonzero as u64 + 1).next_multiple_of(crate::format::PAGE);
+        }
         offset += PIECE;
     }
     Ok(end.min(size))

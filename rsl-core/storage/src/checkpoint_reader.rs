@@ -95,7 +95,7 @@ impl CheckpointError {
     }
 
     /// Returns the file offset of the damaged block, if that is what a read has failed on.
-    fn damaged(error: &io::Error) -> Option<u64> {
+    fn damaged_block_offset(error: &io::Error) -> Option<u64> {
         error.get_ref().and_then(|inner| inner.downcast_ref::<DamagedBlock>()).map(|block| block.0)
     }
 }
@@ -183,6 +183,7 @@ impl CheckpointReader {
             return Err(CheckpointError::Field { field: "header length", why });
         }
         check_fields(&self.header, self.file_size - needed)?;
+        // Damage that zeroes the block size would make the checksums in the body pass for state.
         let denies_blocks = self.header.version.has_checkpoint_blocks() && !self.layout.has_blocks();
         if denies_blocks && self.starts_with_a_block()? {
             let why = "it says that there are no blocks, but the body has them".to_owned();
@@ -269,7 +270,7 @@ impl CheckpointReader {
                 Ok(0) => return Ok(()),
                 Ok(_) => {}
                 Err(error) => {
-                    let block = CheckpointError::damaged(&error);
+                    let block = CheckpointError::damaged_block_offset(&error);
                     return Err(
                         block.map_or(CheckpointError::Io(error), |offset| CheckpointError::Block { offset })
                     );

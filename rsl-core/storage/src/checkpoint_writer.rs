@@ -67,7 +67,9 @@ impl NewCheckpoint {
             executed: self.executed,
             promised: self.promised.max(next_vote.ballot()),
             configuration: version.has_configuration().then_some(self.configuration),
+            // A header without the flag always counts as having a state.
             state_saved: self.state_saved || !version.has_extended_checkpoint_header(),
+            // `CheckpointWriter::complete` sets the size.
             size: 0,
             block_size: CheckpointHeader::block_size_for(version),
             next_vote,
@@ -339,12 +341,14 @@ pub struct CheckpointWriter<'a> {
     temp_file: TempFile<'a>,
     header: CheckpointHeader,
     layout: BodyLayout,
+    /// The promise that must be durable with the checkpoint, even if the header has no field for it.
     promised: Ballot,
     /// The data of the block that is being filled.
     block: Vec<u8>,
     sum: Checksum,
     /// The file offset of the block that is being filled.
     offset: u64,
+    /// The first failed write. It also fails the completion, in case the application has ignored it.
     error: Option<io::ErrorKind>,
 }
 
@@ -431,7 +435,6 @@ impl<'a> CheckpointWriter<'a> {
             return Err(io::Error::from(kind).into());
         }
         self.write_block()?;
-        // The header has a field for the file size from version 4 on.
         if self.header.version.has_extended_checkpoint_header() {
             self.header.size = self.offset;
         }
@@ -440,7 +443,7 @@ impl<'a> CheckpointWriter<'a> {
     }
 
     /// The number of bytes to buffer before a write: the data of one block.
-    fn block_data(&self) -> usize {
+    fn block_capacity(&self) -> usize {
         usize::try_from(self.layout.block_data().unwrap_or(RAW_BUFFER)).unwrap_or(usize::MAX)
     }
 
@@ -459,10 +462,10 @@ impl<'a> CheckpointWriter<'a> {
     }
 
     fn write_some(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(self.block_data() - self.block.len());
+        let count = bytes.len().min(self.block_capacity() - self.block.len());
         self.block.extend_from_slice(&bytes[..count]);
         self.sum.update(&bytes[..count]);
-        if self.block.len() == self.block_data() {
+        if self.block.len() == self.block_capacity() {
             self.write_block()?;
         }
         Ok(count)

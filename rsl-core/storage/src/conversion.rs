@@ -25,7 +25,7 @@ use crate::format::{
     PROGRESS_FILE, Record, Step, Tail, copy_mark,
 };
 use crate::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
-use crate::wire::{Header, Prepare, PrimaryCookie, checksum};
+use crate::wire::{Header, Prepare, PrimaryCookie, Vote, checksum};
 
 /// What is to be changed in a directory.
 #[non_exhaustive]
@@ -65,9 +65,9 @@ enum Change {
     /// Replaces the identity of the old set with that of the new set.
     NewSet(Lineage),
     /// Removes the guard file, which keeps a legacy program from starting.
-    Guard,
+    RemoveGuard,
     /// Copies the journal's records into the logs, and detaches the directory from the journal.
-    Journal,
+    DetachJournal,
 }
 
 impl fmt::Display for Change {
@@ -84,8 +84,10 @@ impl fmt::Display for Change {
             Change::Log { log, votes } => {
                 write!(f, "{}: members of {votes} reconfiguration votes", FileName::Log(*log))
             }
-            Change::Journal => write!(f, "{JOURNAL_FILE}: removed, the logs have all records of the journal"),
-            Change::Guard => write!(f, "{LEGACY_GUARD_FILE}: removed, a legacy replica may start here"),
+            Change::DetachJournal => {
+                write!(f, "{JOURNAL_FILE}: removed, the logs have all records of the journal")
+            }
+            Change::RemoveGuard => write!(f, "{LEGACY_GUARD_FILE}: removed, a legacy replica may start here"),
             Change::FirstRecord(log) => write!(f, "{}: started", FileName::Log(*log)),
             Change::NewSet(lineage) => {
                 write!(f, "{IDENTITY_FILE}: replaced, the directory begins the new set {}", lineage.set)
@@ -100,7 +102,7 @@ impl fmt::Display for Change {
 pub struct ConversionPlan {
     changes: Vec<Change>,
     /// The replacement member list for each reconfiguration in the log, by decree.
-    sets: BTreeMap<Decree, MemberSet>,
+    reconfigurations: BTreeMap<Decree, MemberSet>,
     /// The state and the log entries that a replica would restore before the conversion. `None` if the
     /// conversion only detaches the directory from its journal.
     before: Option<History>,
@@ -140,7 +142,7 @@ impl<'a> Conversion<'a> {
         if read_journal_mark(&**self.disk, self.dir)?.is_some() {
             // Detach the journal first. Otherwise a replica that starts later would repeat the journal's
             // writes in logs that have changed.
-            plan.changes.push(Change::Journal);
+            plan.changes.push(Change::DetachJournal);
             if self.changes_history() && missing_from_logs(&**self.disk, self.dir)? > 0 {
                 plan.problems.push("the newest records are only in the journal".to_owned());
             }
@@ -149,7 +151,7 @@ impl<'a> Conversion<'a> {
         // Remove the guard file, which keeps legacy programs from starting, only if it is known to be
         // unnecessary. If any file cannot be read, the guard file stays.
         if listing.has(LEGACY_GUARD_FILE) && matches!(LegacyBarrier::find(&**self.disk, self.dir), Ok(None)) {
-            plan.changes.push(Change::Guard);
+            plan.changes.push(Change::RemoveGuard);
         }
         if !self.changes_history() {
             return Ok(plan);
@@ -169,11 +171,11 @@ impl<'a> Conversion<'a> {
             }
             self.check_for_lost_votes(&history, &mut plan)?;
         }
-        if self.members.is_some() || !self.log_members.is_empty() {
+        if self.begins_new_set() || !self.log_members.is_empty() {
             let is_read = |log: Decree| history.start.logs.iter().any(|file| file.name == log);
             self.plan_log_members(&listing.logs, &is_read, &mut plan)?;
         }
-        if self.members.is_some() || self.checkpoint_version.is_some() {
+        if self.begins_new_set() || self.checkpoint_version.is_some() {
             for decree in &listing.checkpoints {
                 self.plan_checkpoint(*decree, &mut plan);
             }
@@ -190,7 +192,8 @@ impl<'a> Conversion<'a> {
     fn check_for_lost_votes(&self, history: &History, plan: &mut ConversionPlan) -> io::Result<()> {
         let last_decree = history.start.accepted.decree();
         let reached = read_progress(&**self.disk, self.dir)?.chosen;
-        if self.members.is_none() && last_decree < reached {
+        // A new set begins with whatever the logs hold.
+        if !self.begins_new_set() && last_decree < reached {
             plan.problems.push(format!(
                 "the logs end at decree {last_decree}, but have reached beyond {reached} ({PROGRESS_FILE}): let this library learn the rest"
             ));
@@ -228,7 +231,7 @@ impl<'a> Conversion<'a> {
         // A member that has diverged from the majority cannot begin a new set.
         plan.problems.extend(difference(&**self.disk, self.dir));
         if plan.problems.is_empty() {
-            plan.problems.extend(history.unreached());
+            plan.problems.extend(history.incomplete_replay());
         }
     }
 
@@ -248,10 +251,14 @@ impl<'a> Conversion<'a> {
         Some(old.fork(set, fork))
     }
 
+    const fn begins_new_set(&self) -> bool {
+        self.members.is_some()
+    }
+
     /// Whether the conversion does more than detach the directory from its journal.
     pub(super) fn changes_history(&self) -> bool {
         self.truncate
-            || self.members.is_some()
+            || self.begins_new_set()
             || self.checkpoint_version.is_some()
             || !self.log_members.is_empty()
     }
@@ -291,56 +298,68 @@ impl<'a> Conversion<'a> {
         is_read: &dyn Fn(Decree) -> bool,
         plan: &mut ConversionPlan,
     ) -> io::Result<()> {
-        // The replacements that the operator has named, and whose decree has not been found yet.
-        let mut missing: Vec<Decree> = self.log_members.iter().map(|(decree, _)| *decree).collect();
-        for log in logs {
-            let path = self.path(FileName::Log(*log));
-            let file = self.disk.open(&path, OpenMode::Read)?;
-            let mut scanner = LogScanner::new(&*file)?;
-            let mut votes = 0;
-            loop {
-                let record = match scanner.step() {
-                    Ok(Step::Record { record, .. }) => record,
-                    Ok(Step::End(_)) => break,
-                    Err(_) if self.log_members.is_empty() && !is_read(*log) => {
-                        votes = 0;
-                        break;
-                    }
-                    Err(fault) => {
-                        plan.problems.push(format!("{}: {fault}", FileName::Log(*log)));
-                        break;
-                    }
-                };
-                let Record::Vote(vote) = record else { continue };
-                let Some(old) = vote.reconfiguration() else { continue };
-                let decree = vote.decree();
-                let named =
-                    self.log_members.iter().find(|(named, _)| *named == decree).map(|(_, nodes)| nodes);
-                let Some(nodes) = named.or(self.members.as_ref()) else { continue };
-                missing.retain(|&missing| missing != decree);
-                if named.is_none() && old.succeeded_by(nodes.clone()) == **old {
-                    continue;
-                }
-                votes += 1;
-                let set = old.succeeded_by(nodes.clone());
-                if let Err(error) = set.verify(vote.version()) {
-                    plan.problems.push(format!("decree {decree}: {error}"));
-                }
-                plan.sets.insert(decree, set);
-            }
-            if votes > 0 {
-                plan.changes.push(Change::Log { log: *log, votes });
-                // Rewriting this log would fail later, because records follow its damaged part. Report the
-                // problem now, before any file is changed.
-                if let Err(error @ LogUpdateError::RecordsFollow { .. }) = log_end(&**self.disk, &path) {
-                    plan.problems.push(error.to_string());
-                }
-            }
+        for &log in logs {
+            let ignores_damage = self.log_members.is_empty() && !is_read(log);
+            self.plan_members_in_log(log, ignores_damage, plan)?;
         }
-        for decree in missing {
-            plan.problems.push(format!("no log has a reconfiguration at decree {decree}"));
+        for (decree, _) in &self.log_members {
+            if !plan.reconfigurations.contains_key(decree) {
+                plan.problems.push(format!("no log has a reconfiguration at decree {decree}"));
+            }
         }
         Ok(())
+    }
+
+    /// Plans the replacements in one log. With `ignores_damage`, a damaged log is left as it is.
+    fn plan_members_in_log(
+        &self,
+        log: Decree,
+        ignores_damage: bool,
+        plan: &mut ConversionPlan,
+    ) -> io::Result<()> {
+        let path = self.path(FileName::Log(log));
+        let file = self.disk.open(&path, OpenMode::Read)?;
+        let mut scanner = LogScanner::new(&*file)?;
+        let mut changed_votes = 0;
+        loop {
+            let vote = match scanner.step() {
+                Ok(Step::Record { record: Record::Vote(vote), .. }) => vote,
+                Ok(Step::Record { .. }) => continue,
+                Ok(Step::End(_)) => break,
+                Err(_) if ignores_damage => return Ok(()),
+                Err(fault) => {
+                    plan.problems.push(format!("{}: {fault}", FileName::Log(log)));
+                    break;
+                }
+            };
+            let Some(members) = self.replacement_members(&vote) else { continue };
+            let decree = vote.decree();
+            if let Err(error) = members.verify(vote.version()) {
+                plan.problems.push(format!("decree {decree}: {error}"));
+            }
+            plan.reconfigurations.insert(decree, members);
+            changed_votes += 1;
+        }
+        if changed_votes > 0 {
+            plan.changes.push(Change::Log { log, votes: changed_votes });
+            // Rewriting this log would fail later if records follow a damaged part. Report the problem now,
+            // before any file is changed.
+            if let Err(error @ LogUpdateError::RecordsFollow { .. }) = log_end(&**self.disk, &path) {
+                plan.problems.push(error.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the members that `vote` must get, or `None` if it is no reconfiguration or stays as it is. A
+    /// list that the operator has given for this decree takes precedence over the members of a new set.
+    fn replacement_members(&self, vote: &Vote) -> Option<MemberSet> {
+        let old = vote.reconfiguration()?;
+        if let Some((_, nodes)) = self.log_members.iter().find(|(decree, _)| *decree == vote.decree()) {
+            return Some(old.succeeded_by(nodes.clone()));
+        }
+        let new = old.succeeded_by(self.members.clone()?);
+        if new == **old { None } else { Some(new) }
     }
 
     fn plan_checkpoint(&self, decree: Decree, plan: &mut ConversionPlan) {
@@ -355,8 +374,8 @@ impl<'a> Conversion<'a> {
             Err(error) => return plan.problems.push(format!("{}: {error}", FileName::Checkpoint(decree))),
         };
         let header = reader.header();
-        let known = header.configuration.as_ref().map(|configuration| &configuration.members);
-        let old = known.map(|known| MemberSet::clone(known)).unwrap_or_default();
+        let stored_members = header.configuration.as_ref().map(|configuration| &configuration.members);
+        let old = stored_members.map(|stored| MemberSet::clone(stored)).unwrap_or_default();
         let members = match &self.members {
             Some(list) => old.succeeded_by(list.clone()),
             None => old,
@@ -371,7 +390,7 @@ impl<'a> Conversion<'a> {
             (Some(proposed), Some(list)) => proposed.succeeded_by(list.clone()) != **proposed,
             _ => false,
         };
-        let changes_members = known.is_none_or(|known| **known != members);
+        let changes_members = stored_members.is_none_or(|stored| **stored != members);
         let needs_rewrite = to.is_some() || changes_next_vote || changes_members;
         match changed_header(header, to, members.clone()) {
             Err(error) => plan.problems.push(format!("{}: {error}", FileName::Checkpoint(decree))),
@@ -392,7 +411,7 @@ impl<'a> Conversion<'a> {
         let directory =
             Directory::locked_by_caller(Arc::clone(self.disk), self.dir).map_err(io::Error::other)?;
         let member = owner(disk, self.dir);
-        if self.members.is_some()
+        if self.begins_new_set()
             && let Some(before) = &plan.before
             && before.start.relearn.is_some()
             && let Some(checkpoint) = before.start.checkpoint
@@ -408,22 +427,23 @@ impl<'a> Conversion<'a> {
                     cut_log(disk, &self.path(FileName::Log(*log))).map_err(io::Error::other)?;
                 }
                 Change::Log { log, .. } => {
-                    update_log(self.disk, self.dir, *log, &plan.sets).map_err(io::Error::other)?;
+                    update_log(self.disk, self.dir, *log, &plan.reconfigurations)
+                        .map_err(io::Error::other)?;
                 }
                 Change::FirstRecord(_) => {
                     let version = plan.before.as_ref().and_then(|before| before.version);
                     self.write_first_record(&directory, member, version)?;
                 }
-                Change::Journal => recover_from_journal(disk, self.dir)?,
+                Change::DetachJournal => recover_from_journal(disk, self.dir)?,
                 // The legacy guard file and the files that record a data loss are handled after all other
                 // changes.
-                Change::Guard => {}
+                Change::RemoveGuard => {}
                 Change::RemoveOldSetFile(name) if LOSS_FILES.contains(name) => {}
                 Change::RemoveOldSetFile(name) => disk.remove(&self.dir.join(name))?,
                 Change::NewSet(lineage) => write_lineage(self.disk, self.dir, lineage)?,
                 Change::Checkpoint { decree, to, members, .. } => {
                     let path = self.path(FileName::Checkpoint(*decree));
-                    let change = if self.members.is_some() { change_set } else { change_checkpoint };
+                    let change = if self.begins_new_set() { change_set } else { change_checkpoint };
                     change(self.disk, &path, *to, members.clone()).map_err(io::Error::other)?;
                 }
             }
@@ -437,7 +457,12 @@ impl<'a> Conversion<'a> {
         }
         // Remove the files that record a data loss only after all other changes. If the conversion is
         // interrupted, they keep the replica from voting in its old set.
-        if self.members.is_some() { directory.forget_loss() } else { directory.update_guard() }?;
+        if self.begins_new_set() {
+            // This updates the guard file too.
+            directory.forget_loss()?;
+        } else {
+            directory.update_guard()?;
+        }
         self.check(plan).map_err(wrong_result)
     }
 
@@ -449,17 +474,18 @@ impl<'a> Conversion<'a> {
         member: MemberId,
         version: Option<ProtocolVersion>,
     ) -> io::Result<()> {
-        let (found, mut log) = open_log(directory, member, version)?;
+        // Opening the log already writes the checkpoint's vote, unless that is a placeholder.
+        let (recovered, mut log) = open_log(directory, member, version)?;
         if let Some(version) = version
             && let Some(node) = self.members.iter().flatten().next()
-            && found.accepted.ballot() == Ballot::EMPTY
+            && recovered.accepted.ballot() == Ballot::EMPTY
         {
-            let ballot = Ballot::new(found.promised.id.saturating_add(1), node.id);
+            let ballot = Ballot::new(recovered.promised.id.saturating_add(1), node.id);
             let header = Header::new(
                 version,
                 node.id,
-                found.accepted.decree(),
-                found.voting_configuration.number,
+                recovered.accepted.decree(),
+                recovered.voting_configuration.number,
                 ballot,
             );
             let promise = Record::Prepare(Prepare { header, cookie: PrimaryCookie::new() });
@@ -474,11 +500,8 @@ impl<'a> Conversion<'a> {
         let Some(before) = &plan.before else {
             // The conversion has only detached the directory from its journal, so check only that. It does
             // not affect whether a replica can start from the other files.
-            return require_equal(
-                "the use of a journal",
-                read_journal_mark(&**self.disk, self.dir)?.is_some(),
-                false,
-            );
+            let uses_journal = read_journal_mark(&**self.disk, self.dir)?.is_some();
+            return require_equal("the use of a journal", uses_journal, false);
         };
         let Some(members) = &self.members else {
             let after = History::of_owner(self.disk, self.dir)?;
@@ -496,10 +519,10 @@ impl<'a> Conversion<'a> {
                 continue;
             }
             let proposed = after.tail.iter().filter_map(|vote| vote.reconfiguration());
-            let sets = proposed.chain([&after.start.voting_configuration.members]);
+            let member_sets = proposed.chain([&after.start.voting_configuration.members]);
             // Skip empty member lists. A directory without a checkpoint or a logged reconfiguration gets its
             // members from the caller at startup.
-            for set in sets.filter(|set| !set.nodes.is_empty()) {
+            for set in member_sets.filter(|set| !set.nodes.is_empty()) {
                 require_members(set, members)?;
             }
         }

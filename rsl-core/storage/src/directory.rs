@@ -136,7 +136,7 @@ pub struct Directory {
     next_temp: AtomicU64,
     /// Serializes changes to the promise file, to the guard file that keeps legacy programs from starting,
     /// and to the files that make the guard necessary. Several threads make such changes.
-    changing: Mutex<()>,
+    change_lock: Mutex<()>,
     /// Whether the directory contained neither a log nor a checkpoint when it was opened.
     is_new: bool,
     pub(super) lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -180,6 +180,7 @@ impl Directory {
         let path = data_directory(working, member, add_member_id)?;
         create_leaf(&*disk, working)?;
         let directory = Directory::open_and_recover(Arc::clone(&disk), &path, earlier)?;
+        // `working` may be new too, and `open_and_recover` has synced only the name of its subdirectory.
         if directory.is_new && add_member_id {
             sync_name(&*disk, working)
                 .map_err(|source| DirectoryError::Io { path: parent(working).to_owned(), source })?;
@@ -255,20 +256,20 @@ impl Directory {
             path: path.to_owned(),
             temp,
             next_temp: AtomicU64::new(1),
-            changing: Mutex::new(()),
+            change_lock: Mutex::new(()),
             is_new: false,
             lock: Mutex::default(),
             journal: Mutex::default(),
         })
     }
 
-    fn changing(&self) -> MutexGuard<'_, ()> {
-        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_changes(&self) -> MutexGuard<'_, ()> {
+        self.change_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Creates the guard file, which keeps a legacy program from starting here, and then runs `change`.
     pub(super) fn guarded(&self, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let _changing = self.changing();
+        let _changing = self.lock_changes();
         guard::raise(&*self.disk, &self.path)?;
         change()
     }
@@ -279,14 +280,14 @@ impl Directory {
     /// # Errors
     /// When the disk fails.
     pub fn update_guard(&self) -> io::Result<()> {
-        let _changing = self.changing();
+        let _changing = self.lock_changes();
         guard::update(&*self.disk, &self.path)
     }
 
     /// Deletes the files that record a data loss. This prepares the directory for the first member of a new
     /// set.
     pub(super) fn forget_loss(&self) -> io::Result<()> {
-        self.forget(&LOSS_FILES)
+        self.remove_files(&LOSS_FILES)
     }
 
     /// Deletes the files that describe the directory's log: how far it had reached (`progress.dat`), how far
@@ -299,10 +300,11 @@ impl Directory {
     pub fn forget_history(&self) -> io::Result<()> {
         let all_lost = Promise { promised: Ballot::EMPTY, relearn: Some(Promise::all_lost(0)) };
         self.guarded(|| self.replace(PROMISE_FILE, &all_lost.encode()))?;
-        self.forget(&[PROGRESS_FILE, VOUCH_FILE, REPAIRS_FILE, EXECUTION_FILE])
+        self.remove_files(&[PROGRESS_FILE, VOUCH_FILE, REPAIRS_FILE, EXECUTION_FILE])
     }
 
-    fn forget(&self, names: &[&str]) -> io::Result<()> {
+    /// Durably deletes those of the files that exist, and updates the guard file.
+    fn remove_files(&self, names: &[&str]) -> io::Result<()> {
         for name in names {
             match self.disk.remove(&self.path.join(name)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -347,6 +349,7 @@ impl Directory {
             let path = self.temp.join(format!("Cod{number:X}.tmp"));
             match self.disk.open(&path, OpenMode::Create) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+                // Somebody has deleted `Temp` while the replica runs.
                 Err(error) if error.kind() == io::ErrorKind::NotFound && !has_created_temp => {
                     self.disk.create_dir(&self.temp)?;
                     has_created_temp = true;
@@ -370,7 +373,7 @@ impl Directory {
     /// # Errors
     /// When the disk fails or the file is damaged. Then the file stays unchanged.
     pub fn remember(&self, promise: Promise) -> io::Result<()> {
-        let _changing = self.changing();
+        let _changing = self.lock_changes();
         let stored = read_promise(&*self.disk, &self.path)?;
         let merged = stored.merge(promise);
         if merged.relearn.is_some() {
@@ -393,7 +396,7 @@ impl Directory {
         if let Some(mark) = mark {
             return self.remember(Promise { promised: Ballot::EMPTY, relearn: Some(mark) });
         }
-        self.remove_mark_if(|mark| Promise::lost_in(mark).is_some())
+        self.clear_relearn_if(is_total_loss)
     }
 
     /// Records in the promise file that the replica has fetched its missing votes. Call this once those votes
@@ -402,13 +405,12 @@ impl Directory {
     /// # Errors
     /// Like [`remember`](Self::remember).
     pub fn finish_relearning(&self) -> io::Result<()> {
-        self.remove_mark_if(|mark| Promise::lost_in(mark).is_none())
+        self.clear_relearn_if(|relearn| !is_total_loss(relearn))
     }
 
-    /// Clears `relearn` in the promise file if `should_clear` accepts its value. That value is either the
-    /// position of the last missing vote, or a marker that anything may be lost (`Promise::all_lost`).
-    fn remove_mark_if(&self, should_clear: impl FnOnce(Position) -> bool) -> io::Result<()> {
-        let _changing = self.changing();
+    /// Clears `relearn` in the promise file if `should_clear` accepts its value.
+    fn clear_relearn_if(&self, should_clear: impl FnOnce(Position) -> bool) -> io::Result<()> {
+        let _changing = self.lock_changes();
         let stored = read_promise(&*self.disk, &self.path)?;
         if !stored.relearn.is_some_and(should_clear) {
             return Ok(());
@@ -458,6 +460,12 @@ impl Directory {
         }
         self.disk.sync_dir(&self.path)
     }
+}
+
+/// Whether a value of [`Promise::relearn`] is a marker that anything may be lost. Any other value is the
+/// position of the last missing vote.
+fn is_total_loss(relearn: Position) -> bool {
+    Promise::lost_in(relearn).is_some()
 }
 
 /// The contents of a data directory. Reading them changes nothing.

@@ -140,6 +140,7 @@ pub(super) fn check_against_others(
                 different_count += 1;
                 first_different.get_or_insert((other_decree, &theirs.members));
             }
+            // A larger difference is an operator's change, and no damage.
             _ => {}
         }
     }
@@ -193,7 +194,7 @@ fn is_likelier(
 }
 
 /// Counts the bits that differ between the encoded member lists of two headers. Ports that only one of the
-/// two formats stores are ignored.
+/// two formats stores are ignored. The result is `u32::MAX` if the lists cannot be compared.
 pub(super) fn different_bits(one: &CheckpointHeader, other: &CheckpointHeader) -> u32 {
     // Version 3 stores the application's port in the place where later versions store the learn port.
     let same_layout = one.version.has_learn_ports() == other.version.has_learn_ports();

@@ -88,10 +88,12 @@ impl History {
 
         // Leave out a vote with ballot 0: it is a placeholder that no primary has proposed.
         let is_proposed = start.accepted.ballot().id > 0;
+        // `executed` is also 0 when nothing is executed, so a vote for decree 0 counts as unexecuted.
         let is_unexecuted = start.accepted.decree() > start.executed || start.executed == Decree::ZERO;
         if is_proposed && is_unexecuted {
             tail.push(start.accepted.clone());
         }
+        // The checksum covers the unexecuted votes too, so it stays the same when a tool commits them.
         for vote in &tail {
             recorder.execute(vote);
         }
@@ -132,8 +134,9 @@ impl History {
             checkpoint.is_some_and(|info| info.decree > Decree::ZERO || *promised > Ballot::EMPTY);
         // A log must hold the accepted vote. A placeholder is never logged, so any record will do for it.
         let holds_accepted = |log: &LogFileInfo| {
-            (accepted.ballot() == Ballot::EMPTY && log.len > 0)
-                || log.votes.is_some_and(|(_, last)| last >= accepted.decree())
+            let is_placeholder = accepted.ballot() == Ballot::EMPTY;
+            let reaches_accepted = log.votes.is_some_and(|(_, last)| last >= accepted.decree());
+            reaches_accepted || (is_placeholder && log.len > 0)
         };
         has_history && !logs.iter().any(holds_accepted)
     }
@@ -155,7 +158,7 @@ impl History {
 
     /// Returns an error message if the replay stopped before the end of the history in the files. A new set
     /// must not be created from such files, because no other member is left to supply the remaining entries.
-    pub(super) fn unreached(&self) -> Option<String> {
+    pub(super) fn incomplete_replay(&self) -> Option<String> {
         let shows_later_history = |note: &&Note| match note {
             Note::CheckpointSkipped { decree, .. } => *decree >= self.start.accepted.decree(),
             _ => matches!(note, Note::HistoryEnds { .. } | Note::RecordsBeyondTorn { .. }),
@@ -200,6 +203,7 @@ pub(super) fn open_log(
     Ok((restored.recovered, restored.log))
 }
 
+/// The settings with which a tool reads a directory.
 pub(super) fn settings(member: MemberId, version: ProtocolVersion) -> RestoreSettings {
     RestoreSettings {
         member,

@@ -32,7 +32,10 @@
 //! | `replay/damage.rs` | ends the history before damage that other members can repair |
 //! | `replay/after_damage.rs` | reads what the records after that damage prove |
 //! | `replay/loss.rs` | notices missing, emptied and shortened logs |
-//! | `replay/tail.rs` | handles the end of a log, and logs that repeat others |
+//! | `replay/tail.rs` | handles the end of a log |
+//! | `replay/repeated_log.rs` | checks a log that repeats others |
+//! | `replay/promises.rs` | reads promises from the logs that are not replayed |
+//! | `replay/saving.rs` | saves the checkpoints that replayed requests ask for |
 //! | `outcome.rs` | the notes of a restart for the operator, and its errors |
 //! | `plan.rs` | [`plan()`]: predicts a restart without changing any file |
 //! | `offline_replay.rs` | [`offline_replay()`]: executes the history up to a decree without writing to it |

@@ -58,7 +58,8 @@ impl LogFile {
         }
     }
 
-    /// Ends the writing of this file.
+    /// Ends the writing of this file: it stays open as `Protected` if the disk can do that, and is closed
+    /// otherwise.
     fn finish(&mut self, disk: &Arc<dyn Disk>) {
         *self = match self {
             LogFile::Open(file) if disk.protects_open_logs() => {
@@ -113,13 +114,13 @@ impl IndexedLog {
 
     /// Removes `decree` and all later decrees from the index, because a linked (pipelined) vote has replaced
     /// their votes [V7-21].
-    pub(super) fn cut(&mut self, decree: Decree) {
+    pub(super) fn truncate_from(&mut self, decree: Decree) {
         let kept = decree.0.saturating_sub(self.first.0);
         self.offsets.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
     }
 
     /// Whether the next vote record may have the decree `decree`.
-    pub(super) fn takes(&self, decree: Decree) -> bool {
+    pub(super) fn may_append(&self, decree: Decree) -> bool {
         self.last().is_none_or(|last| decree == last || decree.follows(last))
     }
 
@@ -279,6 +280,7 @@ impl LogIndex {
             return Ok(());
         }
         for log in self.write().iter_mut().rev().skip(1) {
+            // Open the file, so that `finish` turns it into a protected one.
             if matches!(log.file, LogFile::Closed(_)) && log.end > 0 {
                 log.file = LogFile::Open(disk.open_protected(&self.path(log.name))?);
             }
@@ -312,7 +314,7 @@ impl LogIndex {
         assert!(end >= log.end, "durable records are never taken back: {}.log", log.name);
         for &(decree, offset) in votes {
             assert!((log.end..end).contains(&offset), "a vote lies among the new records: {decree}");
-            log.cut(decree.next());
+            log.truncate_from(decree.next());
             assert!(log.note(decree, offset), "the log has no gaps: {decree} in {}.log", log.name);
         }
         log.end = end;
@@ -330,16 +332,17 @@ impl LogIndex {
             let Place { path, offset, length } = place;
             Some(Segment { file: log.open(&path).ok()?, path, offset, length })
         };
-        self.find(decree).into_iter().map_while(open).collect()
+        self.ranges_from(decree).into_iter().map_while(open).collect()
     }
 
     /// Like [`segments`](Self::segments), but returns only the paths and byte ranges. The caller opens each
     /// file when it needs that file.
     pub fn places(&self, decree: Decree) -> impl Iterator<Item = Place> + use<> {
-        self.find(decree).into_iter().map(|(_, place)| place)
+        self.ranges_from(decree).into_iter().map(|(_, place)| place)
     }
 
-    fn find(&self, decree: Decree) -> Vec<(LogFile, Place)> {
+    /// The ranges that [`segments`](Self::segments) describes, each with its file.
+    fn ranges_from(&self, decree: Decree) -> Vec<(LogFile, Place)> {
         let current = self.read();
         let older = self.older();
         let files: Vec<&IndexedLog> = older.iter().flatten().chain(&*current).collect();
@@ -394,19 +397,19 @@ impl LogIndex {
     /// file replaces [V7-21].
     fn run_from(&self, decree: Decree) -> Option<VoteRun> {
         let files = self.read();
-        let mut count = MAX_RUN_LENGTH;
-        let steps = |from: Decree, to: Decree| usize::try_from(to.0 - from.0).unwrap_or(usize::MAX);
+        let mut max_length = MAX_RUN_LENGTH;
+        let distance = |from: Decree, to: Decree| usize::try_from(to.0 - from.0).unwrap_or(usize::MAX);
         // Search from the newest file backwards. Each file that begins after `decree` shortens the run.
         for log in files.iter().rev().filter(|log| log.last().is_some()) {
             if log.first > decree {
-                count = count.min(steps(decree, log.first));
+                max_length = max_length.min(distance(decree, log.first));
                 continue;
             }
-            let offsets = log.offsets.get(steps(log.first, decree)..)?;
+            let offsets = log.offsets.get(distance(log.first, decree)..)?;
             if offsets.is_empty() {
                 return None;
             }
-            let offsets = offsets[..offsets.len().min(count)].to_vec();
+            let offsets = offsets[..offsets.len().min(max_length)].to_vec();
             return Some(VoteRun { name: log.name, file: log.file.clone(), offsets, end: log.end });
         }
         None

@@ -105,6 +105,7 @@ pub struct LogWriter {
     /// The number of records in `pending`.
     pending_records: usize,
     /// Whether the last appended record is a linked vote, which is a vote that identifies its predecessor.
+    /// Once such a vote is durable, [`Preallocation`] may use zeroes in this file.
     ends_linked: bool,
     /// The writes that are waiting for the journal to commit them.
     awaiting_journal: Vec<JournaledWrite>,
@@ -221,6 +222,7 @@ impl LogWriter {
         // merge the batches of each file into one.
         if self.pending_records > MAX_SINGLE_WRITES {
             self.preallocation.pause();
+            // `dedup_by` removes each batch that its predecessor has absorbed.
             self.pending.dedup_by(|next, batch| batch.try_merge(next));
         }
         self.ends_linked = matches!(record, Record::Vote(vote) if vote.is_linked());
@@ -262,6 +264,7 @@ impl LogWriter {
                 self.spare_batch = batch;
             }
         }
+        // Put the drained vector back, to reuse its allocation.
         self.pending = pending;
         self.preallocation.flushed(self.ends_linked);
         Ok(())
@@ -307,6 +310,7 @@ impl LogWriter {
             let written = if batch.new_log.is_some() {
                 // Close the current log first, so that it is durable before the new log is.
                 self.close().and_then(|()| {
+                    // That sync has made its records durable, so they need not wait for the journal.
                     self.journaled();
                     self.write(&mut batch)
                 })
@@ -318,6 +322,7 @@ impl LogWriter {
         Ok(())
     }
 
+    /// Writes one batch without a sync, and gives the journal a copy.
     fn write_journaled(
         &mut self,
         batch: &mut Batch,
@@ -391,10 +396,13 @@ impl LogWriter {
             self.file = file;
             self.may_truncate = true;
         }
+
+        // Each time the log passes a multiple of `MIN_CACHED_TAIL`, evict all but its tail from the cache.
         let crosses_boundary = start / MIN_CACHED_TAIL < end / MIN_CACHED_TAIL;
         if crosses_boundary {
             self.file.leave_cache_before((end / MIN_CACHED_TAIL - 1) * MIN_CACHED_TAIL);
         }
+
         self.end = end;
         for (_, offset) in &mut batch.votes {
             *offset += start;
@@ -414,6 +422,7 @@ impl LogWriter {
         create_log(&*self.disk, &self.path(name))
     }
 
+    /// Records a failure of the log `name`. Every later write returns the same error.
     fn fail(&mut self, name: Decree, reason: &dyn std::fmt::Display) -> LogWriteError {
         let error = LogWriteError { path: self.path(name), reason: reason.to_string() };
         self.pending.clear();

@@ -70,10 +70,11 @@ impl Survivor {
     /// election [V7-16].
     #[must_use]
     pub fn best(survivors: &[Survivor]) -> Option<&Survivor> {
-        let chosen = survivors.iter().map(|survivor| survivor.start().executed).max()?;
-        let next = chosen.next();
+        let highest_executed = survivors.iter().map(|survivor| survivor.start().executed).max()?;
+        let next = highest_executed.next();
+        // The votes that are known to follow the most advanced state.
         let mut successors: Vec<&Vote> = Vec::new();
-        for survivor in survivors.iter().filter(|survivor| survivor.start().executed == chosen) {
+        for survivor in survivors.iter().filter(|survivor| survivor.start().executed == highest_executed) {
             // Prefer the next vote stored in the checkpoint. If the checkpoint was copied from another
             // member, the log may hold a stale vote from a deposed primary instead.
             let history = &survivor.history;
@@ -84,12 +85,15 @@ impl Survivor {
         let continues =
             |vote: &Vote| vote.is_linked() && successors.iter().any(|known| known.link() == vote.link());
         let has_all_chosen = |survivor: &&Survivor| {
-            survivor.start().executed == chosen || survivor.history.vote_at(next).is_some_and(continues)
+            survivor.start().executed == highest_executed
+                || survivor.history.vote_at(next).is_some_and(continues)
         };
         survivors.iter().filter(has_all_chosen).max_by_key(|survivor| {
-            // Between equal votes, prefer a directory that has lost nothing.
             let PlannedStart { accepted, relearn, .. } = survivor.start();
-            (accepted.ballot(), accepted.decree(), survivor.history.unreached().is_none(), relearn.is_none())
+            // Between equal votes, prefer a directory that has lost nothing.
+            let is_fully_replayed = survivor.history.incomplete_replay().is_none();
+            let has_no_recorded_loss = relearn.is_none();
+            (accepted.ballot(), accepted.decree(), is_fully_replayed, has_no_recorded_loss)
         })
     }
 
@@ -98,7 +102,7 @@ impl Survivor {
     pub fn problem(&self, members: &[Node]) -> Option<String> {
         let set = MemberSet { nodes: members.to_vec(), ..MemberSet::default() };
         let unusable = set.verify(self.history.version.unwrap_or(ProtocolVersion::V6)).err();
-        self.history.unreached().or(unusable.map(|error| error.to_string()))
+        self.history.incomplete_replay().or(unusable.map(|error| error.to_string()))
     }
 
     /// Creates the directory `to` for a member of a new set, and verifies it as a starting replica would. The
@@ -184,11 +188,18 @@ impl Survivor {
             ..Header::new(version, owner, decree, number, ballot)
         };
         let decision = |vote: &Vote| {
-            Record::Decision(header(vote.decree(), vote.header().configuration, vote.ballot(), false))
+            Record::Decision(Header::new(
+                version,
+                owner,
+                vote.decree(),
+                vote.header().configuration,
+                vote.ballot(),
+            ))
         };
         // 1. Propose the newest accepted vote again under the new ballot.
         let reproposal_header = header(accepted.decree(), number, ballot, accepted.is_linked());
-        let mut last = if accepted.ballot() == Ballot::EMPTY {
+        let is_placeholder = accepted.ballot() == Ballot::EMPTY;
+        let mut last = if is_placeholder {
             Vote::new(reproposal_header, &VoteContent::default())?
         } else {
             accepted.repropose(reproposal_header, accepted.cookie().clone())?
@@ -203,11 +214,12 @@ impl Survivor {
             // by 1 [PROTO-73].
             number = number.saturating_add(1);
             ballot = Ballot::new(ballot.id.saturating_add(2), owner);
-            last = Vote::new(header(last.decree().next(), number, ballot, false), &VoteContent::default())?;
+            let unlinked_header = Header::new(version, owner, last.decree().next(), number, ballot);
+            last = Vote::new(unlinked_header, &VoteContent::default())?;
             records.push(Record::Vote(last.clone()));
         }
         // 3. Propose and decide the change to the new members.
-        let link = last.link().map(|_| Link::to(&last));
+        let link = if last.link().is_some() { Some(Link::to(&last)) } else { None };
         let set = Arc::new(MemberSet { nodes: members.to_vec(), cookie });
         let content = VoteContent { reconfiguration: Some(set), ..VoteContent::default() };
         let change =

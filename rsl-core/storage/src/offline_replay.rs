@@ -50,6 +50,7 @@ pub fn offline_replay(
     let known = read_promise(&**disk, path).map_err(failed)?;
     let settings = RestoreSettings {
         member: MemberId::EMPTY,
+        // Placeholder votes get this version. The lowest one never raises the version of the result.
         version: ProtocolVersion::V1,
         // The replay needs an initial configuration but does not use its members, so an empty list is enough.
         initial_members: Some(Arc::default()),

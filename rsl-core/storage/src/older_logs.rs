@@ -23,21 +23,25 @@ impl Directory {
     pub fn serve_older_logs(&self, index: &LogIndex) {
         let listing = Listing::read(&**self.disk(), self.path()).unwrap_or_default();
         let oldest = index.oldest();
-        let copied = listing.copy_marks().max();
+        let newest_copy = listing.copy_marks().max();
         let names = listing.logs.iter().rev().filter(|name| **name < oldest);
         let mut logs = VecDeque::<IndexedLog>::new();
+        // The first vote of the oldest log so far. The log before it must lead up to this vote.
         let mut next = self.first_vote(oldest);
         for &name in names {
             let oldest_indexed = logs.front().map_or(oldest, |log| log.name);
-            if copied.is_some_and(|copied| oldest_indexed <= copied.next()) {
+            let has_reached_copy = newest_copy.is_some_and(|copy| oldest_indexed <= copy.next());
+            if has_reached_copy {
                 break;
             }
             let Some(next_vote) = next else { break };
             let Some((log, first)) = self.index_log(name, &next_vote) else { break };
             // This log may hold votes from both before and after the copied checkpoint, because a primary
             // does not start a new log when it copies a checkpoint. Serve only the later votes.
-            if let Some(copied) = copied.filter(|copied| name <= *copied) {
-                index.serve_after(copied);
+            if let Some(copy) = newest_copy
+                && name <= copy
+            {
+                index.serve_after(copy);
             }
             logs.push_front(log);
             next = Some(first);
@@ -65,12 +69,14 @@ impl Directory {
         let mut log = IndexedLog::closed(name, Arc::clone(self.disk()));
         let mut first = None;
         let mut last = None::<Vote>;
+        // Whether a Decision record has followed `last`.
         let mut is_decided = false;
         log.end = loop {
             match scanner.step().ok()? {
                 Step::Record { offset, record: Record::Vote(vote) } => {
                     let is_in_order = last.as_ref().is_none_or(|last| may_follow(&vote, last, is_decided));
-                    log.cut(vote.decree().next());
+                    // A linked vote may go back, and then replaces the votes for all later decrees.
+                    log.truncate_from(vote.decree().next());
                     if !is_in_order || !log.note(vote.decree(), offset) {
                         return None;
                     }

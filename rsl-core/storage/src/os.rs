@@ -19,6 +19,9 @@ use crate::wire::Checksum;
 /// uses.
 const PIECE: u64 = 2 * 1024 * 1024;
 
+/// The length with which `sys::leave_cache` evicts everything up to the end of the file.
+const TO_THE_END: Option<NonZeroU64> = None;
+
 /// The pause between two attempts to take the lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -76,9 +79,13 @@ impl DiskFile for OsFile {
     }
 
     fn write_parts(&self, mut offset: u64, parts: &[&[u8]]) -> io::Result<()> {
-        if !self.needs_cache.load(Ordering::Relaxed) && sys::write_direct(&self.file, offset, parts)? {
-            return Ok(());
+        if !self.needs_cache.load(Ordering::Relaxed) {
+            let is_written = sys::write_direct(&self.file, offset, parts)?;
+            if is_written {
+                return Ok(());
+            }
         }
+        // The system has refused direct I/O, so this write and all later ones go through the cache.
         self.needs_cache.store(true, Ordering::Relaxed);
         for part in parts {
             self.write_at(offset, part)?;
@@ -101,7 +108,7 @@ impl DiskFile for OsFile {
     }
 
     fn leave_cache(&self) {
-        sys::leave_cache(&self.file, 0, None);
+        sys::leave_cache(&self.file, 0, TO_THE_END);
     }
 
     fn leave_cache_before(&self, end: u64) {
@@ -122,13 +129,13 @@ impl DiskFile for OsFile {
     fn rewrite(&self, from: u64) -> io::Result<()> {
         let metadata = self.file.metadata()?;
         let size = metadata.len();
-        let first = from / PIECE * PIECE;
+        let start = from / PIECE * PIECE;
         // Sync first, because only clean pages can be evicted from the page cache. Ignore errors, because the
         // affected bytes are rewritten below.
         let _ = self.file.sync_data();
         let mut piece = Vec::new();
         let mut written = Checksum::new();
-        let mut offset = first;
+        let mut offset = start;
         while offset < size {
             piece.resize(usize::try_from(PIECE.min(size - offset)).unwrap_or_default(), 0);
             read_exact_at(self, offset, &mut piece)?;
@@ -136,7 +143,7 @@ impl DiskFile for OsFile {
             // After a failed write, ext4 may mark a cached page as written. A second write of that page, and
             // later ones to the same block, then succeed but cannot be read after a power failure. Removing
             // the page from the cache first avoids this.
-            sys::leave_cache(&self.file, offset, None);
+            sys::leave_cache(&self.file, offset, TO_THE_END);
             self.write_at(offset, &piece)?;
             offset += PIECE;
         }
@@ -148,9 +155,9 @@ impl DiskFile for OsFile {
         }
         self.file.sync_all()?;
         // Read the bytes back from the device, and compare them with what was written.
-        sys::leave_cache(&self.file, first, None);
+        sys::leave_cache(&self.file, start, TO_THE_END);
         let mut stored = Checksum::new();
-        let mut offset = first;
+        let mut offset = start;
         while offset < size {
             piece.resize(usize::try_from(PIECE.min(size - offset)).unwrap_or_default(), 0);
             read_exact_at(self, offset, &mut piece)?;
@@ -188,7 +195,7 @@ pub(super) fn examine<T>(
         match unfollowed() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             // The directory entry was removed and created again between the two system calls.
-            Ok((false, created)) => return Ok(Some(created)),
+            Ok((is_symlink, created)) if !is_symlink => return Ok(Some(created)),
             // Ignore a dangling symlink whose name begins with a dot. Text editors create such links as lock
             // files, and no file of the replica has such a name.
             Ok(_) if name.starts_with('.') => return Ok(None),
@@ -224,6 +231,7 @@ impl Drop for OsLock {
 impl DirLock for OsLock {
     fn place(&self) -> LockPlace {
         let Some(own) = self.file.metadata().ok().and_then(|found| sys::file_id(&found)) else {
+            // Without an id of the file, no change can be detected.
             return LockPlace::Held;
         };
         // Only `NotFound` shows that the path has changed. Other errors are inconclusive.

@@ -22,6 +22,8 @@ const MAGIC: [u8; 8] = *b"RSLRESUM";
 /// When a copy resumes, the sender's checksum covers this many bytes before the resume offset. The block
 /// checksums may not cover these bytes, because the last received block may be incomplete.
 const OVERLAP: u64 = 4096;
+/// The size of the checksum at the end of each block.
+const BLOCK_CHECKSUM_SIZE: u64 = 8;
 
 /// A checkpoint that was copied only in part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,29 +51,30 @@ pub(super) fn source_in(name: &str) -> Option<SocketAddrV4> {
 /// When the checkpoint is not divided into blocks, is too short, or cannot be read.
 pub fn continuation(file: &dyn DiskFile, offset: u64) -> io::Result<([u8; 16], u64)> {
     let (header, _) = read_header(file, file.size()?).map_err(io::Error::other)?;
-    let start = header.encoded_len();
-    let block = u64::from(header.block_size);
-    let body = header.size.saturating_sub(start);
-    if block < 8 || offset > body {
+    let body_start = header.encoded_len();
+    let block_size = u64::from(header.block_size);
+    let body_size = header.size.saturating_sub(body_start);
+    let has_blocks = block_size >= BLOCK_CHECKSUM_SIZE;
+    if !has_blocks || offset > body_size {
         return Err(io::ErrorKind::InvalidInput.into());
     }
     let mut sum = Checksum::new();
-    sum.update([header.executed.0, body, block, offset].map(u64::to_le_bytes).as_flattened());
+    sum.update([header.executed.0, body_size, block_size, offset].map(u64::to_le_bytes).as_flattened());
     let mut hash_bytes_before = |end: u64, length: u64| -> io::Result<()> {
         let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
-        read_exact_at(file, start + end - length, &mut bytes)?;
+        read_exact_at(file, body_start + end - length, &mut bytes)?;
         sum.update(&bytes);
         Ok(())
     };
     // Each complete block ends with its checksum, which stands for the whole block.
-    for block_count in 1..=offset / block {
-        hash_bytes_before(block_count * block, 8)?;
+    for block_count in 1..=offset / block_size {
+        hash_bytes_before(block_count * block_size, BLOCK_CHECKSUM_SIZE)?;
     }
     hash_bytes_before(offset, offset.min(OVERLAP))?;
 
     let mut preamble = [0; 16];
     preamble.copy_from_slice([MAGIC, sum.value().to_le_bytes()].as_flattened());
-    Ok((preamble, start + offset))
+    Ok((preamble, body_start + offset))
 }
 
 impl Directory {
@@ -135,6 +138,8 @@ impl Directory {
             };
             return finish_copy(temp_file, &header, header.encoded_len(), expected, request, stream);
         }
+
+        // The source continues the partial copy.
         let mut source_checksum = [0; 8];
         stream.read_exact(&mut source_checksum)?;
         let resumed = self.reopen(source, request, source_checksum).inspect_err(|_| self.drop_partial_copy());
@@ -156,6 +161,7 @@ impl Directory {
         let partial =
             self.partial_copy().filter(|partial| partial.decree == request.decree).ok_or_else(mismatch)?;
         let path = self.partial_path(source);
+        // Another member may continue the copy. The checksum below shows whether its file is the same.
         if partial.source != source {
             self.disk.rename(&self.partial_path(partial.source), &path)?;
         }

@@ -31,12 +31,16 @@ impl Directory {
         // `self.disk` follows a moved directory if the system allows that, whereas `by_path` sees whatever is
         // at the path now.
         let by_path = self.by_path.as_ref().unwrap_or(&self.disk);
-        let (place, disk) = match lock.as_ref().map(|lock| lock.place()) {
+        let (whereabouts, disk_to_lock) = match lock.as_ref().map(|lock| lock.place()) {
+            // `None` means that the caller, which is a tool, holds the lock.
             None | Some(LockPlace::Held) => return Ok(Whereabouts::AtItsPath),
+            // Only the lock file is gone.
             Some(LockPlace::Unlocked) => (Whereabouts::AtItsPath, by_path),
+            // The path does not lead to the locked directory.
             Some(LockPlace::Elsewhere) => {
                 let listing_at_path = Listing::read(&**by_path, self.path()).unwrap_or_default();
-                if listing_at_path.history().next().is_some() {
+                let is_replaced = listing_at_path.history().next().is_some();
+                if is_replaced {
                     return Err(io::Error::other(
                         "another directory has taken the place of the one that this replica has started on, perhaps by a mount; \
                          start the replica again on the right one",
@@ -46,24 +50,29 @@ impl Directory {
                 if !can_follow_move {
                     return Ok(Whereabouts::Gone);
                 }
-                if !self.has_lost(LOCK_FILE, 0) {
+                if !self.is_deleted(LOCK_FILE) {
                     return Ok(Whereabouts::Moved);
                 }
                 (Whereabouts::Moved, &self.disk)
             }
         };
         // The lock file was deleted, so take the lock again.
-        match disk.lock(self.path()) {
+        match disk_to_lock.lock(self.path()) {
             Ok(new) => *lock = Some(new),
             Err(LockError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
                 return Ok(Whereabouts::Gone);
             }
             // The lock's holder can only be this process, because no other process can find the moved
             // directory. On some disks, a lock stays held after its lock file is deleted.
-            Err(LockError::Held { .. }) if place == Whereabouts::Moved => {}
+            Err(LockError::Held { .. }) if whereabouts == Whereabouts::Moved => {}
             Err(error) => return Err(io::Error::other(error)),
         }
-        Ok(place)
+        Ok(whereabouts)
+    }
+
+    fn is_deleted(&self, name: &str) -> bool {
+        let min_length = 0;
+        self.has_lost(name, min_length)
     }
 
     /// Locks the directory again if needed, like [`place`](Self::place), but treats a missing directory as an
@@ -93,7 +102,8 @@ impl Directory {
     pub fn renew_marks(&self) -> io::Result<()> {
         let journal = self.journal.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match journal {
-            Some(mark) if self.has_lost(JOURNAL_FILE, 0) => self.use_journal(&mark),
+            // This creates the guard file too.
+            Some(mark) if self.is_deleted(JOURNAL_FILE) => self.use_journal(&mark),
             _ => self.update_guard(),
         }
     }

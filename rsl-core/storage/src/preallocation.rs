@@ -45,7 +45,7 @@ pub struct Preallocation {
     /// records may have been written over preallocated zeroes.
     is_linked: bool,
     /// The number of flushes left until zeroes are preallocated again.
-    pause: u32,
+    paused_flushes: u32,
     /// The number of zero bytes to preallocate at a time. With 0, disk blocks are only reserved, until the
     /// file holds a linked vote.
     zeroes: usize,
@@ -65,7 +65,7 @@ impl Preallocation {
             reserved_until: end,
             zeroed_until: end,
             is_linked: false,
-            pause: 0,
+            paused_flushes: 0,
             zeroes,
             stagger: 0,
         }
@@ -86,19 +86,19 @@ impl Preallocation {
 
     /// Suspends the preallocation of zeroes for [`PAUSE_FLUSHES`] flushes.
     pub(super) const fn pause(&mut self) {
-        self.pause = PAUSE_FLUSHES;
+        self.paused_flushes = PAUSE_FLUSHES;
     }
 
     /// Notes that all records are durable. `is_linked` says whether the last record is a linked vote.
     pub(super) const fn flushed(&mut self, is_linked: bool) {
         self.is_linked |= is_linked;
-        self.pause = self.pause.saturating_sub(1);
+        self.paused_flushes = self.paused_flushes.saturating_sub(1);
     }
 
     /// Returns whether records are written over preallocated zeroes. In that mode a power failure may keep
     /// any subset of the last record's pages, not just a prefix.
     pub(super) const fn is_zeroed(&self) -> bool {
-        (self.zeroes > 0 || self.is_linked) && self.pause == 0
+        (self.zeroes > 0 || self.is_linked) && self.paused_flushes == 0
     }
 
     /// Preallocates space before a write from `start` to `end`.
@@ -131,6 +131,7 @@ impl Preallocation {
             return Ok(());
         }
         let (min_step, usual_step) = match self.zeroes as u64 {
+            // No amount is configured. The zeroes are used because the file has a linked vote.
             0 => (MIN_ZEROES, Preallocation::ZEROES as u64),
             configured => (configured, configured),
         };
@@ -152,6 +153,7 @@ impl Preallocation {
             return Ok(());
         }
 
+        // Each member zeroes a slightly different amount, so that they run out at different entries.
         if is_large_file {
             step -= step / 32 * self.stagger;
         }

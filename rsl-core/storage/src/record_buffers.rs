@@ -61,12 +61,12 @@ impl RecordBuffers {
 
     pub(crate) fn slices(&self) -> Vec<&[u8]> {
         let mut slices = Vec::with_capacity(2 * self.long_votes.len() + 1);
-        let mut done = 0;
+        let mut start = 0;
         for (offset, vote) in &self.long_votes {
-            slices.extend([&self.copied[done..*offset], &vote[..]]);
-            done = *offset;
+            slices.extend([&self.copied[start..*offset], &vote[..]]);
+            start = *offset;
         }
-        slices.push(&self.copied[done..]);
+        slices.push(&self.copied[start..]);
         slices
     }
 }

@@ -4,6 +4,10 @@
 //! A vote is executed only once a later record proves that it was chosen. Up to protocol version 6, that is
 //! the vote for the next decree. A *linked* vote (version 7) identifies its predecessor and names the last
 //! chosen decree, so several votes may be waiting. A Decision record proves a reconfiguration.
+//!
+//! A checkpoint is a *copy* if this directory's logs did not produce it, usually because the replica fetched
+//! it from another member. A copy can be ahead of the logs. A log that is *set aside* is renamed after the
+//! replay, so that no later start reads it.
 
 mod after_damage;
 mod choice;
@@ -11,7 +15,10 @@ mod damage;
 mod gap;
 mod links;
 mod loss;
+mod promises;
 mod records;
+mod repeated_log;
+mod saving;
 mod tail;
 
 use std::collections::VecDeque;
@@ -19,12 +26,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::checkpoint_writer::{CheckpointWriter, NewCheckpoint, PublishError};
 use super::directory::{Directory, Listing};
 use super::disk::Disk;
 use super::log_index::IndexedLog;
 use super::outcome::{Note, RestoreError, RestoreReason};
-use super::restore::{RestoreSettings, RestoreTarget, SaveAnswer};
+use super::restore::{RestoreSettings, RestoreTarget};
 use crate::engine::CheckpointInfo;
 use crate::format::{FileName, LogEnd, Progress, Promise};
 use crate::types::{Ballot, Configuration, Decree, MemberId, Position, ProtocolVersion};
@@ -41,7 +47,7 @@ pub(super) struct LoadedCheckpoint {
     pub(super) next_vote: Vote,
     /// Whether another replica saved the checkpoint, or the log was truncated to before the checkpoint. In
     /// both cases, some promises of this replica may exist only in older logs.
-    copied: bool,
+    is_copy: bool,
 }
 
 /// A log file that was read.
@@ -72,12 +78,19 @@ struct UnusableCheckpoint {
 
 /// The state of a replay.
 pub(super) struct Replay<'a> {
+    // What the caller has asked for.
     disk: &'a Arc<dyn Disk>,
     path: &'a Path,
     pub(super) listing: &'a Listing,
     settings: &'a RestoreSettings,
     /// The replay loads and executes nothing after this decree.
     limit: Decree,
+    /// Whether the replay starts at a decree chosen by the caller, without loading a checkpoint.
+    ignores_checkpoints: bool,
+    /// Which missing data the replica can fetch from other members.
+    peer_repair: PeerRepair,
+
+    // The replica's state, as far as it is replayed.
     /// The protocol version of the checkpoint or vote that produced the state.
     pub(super) state_version: ProtocolVersion,
     /// The last accepted vote. If there is none, this is a placeholder with no requests and the empty ballot.
@@ -87,35 +100,20 @@ pub(super) struct Replay<'a> {
     pub(super) promised: Ballot,
     /// The last executed decree. Once a vote is accepted, `executed <= accepted.decree()` holds.
     pub(super) executed: Decree,
+    /// The configuration after the last executed decree.
     pub(super) state_configuration: Configuration,
+    /// The configuration in which the replica votes. A Decision record sets it to `state_configuration`.
     pub(super) voting_configuration: Configuration,
+    /// The position up to which the replica must fetch lost votes again before it may vote.
+    pub(super) relearn: Option<Position>,
+    /// The contents of the progress file: how far the logs are known to have reached.
+    pub(super) progress: Progress,
+
+    // The checkpoints.
     pub(super) checkpoint: Option<LoadedCheckpoint>,
     /// Whether the checkpoint is ahead of every log. If so, the next vote stored in its header becomes the
     /// accepted vote.
     pub(super) is_checkpoint_ahead: bool,
-    pub(super) logs: Vec<ScannedLog>,
-    /// Whether complete records follow a torn record in the newest log. If so, they are removed along with
-    /// the torn record.
-    pub(super) records_after_torn: bool,
-    /// The logs that cannot be replayed, oldest first. They follow either damage, or a gap that only an
-    /// unusable checkpoint covers.
-    pub(super) logs_after_gap: Vec<Decree>,
-    /// The last vote after the gap in the logs. If a Decision record follows that vote, this is the new
-    /// configuration's placeholder vote.
-    vote_after_gap: Option<Vote>,
-    /// The logs that only repeat earlier records, or whose votes were all replaced.
-    pub(super) redundant_logs: Vec<Decree>,
-    /// Whether a later record has replaced the votes after `executed`. This is also assumed if a log is named
-    /// after a decree above `executed`, but holds a linked vote below `executed`.
-    has_replaced_votes: bool,
-    /// The position up to which the replica must fetch lost votes again before it may vote.
-    pub(super) relearn: Option<Position>,
-    pub(super) notes: Vec<Note>,
-    pub(super) saving_refused: bool,
-    /// Whether some promise is stored only in an old log. Such logs are not replayed, and may be deleted.
-    pub(super) promise_only_in_old_logs: bool,
-    /// The checkpoints that the replay saved.
-    pub(super) saved: Vec<CheckpointInfo>,
     /// The checkpoints that the replay has skipped, newest first.
     unusable_checkpoints: Vec<UnusableCheckpoint>,
     /// The intact checkpoints that the application refused to load, each with the application's error text.
@@ -123,14 +121,12 @@ pub(super) struct Replay<'a> {
     pub(super) refused_checkpoints: Vec<(Decree, String)>,
     /// The decree of the newest unusable checkpoint, and the reason why it is unusable.
     newest_unusable: Option<(Decree, String)>,
-    /// Whether the replay starts at a decree chosen by the caller, without loading a checkpoint.
-    ignores_checkpoints: bool,
-    /// Which missing data the replica can fetch from other members.
-    peer_repair: PeerRepair,
-    /// Whether the replay stopped early because a log is damaged.
-    pub(super) stopped_at_damage: bool,
-    /// The contents of the progress file: how far the logs are known to have reached.
-    pub(super) progress: Progress,
+    /// The checkpoints that the replay saved.
+    pub(super) saved: Vec<CheckpointInfo>,
+    /// Whether the application has declined to save its state. It is not asked again.
+    pub(super) saving_refused: bool,
+
+    // What the next record is checked against.
     /// The decree of the last vote record.
     pub(super) last_vote_decree: Option<Decree>,
     /// The highest decree of any vote record, including those after a gap. It can exceed `last_vote_decree`,
@@ -143,6 +139,29 @@ pub(super) struct Replay<'a> {
     last_configuration: u32,
     /// The bad vote at the end of an earlier log, until a later vote repeats its decree.
     torn_vote: Option<TornVote>,
+    /// The last vote after the gap in the logs. If a Decision record follows that vote, this is the new
+    /// configuration's placeholder vote.
+    vote_after_gap: Option<Vote>,
+
+    // What the replay has found in the logs, for the repairs that follow it.
+    /// The logs that were replayed and stay in use, oldest first.
+    pub(super) logs: Vec<ScannedLog>,
+    /// The logs that cannot be replayed, oldest first. They follow either damage, or a gap that only an
+    /// unusable checkpoint covers.
+    pub(super) logs_after_gap: Vec<Decree>,
+    /// The logs that only repeat earlier records, or whose votes were all replaced.
+    pub(super) redundant_logs: Vec<Decree>,
+    /// Whether complete records follow a torn record in the newest log. If so, they are removed along with
+    /// the torn record.
+    pub(super) records_after_torn: bool,
+    /// Whether the replay stopped early because a log is damaged.
+    pub(super) stopped_at_damage: bool,
+    /// Whether the logs hold votes after `executed` that a later record has replaced. Those votes may be in a
+    /// log that the replay has skipped; see `replay_linked_vote_of_executed`.
+    has_replaced_votes: bool,
+    /// Whether some promise is stored only in an old log. Such logs are not replayed, and may be deleted.
+    pub(super) promise_only_in_old_logs: bool,
+    pub(super) notes: Vec<Note>,
 }
 
 impl<'a> Replay<'a> {
@@ -151,8 +170,9 @@ impl<'a> Replay<'a> {
         path: &'a Path,
         listing: &'a Listing,
         settings: &'a RestoreSettings,
-        known: Promise,
+        stored_promise: Promise,
     ) -> Result<Replay<'a>, RestoreError> {
+        // A member list from the caller is configuration 1. Without one, the replica belongs to no set yet.
         let number = u32::from(settings.initial_members.is_some());
         let configuration = Configuration::empty(number);
         let accepted = empty_vote(settings.version, settings.member, Decree::ZERO, number)
@@ -166,7 +186,7 @@ impl<'a> Replay<'a> {
             state_version: settings.version,
             accepted,
             pending_votes: VecDeque::new(),
-            promised: known.promised,
+            promised: stored_promise.promised,
             executed: Decree::ZERO,
             state_configuration: configuration.clone(),
             voting_configuration: configuration,
@@ -178,7 +198,7 @@ impl<'a> Replay<'a> {
             vote_after_gap: None,
             redundant_logs: Vec::new(),
             has_replaced_votes: false,
-            relearn: known.relearn,
+            relearn: stored_promise.relearn,
             notes: listing.foreign.iter().cloned().map(Note::ForeignName).collect(),
             saving_refused: false,
             promise_only_in_old_logs: false,
@@ -216,6 +236,7 @@ impl<'a> Replay<'a> {
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
     ) -> Result<(), RestoreError> {
+        // The application learns the configuration before it loads, and again as the checkpoint has set it.
         target.configured(&self.state_configuration);
         self.choose_checkpoint(target)?;
         target.configured(&self.state_configuration);
@@ -246,6 +267,7 @@ impl<'a> Replay<'a> {
         self.set_aside_log_of_unusable_checkpoint()?;
         self.require_members()?;
 
+        // An earlier start may have recorded lost votes that the replica has fetched since.
         if self.relearn.is_some_and(|wanted| self.has_reached(wanted)) {
             self.relearn = None;
         }
@@ -254,6 +276,16 @@ impl<'a> Replay<'a> {
             self.mark_unreached_checkpoints(directory)?;
         }
         Ok(())
+    }
+
+    /// Whether the replay has passed a gap in the logs. From there on, it only reads and executes nothing.
+    fn is_past_gap(&self) -> bool {
+        !self.logs_after_gap.is_empty()
+    }
+
+    /// The newest vote that the replay has read, even if a gap keeps it from being accepted.
+    fn newest_vote(&self) -> &Vote {
+        self.vote_after_gap.as_ref().unwrap_or(&self.accepted)
     }
 
     /// Whether the accepted vote is at or after `wanted`. Like the engine, this compares the decree first,
@@ -292,67 +324,9 @@ impl<'a> Replay<'a> {
         newest.saturating_sub(origin)
     }
 
-    /// Saves a checkpoint at the last executed decree, because a replayed request asked for one [XFER-46]. A
-    /// failure does not stop startup [HARD-362].
-    fn save(&mut self, directory: &Directory, next_vote: &Vote, target: &mut dyn RestoreTarget) {
-        if self.refused_checkpoints.iter().any(|(decree, _)| *decree >= self.executed) {
-            return self.save_and_discard(target);
-        }
-        let new = NewCheckpoint {
-            member: self.settings.member,
-            version: self.settings.version,
-            executed: self.executed,
-            next_vote: next_vote.clone(),
-            promised: self.promised,
-            configuration: self.state_configuration.clone(),
-            state_saved: true,
-        };
-        match self.try_save(directory, new, target) {
-            Ok(Some(loaded)) => {
-                target.saved(&loaded.info);
-                self.saved.push(loaded.info);
-                self.checkpoint = Some(loaded);
-            }
-            Ok(None) => self.saving_refused = true,
-            Err(error) => self.notes.push(Note::SaveFailed(error.to_string())),
-        }
-    }
-
-    /// Asks the application to save its state, as the legacy library does, but discards the output. A real
-    /// checkpoint could overwrite one that the application has refused to load, or cause its deletion.
-    fn save_and_discard(&mut self, target: &mut dyn RestoreTarget) {
-        let decree = self.executed;
-        let size = self.listing.size(FileName::Checkpoint(self.executed));
-        match target.save(&mut std::io::sink()) {
-            SaveAnswer::Saved if size > 0 => target.saved(&CheckpointInfo { decree, size }),
-            answer => self.saving_refused |= answer == SaveAnswer::Refused,
-        }
-    }
-
-    fn try_save(
-        &self,
-        directory: &Directory,
-        new: NewCheckpoint,
-        target: &mut dyn RestoreTarget,
-    ) -> Result<Option<LoadedCheckpoint>, PublishError> {
-        let next_vote = new.next_vote.clone();
-        let promised = new.promised;
-        let mut writer = CheckpointWriter::new(directory, new)?;
-        let version = writer.version();
-        match target.save(&mut writer) {
-            SaveAnswer::Saved => {}
-            SaveAnswer::Refused => return Ok(None),
-            SaveAnswer::Failed => {
-                return Err(std::io::Error::other("the application failed to save its state").into());
-            }
-        }
-        let info = writer.finish()?;
-        Ok(Some(LoadedCheckpoint { info, version, promised, next_vote, copied: false }))
-    }
-
     /// Drops all unexecuted votes, because a later record replaces them. This happens when the state was
     /// loaded from a copied checkpoint.
-    fn replace_accepted(&mut self) -> Result<(), EncodeError> {
+    fn drop_unexecuted_votes(&mut self) -> Result<(), EncodeError> {
         let number = self.accepted.header().configuration;
         self.accepted = empty_vote(self.settings.version, self.settings.member, Decree::ZERO, number)?;
         self.pending_votes.clear();
@@ -365,41 +339,51 @@ impl<'a> Replay<'a> {
         if let Some(loaded) = &self.checkpoint
             && loaded.next_vote.decree() > self.accepted.decree()
         {
-            let found = loaded.next_vote.position();
-            if self.has_replaced_votes {
-                // The logs from this decree on hold only replaced votes. Set them aside, because new logs
-                // need their names.
-                let first = self.logs.iter().position(|log| log.indexed.name >= found.decree);
-                let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
-                self.redundant_logs.extend(replaced.iter().map(|log| log.indexed.name));
-            }
-            // Set aside empty logs that are named after a higher decree than the vote's. Otherwise such a log
-            // would later be mistaken for the log that follows a newer checkpoint.
-            let emptied =
-                self.logs.extract_if(.., |log| log.indexed.name > found.decree && log.end.size == 0);
-            self.redundant_logs.extend(emptied.map(|log| log.indexed.name));
-            // If a log is already named after the vote's decree, the vote will be appended to that
-            // log [HARD-371]. Fail if the vote cannot follow the log's last record, because the log is then
-            // misnamed [STOR-17].
-            if let Some(log) = self.logs.iter().find(|log| log.indexed.name == found.decree)
-                && !log.indexed.takes(found.decree)
-            {
-                let path = self.path.join(FileName::Log(found.decree).to_string());
-                let expected = log.indexed.last().unwrap_or_default().next();
-                return Err(RestoreError::at(path, log.end.offset, RestoreReason::Gap { expected, found }));
-            }
-            self.accepted = loaded.next_vote.clone();
+            let next_vote = loaded.next_vote.clone();
+            self.set_aside_superseded_logs(next_vote.decree());
+            self.require_appendable(next_vote.position())?;
+            self.accepted = next_vote;
             self.pending_votes.clear();
             self.is_checkpoint_ahead = true;
         }
+
         let decree = self.accepted.decree();
+        let is_initial_state = self.executed == Decree::ZERO;
+        // A linked vote may have pending votes before it, or may propose the executed decree again.
+        let is_pipelined = self.accepted.is_linked() && decree >= self.executed;
         assert!(
-            self.executed == Decree::ZERO
-                || decree.follows(self.executed)
-                || (self.accepted.is_linked() && decree >= self.executed),
+            is_initial_state || decree.follows(self.executed) || is_pipelined,
             "the accepted vote is the one after the executed state"
         );
         Ok(())
+    }
+
+    /// Lists the logs as redundant that are in the way when the log continues at `next_decree`, after a
+    /// checkpoint that is ahead of the logs.
+    fn set_aside_superseded_logs(&mut self, next_decree: Decree) {
+        if self.has_replaced_votes {
+            // The logs from this decree on hold only replaced votes. Set them aside, because new logs
+            // need their names.
+            let first = self.logs.iter().position(|log| log.indexed.name >= next_decree);
+            let replaced = self.logs.split_off(first.unwrap_or(self.logs.len()));
+            self.redundant_logs.extend(replaced.iter().map(|log| log.indexed.name));
+        }
+        // An empty log that is named after a higher decree would later be mistaken for the log that follows a
+        // newer checkpoint.
+        let empty = self.logs.extract_if(.., |log| log.indexed.name > next_decree && log.end.size == 0);
+        self.redundant_logs.extend(empty.map(|log| log.indexed.name));
+    }
+
+    /// If a log is already named after the decree of `vote`, the vote will be appended to it [HARD-371].
+    /// Fails if the vote cannot follow that log's last record, because the log is then misnamed [STOR-17].
+    fn require_appendable(&self, vote: Position) -> Result<(), RestoreError> {
+        let Some(log) = self.logs.iter().find(|log| log.indexed.name == vote.decree) else { return Ok(()) };
+        if log.indexed.may_append(vote.decree) {
+            return Ok(());
+        }
+        let path = self.path.join(FileName::Log(vote.decree).to_string());
+        let expected = log.indexed.last().unwrap_or_default().next();
+        Err(RestoreError::at(path, log.end.offset, RestoreReason::Gap { expected, found: vote }))
     }
 
     /// Uses the caller's initial members if the checkpoint has supplied no members [STOR-64]. This must run
@@ -419,12 +403,15 @@ impl<'a> Replay<'a> {
         if self.settings.initial_members.is_some() || !self.state_configuration.members.nodes.is_empty() {
             return Ok(());
         }
+        // A replica that has not joined a set yet needs no members [STOR-64].
         let is_bootstrapped = self.accepted.ballot().id > 0 || self.accepted.decree() > Decree(1);
         if !is_bootstrapped {
             return Ok(());
         }
         if self.checkpoint.is_none() && self.newest_unusable.is_some() {
-            return Err(self.irreplaceable("neither the logs nor the caller name the members".to_owned()));
+            return Err(self.irreplaceable_checkpoint_error(
+                "neither the logs nor the caller name the members".to_owned(),
+            ));
         }
         Err(RestoreError::new(self.path, RestoreReason::NoMembers))
     }

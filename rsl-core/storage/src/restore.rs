@@ -185,13 +185,13 @@ fn restore_with(
     let listing = Listing::read(&**directory.disk(), path).map_err(failed)?;
     make_newest_durable(directory, &listing, settings)?;
     let defunct = read_defunct(&**directory.disk(), path).map_err(failed)?;
-    let (stored_promise, damaged) = read_or_replace_promise(directory, peer_repair)?;
+    let (stored_promise, damage_note) = read_or_replace_promise(directory, peer_repair)?;
     let progress =
         directory.progress().map_err(|error| RestoreError::new(path.join(PROGRESS_FILE), error))?;
     let mut replay = Replay::new(directory.disk(), path, &listing, settings, stored_promise)?
         .with_peer_repair(peer_repair)
         .with_progress(progress);
-    replay.notes.extend(damaged);
+    replay.notes.extend(damage_note);
     replay.run(target, Some(directory))?;
     let checkpoint_lag = replay.checkpoint_lag();
 
@@ -205,6 +205,7 @@ fn restore_with(
     set_aside(directory, &mut replay, stored_promise)?;
     let log = open_log(directory, settings, &mut replay)?;
     log.index().protect(directory.disk()).map_err(failed)?;
+    // Before a copied checkpoint, the logs may hold votes that were never chosen. Learners must not get them.
     if let Some(copied) = replay.last_copy() {
         log.index().serve_after(copied);
     }
@@ -315,7 +316,8 @@ fn open_log(
     if newest.end.size == 0
         && let Some(before) = logs.iter_mut().rev().find(|log| log.end.size > 0)
     {
-        cut_tail(directory, before, false)?;
+        let has_records_in_tail = false;
+        cut_tail(directory, before, has_records_in_tail)?;
     }
     cut_tail(directory, &mut newest, replay.records_after_torn)?;
     let mut indexed: Vec<_> = logs.into_iter().map(|log| log.indexed).collect();
@@ -365,7 +367,9 @@ fn open_ahead(
     if let Some(log) = &existing {
         durable_ballot = durable_ballot.max(log.highest_ballot);
     }
-    if loaded.version.has_configuration() {
+    // The checkpoints of protocol versions 1 and 2 have no field for a promise.
+    let checkpoint_stores_promise = loaded.version.has_configuration();
+    if checkpoint_stores_promise {
         durable_ballot = durable_ballot.max(loaded.promised);
     }
     let must_persist_promise = replay.promised > durable_ballot;
@@ -383,7 +387,8 @@ fn open_ahead(
         None => create(directory, settings, name)?,
     };
     let fail = |error: LogWriteError| RestoreError::new(error.path.clone(), error);
-    if vote.ballot() != Ballot::EMPTY {
+    let is_placeholder = vote.ballot() == Ballot::EMPTY;
+    if !is_placeholder {
         log.append(&Record::Vote(vote.clone()), None).map_err(fail)?;
     }
     if must_persist_promise {
@@ -394,7 +399,7 @@ fn open_ahead(
         // Also log the promise as a Prepare, in case a legacy replica takes over the directory. Skip this in
         // protocol versions 1 and 2. Their checkpoints cannot store a promise, so the Prepare would make a
         // legacy replica fail at its next checkpoint.
-        if loaded.version.has_configuration() && prepare.encode().is_ok() {
+        if checkpoint_stores_promise && prepare.encode().is_ok() {
             log.append(&prepare, None).map_err(fail)?;
         }
     }
@@ -403,13 +408,18 @@ fn open_ahead(
 }
 
 /// Truncates the log durably after the last accepted record, before anything is
-/// appended [HARD-32] [HARD-367].
-fn cut_tail(directory: &Directory, log: &mut ScannedLog, has_records: bool) -> Result<(), RestoreError> {
+/// appended [HARD-32] [HARD-367]. Removed bytes that may matter to an operator are first kept in another
+/// file.
+fn cut_tail(
+    directory: &Directory,
+    log: &mut ScannedLog,
+    has_records_in_tail: bool,
+) -> Result<(), RestoreError> {
     let path = directory.file(FileName::Log(log.indexed.name));
     let kept = if log.is_damaged {
         directory.replace_damaged(&path, log.end.offset)
     } else {
-        directory.keep_tail(&path, &log.end, has_records)
+        directory.keep_tail(&path, &log.end, has_records_in_tail)
     };
     kept.map_err(|error| RestoreError::new(&path, error))?;
     let cut = || -> io::Result<Arc<dyn DiskFile>> {

@@ -158,13 +158,15 @@ impl Directory {
     /// The next file to delete: a log that no checkpoint needs, or else the oldest checkpoint.
     fn next_to_delete(&self, current: Decree, needed: Decree) -> Option<FileName> {
         let listing = Listing::read(&*self.disk, self.path()).ok()?;
+        // Without the current checkpoint, the older files are all that a restart has.
         if !listing.checkpoints.contains(&current) {
             return None;
         }
         let oldest = *listing.checkpoints.first()?;
-        let logs = superfluous(&[oldest], &listing.logs, Retention { max_checkpoints: 1, max_logs: 1 });
+        let covered_logs =
+            superfluous(&[oldest], &listing.logs, Retention { max_checkpoints: 1, max_logs: 1 });
         let needed = oldest_log_to_keep(&listing, needed);
-        match logs.first() {
+        match covered_logs.first() {
             Some(&FileName::Log(log)) if log < needed => Some(FileName::Log(log)),
             _ if oldest < current => Some(FileName::Checkpoint(oldest)),
             _ => None,
@@ -184,16 +186,19 @@ impl Directory {
             let open = || CheckpointReader::open(&**disk, &directory.file(FileName::Checkpoint(*decree)));
             // Do not count a checkpoint that was saved during an upgrade. The service may have been rolled
             // back to an earlier build, which would refuse that checkpoint [V7-63].
-            open().is_ok_and(|state| !state_prefix(state).starts_with(SAVED_BY))
-                && open().is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok())
+            let suits_every_build = open().is_ok_and(|state| !state_prefix(state).starts_with(SAVED_BY));
+            let is_intact = || open().is_ok_and(|mut state| io::copy(&mut state, &mut io::sink()).is_ok());
+            suits_every_build && is_intact()
         };
         let checkpoints = Listing::read(&**disk, path).unwrap_or_default().checkpoints;
         if checkpoints.len() > 1 {
             let mut usable = checkpoints.into_iter().rev().filter(is_usable);
             let newest = usable.next();
             let second = usable.next();
+            let oldest_kept_checkpoint = second.or(newest);
             // Without a second usable checkpoint, the replica may need every log.
-            directory.make_room(wanted, second.or(newest), second.map_or(Decree::ZERO, Decree::next));
+            let oldest_needed_log = second.map_or(Decree::ZERO, Decree::next);
+            directory.make_room(wanted, oldest_kept_checkpoint, oldest_needed_log);
         }
     }
 }

@@ -64,7 +64,9 @@ pub struct CheckpointRewrite {
     path: PathBuf,
     header: CheckpointHeader,
     layout: BodyLayout,
+    /// The data of the block that is being filled.
     block: Vec<u8>,
+    /// The size of the file so far, including the space for the header.
     size: u64,
     /// The checksum of the application state that has been written so far.
     state: Checksum,
@@ -127,7 +129,8 @@ impl CheckpointRewrite {
         &self.path
     }
 
-    fn block_data(&self) -> usize {
+    /// The number of bytes to buffer before a write: the data of one block.
+    fn block_capacity(&self) -> usize {
         usize::try_from(self.layout.block_data().unwrap_or(RAW_BUFFER)).unwrap_or(usize::MAX)
     }
 
@@ -154,7 +157,6 @@ impl CheckpointRewrite {
     /// valid checkpoint.
     pub fn finish(&mut self) -> io::Result<()> {
         self.write_block()?;
-        // The header has a field for the file size from version 4 on.
         if self.header.version.has_extended_checkpoint_header() {
             self.header.size = self.size;
         }
@@ -177,10 +179,10 @@ impl CheckpointRewrite {
 
 impl Write for CheckpointRewrite {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(self.block_data() - self.block.len());
+        let count = bytes.len().min(self.block_capacity() - self.block.len());
         self.block.extend_from_slice(&bytes[..count]);
         self.state.update(&bytes[..count]);
-        if self.block.len() == self.block_data() {
+        if self.block.len() == self.block_capacity() {
             self.write_block()?;
         }
         Ok(count)
@@ -229,6 +231,7 @@ pub fn made_header(
     number: u32,
     members: Option<MemberSet>,
 ) -> Result<CheckpointHeader, RewriteError> {
+    // Checkpoint 0 stands for the initial state, and the highest decree leaves none for the next vote.
     if executed == Decree::ZERO || executed == Decree(u64::MAX) {
         return Err(RewriteError::Decree(executed));
     }
@@ -241,15 +244,16 @@ pub fn made_header(
         members.verify(version)?;
     }
     let members = Arc::new(members.unwrap_or_default());
-    let first = match members.nodes.first() {
+    let first_member = match members.nodes.first() {
         Some(node) if has_member_list => node.id,
         _ => MemberId::EMPTY,
     };
-    let ballot = Ballot { id: 1, member: first };
-    let next = Header::new(version, first, executed.next(), number, ballot);
+    // `is_made` recognizes the header by this ballot.
+    let ballot = Ballot { id: 1, member: first_member };
+    let next = Header::new(version, first_member, executed.next(), number, ballot);
     Ok(CheckpointHeader {
         version,
-        member: first,
+        member: first_member,
         executed,
         promised: ballot,
         configuration: has_member_list.then_some(Configuration { number, initial_decree: executed, members }),
@@ -294,14 +298,16 @@ pub fn changed_header(
     let members = Arc::new(members);
     header.configuration = Some(match header.configuration.take() {
         Some(configuration) => Configuration { members, ..configuration },
+        // The old header has version 1 or 2, whose sets never leave their first configuration.
         None => Configuration { number: 1, initial_decree: Decree::ZERO, members },
     });
     header.version = version;
-    if !version.has_checkpoint_blocks() {
+    if !version.has_extended_checkpoint_header() {
         // A checkpoint of protocol version 3 is not divided into blocks [HARD-538] [HARD-55].
         header.block_size = 0;
         header.size = 0;
     }
+    // Encode the header only to check that the new version can hold it.
     header.encode()?;
     Ok(header)
 }
@@ -339,6 +345,7 @@ pub fn change_set(
 #[derive(Clone, Copy)]
 pub(super) enum PendingChange {
     Keep,
+    /// Makes it propose the new members.
     ToNewMembers,
     /// Replaces the pending reconfiguration in the checkpoint's header with an empty vote.
     Drop,
@@ -358,6 +365,7 @@ pub(super) fn rewrite(
     let mut header = changed_header(reader.header(), version, members.clone())?;
     let next = &header.next_vote;
     match pending {
+        // No reconfiguration is pending.
         _ if next.reconfiguration().is_none() => {}
         PendingChange::Keep => {}
         PendingChange::ToNewMembers => {

@@ -2,6 +2,16 @@
 //! the log position up to which the state was durable. After a restart, the replica executes the entries
 //! after the state's own position. If the state is behind the pointer, the replica copies the state from
 //! another member.
+//!
+//! A checkpoint can also hold the *full* state, for example after a restore from a backup. [`Resume`] decides
+//! what a restart does with the state on disk:
+//!
+//! | the state on disk | the replica |
+//! |---|---|
+//! | belongs to another set, or is ahead of the log without a reason | refuses to start |
+//! | is unusable, and the checkpoint is full | loads the checkpoint |
+//! | is unusable, and the checkpoint is a pointer or missing | copies the state from another member |
+//! | is usable | executes the decrees after it |
 
 use std::fmt;
 use std::io::{self, Read, Seek, Write};
@@ -28,7 +38,10 @@ pub struct StoredPosition {
 impl fmt::Display for StoredPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "decree {}", self.decree)?;
-        self.set.map_or(Ok(()), |set| write!(f, " of set {set}"))
+        if let Some(set) = self.set {
+            write!(f, " of set {set}")?;
+        }
+        Ok(())
     }
 }
 
@@ -63,7 +76,8 @@ impl StoredPosition {
     pub fn read(from: &mut dyn Read) -> io::Result<StoredPosition> {
         let mut set = [0; 16];
         let mut decree = [0; 8];
-        from.read_exact(&mut set).and_then(|()| from.read_exact(&mut decree))?;
+        from.read_exact(&mut set)?;
+        from.read_exact(&mut decree)?;
         Ok(StoredPosition { set: SetId::from_bytes(set), decree: Decree(u64::from_le_bytes(decree)) })
     }
 
@@ -89,8 +103,10 @@ impl StoredPosition {
             return Ok(None);
         }
         let mut bytes = [0; POINTER_SIZE];
-        checkpoint.read_exact(&mut bytes).and_then(|()| checkpoint.rewind())?;
-        bytes.strip_prefix(MAGIC).map(|mut position| StoredPosition::read(&mut position)).transpose()
+        checkpoint.read_exact(&mut bytes)?;
+        checkpoint.rewind()?;
+        let Some(mut position) = bytes.strip_prefix(MAGIC) else { return Ok(None) };
+        StoredPosition::read(&mut position).map(Some)
     }
 }
 
@@ -131,6 +147,7 @@ impl Provenance {
         self.lineage.as_ref().map(|lineage| lineage.set)
     }
 
+    /// The recoveries by which the set descends from earlier sets. Each kept the history up to some decree.
     fn forks(&self) -> &[Fork] {
         self.lineage.as_ref().map_or(&[], |lineage| &lineage.forks)
     }
@@ -157,6 +174,7 @@ pub struct Resume {
     stored: StoredPosition,
     /// The identity of the set that the member directory belongs to.
     set: Option<SetId>,
+    /// Whether the application's state on disk belongs to another set.
     is_foreign: bool,
     /// Whether the application's state on disk is unusable: it is older than the checkpoint, is partly
     /// loaded, or may be left over from before a restore.
@@ -194,28 +212,38 @@ impl Resume {
         directory: &Provenance,
         checkpoint: Option<&mut CheckpointReader>,
     ) -> io::Result<Resume> {
-        let executed = checkpoint.as_ref().map(|checkpoint| checkpoint.header().executed);
+        let checkpoint_decree = checkpoint.as_ref().map(|checkpoint| checkpoint.header().executed);
         let pointer = match checkpoint {
             Some(checkpoint) => StoredPosition::pointer_in(checkpoint)?,
             None => None,
         };
+        let has_full_checkpoint = checkpoint_decree.is_some() && pointer.is_none();
         // The decree that the state on disk must have reached.
-        let needed = pointer.map(|pointer| pointer.decree).or(executed).unwrap_or_default();
-        let has_full_checkpoint = executed.is_some() && pointer.is_none();
+        let required_decree = match pointer {
+            Some(pointer) => pointer.decree,
+            None => checkpoint_decree.unwrap_or(Decree::ZERO),
+        };
+
+        // A partly loaded state includes no decree. Its position holds only a marker.
         let is_loading = stored.is_loading();
         let stored = if is_loading { StoredPosition { decree: Decree::ZERO, ..stored } } else { stored };
-        // Distrust an application state on disk that may be left over from before a backup was restored. The
-        // state's decree can look valid, because the restored log extends one decree past the backup, or up
-        // to the restore point. But the restore may have dropped requests from the log's last decree, and the
-        // old state may include those requests.
-        let lacks_set_id = stored.set.is_none() && directory.set().is_some();
+        let is_behind = stored.decree < required_decree;
+
+        // Distrust a state on disk that may be left over from before a backup was restored. Its decree can
+        // look valid, because the restored log extends one decree past the backup, or up to the restore
+        // point. But the restore may have dropped requests from the log's last decree, and the old state may
+        // include those requests.
         let looks_restored = directory.is_unused && has_full_checkpoint;
-        let may_be_left_over = looks_restored && (stored.decree <= needed.next() || lacks_set_id);
+        let is_at_most_one_past_backup = stored.decree <= required_decree.next();
+        // A state that has executed a decree of this set would carry the set's identity.
+        let lacks_set_id = stored.set.is_none() && directory.set().is_some();
+        let may_predate_restore = looks_restored && (is_at_most_one_past_backup || lacks_set_id);
+
         Ok(Resume {
             stored,
             set: directory.set(),
             is_foreign: directory.is_foreign(stored, pointer),
-            is_unusable: is_loading || stored.decree < needed || may_be_left_over,
+            is_unusable: is_loading || is_behind || may_predate_restore,
             has_full_checkpoint,
             is_unused: directory.is_unused,
             is_after_fork: directory.forks().last().is_some_and(|fork| stored.decree > fork.decree),
@@ -239,8 +267,10 @@ impl Resume {
     #[must_use]
     pub const fn skips_through(&self) -> Decree {
         if self.is_foreign || self.lacks_state() {
+            // There is no state to execute anything on.
             Decree(u64::MAX)
         } else if self.is_unusable {
+            // The application loads the full checkpoint, and needs every decree that is replayed after it.
             Decree::ZERO
         } else {
             self.stored.decree
@@ -266,8 +296,8 @@ impl Resume {
         let is_ahead = self.stored.decree > log.decree && !may_have_lost_entries;
         // A recovery adds only decrees without requests, and the new set has not voted yet. So a state beyond
         // the recovery's decree is left over from the old set.
-        let is_left_over =
-            self.is_unused && self.is_after_fork && recovered.accepted.ballot() == Ballot::EMPTY;
+        let has_never_voted = self.is_unused && recovered.accepted.ballot() == Ballot::EMPTY;
+        let is_left_over = has_never_voted && self.is_after_fork;
         if self.is_foreign || is_ahead || is_left_over {
             return Err(Mismatch { stored: self.stored, log, is_foreign: self.is_foreign });
         }

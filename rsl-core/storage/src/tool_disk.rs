@@ -110,20 +110,31 @@ mod guarded {
         fs::open(path, flags, Mode::empty()).map(File::from).map_err(|error| explain(path, error))
     }
 
-    /// Opens the parent directory of a path, and returns it with the file name.
-    fn find(path: &Path) -> io::Result<(File, &OsStr)> {
-        Ok((open_directory(parent(path))?, path.file_name().ok_or(io::ErrorKind::InvalidInput)?))
+    /// A path, as its open parent directory and its last component.
+    struct Entry<'a> {
+        parent: File,
+        name: &'a OsStr,
+        /// The whole path, for error messages.
+        path: &'a Path,
     }
 
-    fn open_in((directory, name): &(File, &OsStr), path: &Path, flags: OFlags) -> io::Result<File> {
-        let opened =
-            fs::openat(directory, *name, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
-        opened.map(File::from).map_err(|error| explain(path, error))
+    impl Entry<'_> {
+        fn of(path: &Path) -> io::Result<Entry<'_>> {
+            let parent = open_directory(parent(path))?;
+            Ok(Entry { parent, name: path.file_name().ok_or(io::ErrorKind::InvalidInput)?, path })
+        }
+
+        /// Opens the entry, unless it is a symbolic link.
+        fn open(&self, flags: OFlags) -> io::Result<File> {
+            let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            let opened = fs::openat(&self.parent, self.name, flags, Mode::RUSR | Mode::WUSR);
+            opened.map(File::from).map_err(|error| explain(self.path, error))
+        }
     }
 
     /// Gives a new file or directory the same owner as its parent directory. With `ToolDisk::InPlace`, also
     /// copies the parent's permissions, masked by `inherited`.
-    fn give_away(disk: ToolDisk, new: &File, directory: &File, inherited: u32) -> io::Result<()> {
+    fn inherit_owner(disk: ToolDisk, new: &File, directory: &File, inherited: u32) -> io::Result<()> {
         let above = directory.metadata()?;
         // Only root may change the owner. If that fails, set only the group.
         let _ = fchown(new, Some(above.uid()), Some(above.gid()))
@@ -136,49 +147,48 @@ mod guarded {
     }
 
     pub(super) fn reopen(path: &Path) -> io::Result<File> {
-        open_in(&find(path)?, path, OFlags::RDWR)
+        Entry::of(path)?.open(OFlags::RDWR)
     }
 
     pub(super) fn create(disk: ToolDisk, path: &Path) -> io::Result<File> {
-        let place = find(path)?;
-        let file = open_in(&place, path, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
-        give_away(disk, &file, &place.0, 0o664).map(|()| file)
+        let entry = Entry::of(path)?;
+        let file = entry.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
+        inherit_owner(disk, &file, &entry.parent, 0o664)?;
+        Ok(file)
     }
 
     pub(super) fn create_dir(disk: ToolDisk, path: &Path) -> io::Result<()> {
-        let is_made = |(directory, name): &(File, &OsStr)| {
-            fs::mkdirat(directory, *name, Mode::from_raw_mode(0o777)).is_ok()
-        };
-        match find(path).ok().filter(is_made) {
-            Some(place) => {
-                give_away(disk, &open_in(&place, path, OFlags::RDONLY | OFlags::DIRECTORY)?, &place.0, 0o2775)
-            }
-            // `Temp` exists already. Opening it fails if it is a link.
-            None if path.ends_with(TEMP_DIRECTORY) && path.symlink_metadata().is_ok() => {
-                open_directory(path).map(drop)
-            }
-            // Either the directory exists already, or this call returns the reason why it cannot be created.
-            None => OsDisk.create_dir(path),
+        if let Ok(entry) = Entry::of(path)
+            && fs::mkdirat(&entry.parent, entry.name, Mode::from_raw_mode(0o777)).is_ok()
+        {
+            let created = entry.open(OFlags::RDONLY | OFlags::DIRECTORY)?;
+            return inherit_owner(disk, &created, &entry.parent, 0o2775);
         }
+        if path.ends_with(TEMP_DIRECTORY) && path.symlink_metadata().is_ok() {
+            // `Temp` exists already. Opening it fails if it is a link.
+            return open_directory(path).map(drop);
+        }
+        // Either the directory exists already, or this call returns the reason why it cannot be created.
+        OsDisk.create_dir(path)
     }
 
     pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-        let source = find(from)?;
-        let target = find(to)?;
+        let source = Entry::of(from)?;
+        let target = Entry::of(to)?;
         // Limit the new file's permissions to those of the file that it replaces. Skip this if the new file
         // has a second hard link, because the tool did not create such a file.
         if let Some(old) = to.symlink_metadata().ok().filter(Metadata::is_file)
-            && let Ok(new) = open_in(&source, from, OFlags::RDONLY | OFlags::NONBLOCK)
+            && let Ok(new) = source.open(OFlags::RDONLY | OFlags::NONBLOCK)
             && let Some(own) = new.metadata().ok().filter(|own| own.nlink() == 1)
         {
             let _ = new.set_permissions(Permissions::from_mode(own.mode() & (old.mode() | 0o600)));
         }
-        Ok(fs::renameat(source.0, source.1, target.0, target.1)?)
+        Ok(fs::renameat(source.parent, source.name, target.parent, target.name)?)
     }
 
     pub(super) fn remove(path: &Path) -> io::Result<()> {
-        let (directory, name) = find(path)?;
-        Ok(fs::unlinkat(directory, name, AtFlags::empty())?)
+        let entry = Entry::of(path)?;
+        Ok(fs::unlinkat(entry.parent, entry.name, AtFlags::empty())?)
     }
 }
 

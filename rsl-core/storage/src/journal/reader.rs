@@ -76,7 +76,8 @@ impl JournalContents {
         let paths = entries.into_iter().map(|entry| directory.join(entry.name));
         for path in paths.filter(|path| name_of(path).is_some()) {
             let file = disk.open(&path, OpenMode::Read)?;
-            match block_at(&*file, 0, |_| true)? {
+            let any_number = |_| true;
+            match block_at(&*file, 0, any_number)? {
                 Some(first) => {
                     let used_file = UsedFile::read(&*file, path, first.number)?;
                     used.insert(first.number, used_file);
@@ -94,6 +95,8 @@ impl JournalContents {
             }
             !used.contains_key(&number) && used.get(&(number + 1)).is_some_and(UsedFile::begins_a_process)
         };
+        // The first group takes the unused files. The loop over the used files completes it, and begins the
+        // next.
         let mut process = ProcessFiles::default();
         for (path, file) in unused {
             // This file has no valid first block, so it looks as if it were new or erased for reuse. But the
@@ -133,7 +136,10 @@ impl JournalContents {
         let id = journal_id(mark.since);
         // An id of 0 means that the journal was created without an id. Such a journal stays empty until its
         // first record, so it may have no file number to compare. Accept it unless it was damaged.
-        if id == 0 { !self.was_damaged } else { id == journal_id(self.newest) && mark.since <= self.newest }
+        if id == 0 {
+            return !self.was_damaged;
+        }
+        id == journal_id(self.newest) && mark.since <= self.newest
     }
 
     /// The entries that one replica wrote between its start and its stop.
@@ -238,6 +244,7 @@ fn block_at(
     Ok(JournalBlock::decode(&bytes.into()).ok().map(|entries| Block { number, length, entries }))
 }
 
+/// Whether a complete block with an accepted file number begins anywhere after `offset`.
 fn has_block_after(
     file: &dyn DiskFile,
     offset: u64,

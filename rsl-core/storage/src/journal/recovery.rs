@@ -66,7 +66,7 @@ impl EarlierRuns {
     fn delete_unneeded(&mut self, disk: &dyn Disk) -> io::Result<()> {
         let JournalContents { processes, runs, .. } = &mut self.contents;
         let is_needed = |process: &ProcessFiles| process.runs.iter().any(|key| runs.contains_key(key));
-        let kept: BTreeSet<JournalKey> = processes
+        let keys_in_kept_files: BTreeSet<JournalKey> = processes
             .iter()
             .filter(|process| is_needed(process))
             .flat_map(|process| process.runs.iter().copied())
@@ -82,7 +82,7 @@ impl EarlierRuns {
             // The deleted files held the markers that declared these journal keys obsolete, but the remaining
             // files still hold records with these keys. Queue the keys, so that the journal writes the
             // markers again.
-            self.recovered.extend(std::mem::take(&mut process.ended).intersection(&kept));
+            self.recovered.extend(std::mem::take(&mut process.ended).intersection(&keys_in_kept_files));
         }
         Ok(())
     }
@@ -268,7 +268,8 @@ fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Resul
     let Some(first) = entries.first() else { return Ok(&[]) };
     let mut unwritten = entries;
     while let [entry, later @ ..] = unwritten {
-        if log.size()? < entry.offset {
+        let leaves_gap = log.size()? < entry.offset;
+        if leaves_gap {
             break;
         }
         // A replica may have run here without the journal, and have logged other records.
@@ -278,7 +279,9 @@ fn write_again<'a>(log: &dyn DiskFile, entries: &'a [JournalEntry]) -> io::Resul
         log.write_at(entry.offset, &entry.bytes)?;
         unwritten = later;
     }
-    log.rewrite(first.offset).map(|()| unwritten)
+    // A plain sync may miss pages that an earlier failed write has left in the cache [HARD-63].
+    log.rewrite(first.offset)?;
+    Ok(unwritten)
 }
 
 /// Durably records a data loss if any journal entries could not be written back to the logs. Those entries

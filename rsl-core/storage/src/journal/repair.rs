@@ -29,10 +29,14 @@ pub fn set_damaged_journal_aside(disk: &dyn Disk, journal: &Path) -> Result<Opti
     disk.create_dir(journal)?;
     let _lock = disk.lock(journal)?;
     let damage = match JournalContents::read(disk, journal) {
-        Ok(contents) => match contents.processes.iter().flat_map(|process| &process.files).next() {
-            Some(file) if contents.newest == 0 => format!("{}: the file has no block", file.display()),
-            _ => return Ok(None),
-        },
+        Ok(contents) => {
+            // A readable journal is damaged only if it has files, but none of them has a block.
+            let has_used_file = contents.newest != 0;
+            match contents.processes.iter().flat_map(|process| &process.files).next() {
+                Some(file) if !has_used_file => format!("{}: the file has no block", file.display()),
+                _ => return Ok(None),
+            }
+        }
         Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
         Err(error) => return Err(error.into()),
     };
@@ -75,11 +79,11 @@ pub fn give_up_damaged_journal(
     }
     // Ignore an error, because the logs may be unreadable without the writes that were lost with the journal.
     // The replica repairs such logs at startup, or refuses to start if it is the only member.
-    let found = History::of_owner(disk, path).ok().map(|history| history.start.voting_configuration);
+    let configuration = History::of_owner(disk, path).ok().map(|history| history.start.voting_configuration);
     // Prefer the members in the files to the given ones.
-    let members = match &found {
-        Some(found) if found.members.nodes.is_empty() => given,
-        Some(found) => Some(&*found.members),
+    let members = match &configuration {
+        Some(stored) if stored.members.nodes.is_empty() => given,
+        Some(stored) => Some(&*stored.members),
         None => None,
     };
     if members.is_some_and(|set| set.nodes.len() == 1) {
@@ -91,7 +95,7 @@ pub fn give_up_damaged_journal(
     // Record a configuration number of at least 1, to show that the set is not new. There may be no other
     // evidence of that, because the set's first log entries may have been only in the lost
     // journal [HARD-395].
-    let number = found.map_or(0, |found| found.number);
+    let number = configuration.map_or(0, |stored| stored.number);
     progress.configuration = progress.configuration.max(number).max(1);
     directory.replace(PROGRESS_FILE, &progress.encode()).map_err(failed)?;
     match directory.keep_return_mark(Some(Promise::all_lost(number))) {

@@ -125,12 +125,14 @@ impl Journal {
         let lock = disk.lock(directory)?;
         let disk = disk.hold(directory).unwrap_or(disk);
         let contents = JournalContents::read(&*disk, directory)?;
-        if contents.newest == 0 {
+        let is_new_journal = contents.newest == 0;
+        if is_new_journal {
             sync_name(&*disk, directory)?;
         }
         // Each process begins a new file, whose name and number follow all existing ones.
         let old_files = contents.processes.iter().flat_map(|process| &process.files);
         let name = old_files.filter_map(|path| name_of(path)).max().unwrap_or(0) + 1;
+        // A journal keeps its id. One without an id starts its numbers at the given id, which must not be 0.
         let has_id = journal_id(contents.newest) != 0;
         let previous_number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 };
         let number = previous_number + 1;
@@ -180,6 +182,7 @@ impl Journal {
     /// synced its logs.
     pub fn leave(&mut self, key: JournalKey) {
         self.logs.retain(|(owner, _), _| *owner != key);
+        // An entry without bytes ends the run. Its log and offset mean nothing.
         self.block.add(key, Decree(u64::MAX), 0, &[]);
     }
 
@@ -196,7 +199,10 @@ impl Journal {
         }
         let block = self.block.finish(self.number);
         let written = self.file.write_at(self.end, block).and_then(|()| self.file.sync());
-        written.inspect_err(|_| self.has_failed = true)?;
+        if written.is_err() {
+            self.has_failed = true;
+            return written;
+        }
         self.end += block.len() as u64;
         self.block.clear();
         Ok(())
@@ -244,6 +250,8 @@ impl Journal {
                 create(&*self.disk, &self.directory, name, self.size)?
             }
         };
+
+        // Link the two files in both directions, so that a reader notices if either is missing.
         let number = self.next_number;
         self.next_number += 1;
         let follows = FileNote::Follows { number: self.number, end: self.end };

@@ -51,7 +51,7 @@ const fn count_down(calls: &mut Option<u64>) -> bool {
 
 impl State {
     /// Counts a call that changes the disk, and fails if an injected fault applies.
-    pub(super) fn change(&mut self) -> io::Result<()> {
+    pub(super) fn count_change(&mut self) -> io::Result<()> {
         self.changes += 1;
         self.is_power_off |= count_down(&mut self.changes_until_power_failure);
         self.require_power()?;
@@ -59,8 +59,8 @@ impl State {
     }
 
     /// Counts a sync, and fails if an injected fault applies.
-    pub(super) fn sync(&mut self) -> io::Result<()> {
-        self.change()?;
+    pub(super) fn count_sync(&mut self) -> io::Result<()> {
+        self.count_change()?;
         if self.is_broken { Err(io::Error::other("the sync failed")) } else { Ok(()) }
     }
 

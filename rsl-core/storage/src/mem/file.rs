@@ -100,7 +100,8 @@ pub(super) struct MemFile {
 }
 
 impl MemFile {
-    fn reading(&self) -> io::Result<MutexGuard<'_, State>> {
+    /// Locks the disk's state, if this handle may still be used.
+    fn lock_for_reading(&self) -> io::Result<MutexGuard<'_, State>> {
         let state = self.disk.state();
         state.require_power()?;
         if state.epoch != self.epoch {
@@ -109,8 +110,8 @@ impl MemFile {
         Ok(state)
     }
 
-    fn writing(&self) -> io::Result<MutexGuard<'_, State>> {
-        let state = self.reading()?;
+    fn lock_for_writing(&self) -> io::Result<MutexGuard<'_, State>> {
+        let state = self.lock_for_reading()?;
         if !self.writable {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
@@ -119,10 +120,12 @@ impl MemFile {
 
     /// Applies a change to the cached bytes. An injected fault may apply only a part, and fail the call.
     fn put(&self, change: Change) -> io::Result<()> {
-        let mut state = self.writing()?;
-        // A write that a power failure interrupts may still reach the disk in part.
-        let outcome = state.change();
-        if outcome.is_err() && !state.is_power_off {
+        let mut state = self.lock_for_writing()?;
+        // A write that a power failure interrupts may still reach the disk in part. So it is applied, and its
+        // error is returned only at the end.
+        let outcome = state.count_change();
+        let fails_without_effect = outcome.is_err() && !state.is_power_off;
+        if fails_without_effect {
             return outcome;
         }
         let torn_at = match change {
@@ -155,11 +158,11 @@ impl MemFile {
 
 impl ReadAt for MemFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.reading()?.files[self.id].live.len() as u64)
+        Ok(self.lock_for_reading()?.files[self.id].live.len() as u64)
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.reading()?.files[self.id].live.read_at(offset, into)
+        self.lock_for_reading()?.files[self.id].live.read_at(offset, into)
     }
 }
 
@@ -173,7 +176,7 @@ impl DiskFile for MemFile {
     }
 
     fn discard(&self, offset: u64, length: u64) {
-        let Ok(mut state) = self.writing() else { return };
+        let Ok(mut state) = self.lock_for_writing() else { return };
         let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         for byte in state.files[self.id].live.iter_mut().skip(index(offset)).take(index(length)) {
             *byte = 0;
@@ -181,8 +184,8 @@ impl DiskFile for MemFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        let mut state = self.writing()?;
-        let synced = state.sync();
+        let mut state = self.lock_for_writing()?;
+        let synced = state.count_sync();
         // If the simulated process dies during this sync, return early. Its changes stay unsynced, but unlike
         // after a failed sync, a later sync can still make them durable.
         state.require_power()?;
@@ -200,7 +203,8 @@ impl DiskFile for MemFile {
     }
 
     fn rewrite(&self, from: u64) -> io::Result<()> {
-        let modified = self.writing()?.files[self.id].modified;
+        // A rewrite keeps the modification time, as on a real disk.
+        let modified = self.lock_for_writing()?.files[self.id].modified;
         let written = write_anew(self, from);
         self.disk.state().files[self.id].modified = modified;
         written

@@ -51,6 +51,7 @@ pub struct State {
     /// A counter that rises whenever the simulated process ends. Handles and locks from an earlier epoch are
     /// invalid.
     epoch: u64,
+    /// The number of calls that have changed the disk.
     changes: u64,
     /// How many more changes to the disk will succeed. All later changes fail.
     fail_after: Option<u64>,
@@ -104,8 +105,9 @@ impl State {
 
     /// Moves a directory and its contents to a new path. Unsynced changes in the directory stay unsynced.
     fn move_directory(&mut self, from: &Path, to: &Path) {
-        let moved =
-            |path: &PathBuf| path.strip_prefix(from).map_or_else(|_| path.clone(), |rest| to.join(rest));
+        let moved = |path: &PathBuf| {
+            path.strip_prefix(from).map_or_else(|_| path.clone(), |relative| to.join(relative))
+        };
         self.directories = self.directories.iter().map(moved).collect();
         for names in [&mut self.names, &mut self.durable_names] {
             *names = names.iter().map(|(path, id)| (moved(path), *id)).collect();
@@ -234,7 +236,7 @@ impl Disk for MemDisk {
                 if !path.parent().is_some_and(|parent| state.directories.contains(parent)) {
                     return Err(io::ErrorKind::NotFound.into());
                 }
-                state.change()?;
+                state.count_change()?;
                 state.free_deleted();
                 let id = state.files.len();
                 let modified = state.now;
@@ -253,7 +255,7 @@ impl Disk for MemDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state();
-        state.change()?;
+        state.count_change()?;
         if state.directories.contains(from) {
             if state.directories.contains(to) {
                 return Err(io::ErrorKind::AlreadyExists.into());
@@ -269,7 +271,7 @@ impl Disk for MemDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state();
-        state.change()?;
+        state.count_change()?;
         if !state.names.contains_key(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -323,14 +325,14 @@ impl Disk for MemDisk {
         if !directory.parent().is_some_and(|parent| state.directories.contains(parent)) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        state.change()?;
+        state.count_change()?;
         state.directories.insert(directory.to_owned());
         Ok(())
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state();
-        state.sync()?;
+        state.count_sync()?;
         state.unsynced_moves.retain(|(_, to)| to.parent() != Some(directory));
         for (_, change) in state.unsynced_names.remove(directory).unwrap_or_default() {
             change.apply(&mut state.durable_names);

@@ -43,7 +43,8 @@ impl Replay<'_> {
             let loaded = if has_state {
                 target.load(Some(&mut reader))
             } else {
-                self.load_initial_state(target, decree == Decree::ZERO && !is_partly_loaded)
+                let tolerates_refusal = decree == Decree::ZERO && !is_partly_loaded;
+                self.load_initial_state(target, tolerates_refusal)
             };
             if target.has_failed() {
                 return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
@@ -58,8 +59,12 @@ impl Replay<'_> {
             self.use_checkpoint(decree, &reader);
             return Ok(());
         }
-        self.require_history(may_be_intact || !self.refused_checkpoints.is_empty())?;
-        if !self.load_initial_state(target, !is_partly_loaded) || target.has_failed() {
+
+        // No checkpoint is usable, so the replay begins with the initial state.
+        may_be_intact |= !self.refused_checkpoints.is_empty();
+        self.require_history(may_be_intact)?;
+        let tolerates_refusal = !is_partly_loaded;
+        if !self.load_initial_state(target, tolerates_refusal) || target.has_failed() {
             return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
         }
         Ok(())
@@ -127,15 +132,17 @@ impl Replay<'_> {
         let peers_can_repair = self.peer_repair >= PeerRepair::Checkpoints && !is_alone;
         let may_skip_checkpoint = peers_can_repair && !may_be_intact;
         match oldest {
+            // The logs hold the whole history.
             Some(Decree::ZERO) => Ok(()),
+            // The damaged checkpoint covers what the logs lack.
             Some(log) if may_skip_checkpoint && log <= decree.next() => Ok(()),
             Some(log) => {
                 let name = FileName::Log(log);
-                Err(self.irreplaceable(format!(
+                Err(self.irreplaceable_checkpoint_error(format!(
                     "the logs begin with {name}, and only other members can have the earlier decrees"
                 )))
             }
-            None => Err(self.irreplaceable("there is no log".to_owned())),
+            None => Err(self.irreplaceable_checkpoint_error("there is no log".to_owned())),
         }
     }
 
@@ -161,8 +168,8 @@ impl Replay<'_> {
     }
 
     /// Builds the error to report when the newest checkpoint is unusable and the replica cannot start without
-    /// it.
-    pub(super) fn irreplaceable(&self, without: String) -> RestoreError {
+    /// it. `without` says what else is missing.
+    pub(super) fn irreplaceable_checkpoint_error(&self, without: String) -> RestoreError {
         if let Some(error) = self.newest_refusal() {
             return error;
         }
@@ -275,7 +282,7 @@ impl Replay<'_> {
             version: header.version,
             promised: header.promised,
             next_vote: header.next_vote.clone(),
-            copied: self.is_marked_as_copy(decree) || is_from_other_member,
+            is_copy: self.is_marked_as_copy(decree) || is_from_other_member,
         });
     }
 }

@@ -89,8 +89,7 @@ impl Replay<'_> {
         let name = log.name;
         let path = log.path.to_owned();
         // Keep this log up to the damage, unless none of it was replayed. All later logs are set aside.
-        let follows_gap = !self.logs_after_gap.is_empty();
-        let is_unreplayed = offset == 0 || log.repeats_earlier_log || follows_gap;
+        let is_unreplayed = offset == 0 || log.repeats_earlier_log || self.is_past_gap();
         if is_unreplayed {
             self.logs_after_gap.push(name);
         } else {

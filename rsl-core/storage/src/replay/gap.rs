@@ -75,7 +75,7 @@ impl Replay<'_> {
         found: &Vote,
         expected: Decree,
     ) -> Result<(), RestoreError> {
-        let accepted = self.vote_after_gap.as_ref().unwrap_or(&self.accepted).decree();
+        let accepted = self.newest_vote().decree();
         let decree = found.decree();
         let is_forward_gap = decree > accepted;
         // A checkpoint covers the gap if it is ahead of the state and reaches the decree before `found`.
@@ -153,6 +153,7 @@ impl Replay<'_> {
     /// Records that the replica must fetch the vote at `missing` again, because it accepted that vote but can
     /// no longer read it.
     pub(super) fn require_relearning(&mut self, missing: Position) {
+        // `Promise::merge` knows which of two positions demands more.
         let wanted = Promise { promised: Ballot::EMPTY, relearn: Some(missing) };
         let known = Promise { promised: Ballot::EMPTY, relearn: self.relearn };
         self.relearn = wanted.merge(known).relearn;

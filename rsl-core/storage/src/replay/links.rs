@@ -60,8 +60,8 @@ impl Replay<'_> {
         offset: u64,
     ) -> Result<(), RestoreError> {
         let Some(predecessor) = self.unexecuted(vote.decree().previous()) else { return Ok(()) };
-        let follows_gap = !self.logs_after_gap.is_empty();
-        if vote.is_linked_to(predecessor) || follows_gap {
+        // After a gap nothing is executed, so the link does not matter there.
+        if vote.is_linked_to(predecessor) || self.is_past_gap() {
             return Ok(());
         }
         let fail = |reason| RestoreError::at(log.path, offset, reason);
@@ -152,7 +152,7 @@ impl Replay<'_> {
         if self.last_chosen == Decree::ZERO {
             return None;
         }
-        if loaded.copied {
+        if loaded.is_copy {
             return Some(loaded.info.decree);
         }
         self.listing.copy_marks().filter(|mark| *mark <= loaded.info.decree).max()
@@ -163,7 +163,7 @@ impl Replay<'_> {
     /// appending to the log.
     pub(super) fn mark_loaded_copy(&self, directory: &Directory) -> Result<(), RestoreError> {
         let Some(loaded) = &self.checkpoint else { return Ok(()) };
-        if loaded.copied && loaded.next_vote.is_linked() {
+        if loaded.is_copy && loaded.next_vote.is_linked() {
             self.mark_as_copy(directory, loaded.info.decree)?;
         }
         Ok(())

@@ -78,7 +78,7 @@ impl Replay<'_> {
         let is_own = self
             .checkpoint
             .as_ref()
-            .is_some_and(|loaded| !loaded.copied && loaded.version.has_configuration());
+            .is_some_and(|loaded| !loaded.is_copy && loaded.version.has_configuration());
         // The next vote is rightly absent from the logs if it was replaced, or is only a placeholder.
         let is_absence_explained = self.has_replaced_votes || self.accepted.ballot() == Ballot::EMPTY;
         is_own && self.is_checkpoint_ahead && !is_absence_explained

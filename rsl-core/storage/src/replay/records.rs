@@ -1,17 +1,17 @@
 //! Reads the logs record by record [STOR-29] [STOR-60].
 //!
-//! Each record passes three steps. `next_record` checks it against its own file, and indexes it.
+//! Each record passes three steps. `process_record` checks it against its own file, and indexes it.
 //! `replay_record` checks it against the history so far, and skips what the state already contains.
 //! `replay_vote` and `replay_decision` execute the earlier votes that it proves to be chosen.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use super::tail::PromiseScope;
+use super::promises::PromiseScope;
 use super::{Replay, ScannedLog, empty_vote};
 use crate::directory::Directory;
 use crate::disk::OpenMode;
-use crate::format::{FileName, LogEnd, LogScanner, ReadAt, Record, Step};
+use crate::format::{FileName, LogEnd, LogScanner, Record, Step};
 use crate::log_index::IndexedLog;
 use crate::outcome::{Note, RestoreError, RestoreReason};
 use crate::restore::RestoreTarget;
@@ -22,6 +22,8 @@ use crate::wire::{EncodeError, Header, Vote};
 pub(super) struct CurrentLog<'a> {
     pub(super) path: &'a Path,
     pub(super) name: Decree,
+    /// Whether all later logs are empty. Only such a log can end in a write that a crash has interrupted.
+    pub(super) is_last: bool,
     /// Whether the replay has used any Vote or Decision record of this log.
     pub(super) is_replayed: bool,
     /// Whether the log contained a vote so far.
@@ -32,7 +34,7 @@ pub(super) struct CurrentLog<'a> {
     /// Whether the log begins with a vote that an earlier log contains.
     pub(super) repeats_earlier_log: bool,
     /// The offset just after the last vote that raised the decree. Records after this offset may be stale
-    /// disk pages that have overwritten newer votes.
+    /// disk pages that have overwritten newer votes, so each page from here on may have held another decree.
     pub(super) end_of_last_advance: u64,
     /// The index of the votes read from this log so far.
     pub(super) indexed: IndexedLog,
@@ -41,6 +43,7 @@ pub(super) struct CurrentLog<'a> {
 }
 
 impl CurrentLog<'_> {
+    /// Returns what the replay keeps of this log, whose intact records stop at `end`.
     pub(super) fn scanned(mut self, end: LogEnd) -> ScannedLog {
         self.indexed.end = end.offset;
         ScannedLog { indexed: self.indexed, end, highest_ballot: self.highest_ballot, is_damaged: false }
@@ -48,6 +51,7 @@ impl CurrentLog<'_> {
 }
 
 impl Replay<'_> {
+    /// Replays the logs that follow the loaded state, and takes any missing promises from the older logs.
     pub(super) fn read_logs(
         &mut self,
         target: &mut dyn RestoreTarget,
@@ -58,18 +62,19 @@ impl Replay<'_> {
         // Skip the logs before the one that should hold the next decree to execute [STOR-63]. Without a
         // checkpoint all logs are replayed: even if `1.log` exists, `0.log` may contain a promise that is
         // stored nowhere else [HARD-39].
-        let first = if self.checkpoint.is_some() || self.executed > Decree::ZERO {
-            listing.logs.iter().rposition(|&log| log <= next).unwrap_or(listing.logs.len())
-        } else {
+        let starts_from_scratch = self.checkpoint.is_none() && self.executed == Decree::ZERO;
+        let first = if starts_from_scratch {
             0
+        } else {
+            listing.logs.iter().rposition(|&log| log <= next).unwrap_or(listing.logs.len())
         };
         let (skipped, selected) = listing.logs.split_at(first);
         // A copied checkpoint may lack this member's promises, so take them from the skipped logs.
-        if self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied) {
+        if self.checkpoint.as_ref().is_some_and(|loaded| loaded.is_copy) {
             self.read_promises(skipped, PromiseScope::AllLogs)?;
         }
         for (index, &name) in selected.iter().enumerate() {
-            if self.is_done() {
+            if self.has_reached_limit() {
                 break;
             }
             let later = &selected[index + 1..];
@@ -83,7 +88,8 @@ impl Replay<'_> {
         if self.checkpoint.is_some() && self.logs.iter().all(|log| log.end.offset == 0) {
             self.read_promises(skipped, PromiseScope::NewestLog)?;
         }
-        if !self.logs_after_gap.is_empty() && !self.stopped_at_damage {
+        // `stop_at_damage` has added a note of its own.
+        if self.is_past_gap() && !self.stopped_at_damage {
             let name = |log: &Decree| self.path.join(FileName::Log(*log).to_string());
             let set_aside = self.logs_after_gap.iter().map(name).collect();
             self.notes.push(Note::HistoryEnds { last: self.accepted.position(), set_aside });
@@ -97,7 +103,7 @@ impl Replay<'_> {
     }
 
     /// Whether replay mode has reached its last decree. The replay ignores the rest of the logs.
-    fn is_done(&self) -> bool {
+    fn has_reached_limit(&self) -> bool {
         self.executed >= self.limit
     }
 
@@ -118,6 +124,7 @@ impl Replay<'_> {
         let mut current = CurrentLog {
             path: &path,
             name,
+            is_last,
             is_replayed: false,
             has_votes: false,
             has_links: false,
@@ -132,66 +139,54 @@ impl Replay<'_> {
             scanner = scanner.over_zeroes(self.may_be_preallocated(&current) && is_last);
             let offset = scanner.offset();
             let decree_before = self.last_vote_decree.max(Some(self.executed));
-            match self.next_record(&mut current, &mut scanner, target, save_to) {
-                Ok(None) if self.is_done() => return Ok(()),
-                Ok(None) if self.last_vote_decree > decree_before => {
-                    current.end_of_last_advance = scanner.offset()
+            let result = match scanner.step() {
+                Ok(Step::End(end)) => break end,
+                Ok(Step::Record { offset, record }) => {
+                    self.process_record(&mut current, offset, record, target, save_to)
                 }
-                Ok(None) => {}
-                Ok(Some(end)) => break end,
-                Err(error) => return self.stop_at_damage(error, current, offset),
+                Err(fault) => Err(RestoreError::fault(current.path, fault)),
+            };
+            if let Err(error) = result {
+                return self.stop_at_damage(error, current, offset);
+            }
+            if self.has_reached_limit() {
+                return Ok(());
+            }
+            if self.last_vote_decree > decree_before {
+                current.end_of_last_advance = scanner.offset();
             }
         };
-        if let Err(error) = self.check_end(&current, &*file, &end, is_last, &mut scanner) {
+        if let Err(error) = self.check_end(&current, &*file, &end, &mut scanner) {
             return self.stop_at_damage(error, current, end.offset);
         }
+
         if current.repeats_earlier_log {
             self.redundant_logs.push(name);
             self.notes.push(Note::RepeatingLog(path));
-            return Ok(());
-        }
-        if self.logs_after_gap.is_empty() {
+        } else if self.is_past_gap() {
+            // `handle_gap` has listed this log already if the gap is in it.
+            if self.logs_after_gap.last() != Some(&name) {
+                self.logs_after_gap.push(name);
+            }
+        } else {
             self.logs.push(current.scanned(end));
-        } else if self.logs_after_gap.last() != Some(&name) {
-            self.logs_after_gap.push(name);
         }
         Ok(())
     }
 
-    /// Reads a record, or returns the end of the log.
-    fn next_record<S: ReadAt + ?Sized>(
+    /// Checks a record against its own file, replays it, and adds it to the file's index.
+    fn process_record(
         &mut self,
         current: &mut CurrentLog<'_>,
-        scanner: &mut LogScanner<'_, S>,
+        offset: u64,
+        record: Record,
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
-    ) -> Result<Option<LogEnd>, RestoreError> {
-        let (offset, record) =
-            match scanner.step().map_err(|fault| RestoreError::fault(current.path, fault))? {
-                Step::End(end) => return Ok(Some(end)),
-                Step::Record { offset, record } => (offset, record),
-            };
-        let vote_position = match &record {
-            Record::Vote(vote) => Some(vote.position()),
-            Record::Prepare(_) | Record::Decision(_) => None,
-        };
-        // Within a file, a vote repeats the previous decree or has the next one. Only a linked vote may go
-        // back, to replace votes that are not yet chosen.
-        let mut replaces = false;
-        if let Record::Vote(vote) = &record
-            && vote.is_linked()
-            && vote.decree() >= self.last_chosen
-        {
-            self.check_link(vote, current, offset)?;
-            replaces = current.indexed.last() > Some(vote.decree());
-            self.last_chosen = self.last_chosen.max(vote.chosen_before());
-        }
-        if let Some(found) = vote_position {
-            let is_in_order = replaces || current.indexed.takes(found.decree);
-            if !is_in_order {
-                let expected = self.last_vote_decree.unwrap_or_default().next();
-                return Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found }));
-            }
+    ) -> Result<(), RestoreError> {
+        let mut vote_decree = None;
+        if let Record::Vote(vote) = &record {
+            self.check_order_in_file(current, offset, vote)?;
+            vote_decree = Some(vote.decree());
         }
 
         let ballot = record.header().ballot;
@@ -200,14 +195,37 @@ impl Replay<'_> {
         if is_promise {
             current.highest_ballot = current.highest_ballot.max(ballot);
         }
-        if let Some(Position { decree, .. }) = vote_position {
+        if let Some(decree) = vote_decree {
             // Update the index only after the record has passed all checks. If the record is rejected, the
             // repair of the log needs the index without that record.
-            current.indexed.cut(decree.next());
+            current.indexed.truncate_from(decree.next());
             assert!(current.indexed.note(decree, offset), "the decree was checked");
             self.highest_vote_decree = self.highest_vote_decree.max(decree);
         }
-        Ok(None)
+        Ok(())
+    }
+
+    /// Checks that `vote` may follow the previous vote of its file, and notes what it reports as chosen. A
+    /// vote repeats the previous decree or has the next one. Only a linked vote may go back, to replace votes
+    /// that are not yet chosen.
+    fn check_order_in_file(
+        &mut self,
+        current: &CurrentLog<'_>,
+        offset: u64,
+        vote: &Vote,
+    ) -> Result<(), RestoreError> {
+        let may_go_back = vote.is_linked() && vote.decree() >= self.last_chosen;
+        if may_go_back {
+            self.check_link(vote, current, offset)?;
+            self.last_chosen = self.last_chosen.max(vote.chosen_before());
+        }
+        let goes_back = current.indexed.last() > Some(vote.decree());
+        let replaces_votes = may_go_back && goes_back;
+        if replaces_votes || current.indexed.may_append(vote.decree()) {
+            return Ok(());
+        }
+        let expected = self.last_vote_decree.unwrap_or_default().next();
+        Err(RestoreError::at(current.path, offset, RestoreReason::Gap { expected, found: vote.position() }))
     }
 
     /// Raises the promise to the record's ballot, checks the record's order, and replays it if it is new.
@@ -234,7 +252,7 @@ impl Replay<'_> {
             self.promised = self.promised.max(position.ballot);
         }
 
-        if !self.logs_after_gap.is_empty() {
+        if self.is_past_gap() {
             return self.record_after_gap(current, offset, record);
         }
         if current.repeats_earlier_log {
@@ -245,6 +263,7 @@ impl Replay<'_> {
         {
             // The vote is out of order: either this log repeats an earlier one, or decrees are missing.
             let begins_with_executed_vote = is_first_vote && position.decree <= self.executed;
+            // After a torn vote, this log must supply that vote, so it cannot be a mere repetition.
             if begins_with_executed_vote && self.torn_vote.is_none() {
                 current.repeats_earlier_log = true;
                 return Ok(());
@@ -268,6 +287,7 @@ impl Replay<'_> {
         // Skip a vote that was still in flight when its configuration ended. The loaded checkpoint already
         // belongs to a later configuration.
         if is_linked && record.header().configuration < self.state_configuration.number {
+            // Such a vote cannot come after a record of a later configuration.
             if self.last_configuration > record.header().configuration {
                 let previous = Box::new(self.accepted.position());
                 return Err(RestoreReason::NotNext { previous, found: position });
@@ -284,6 +304,7 @@ impl Replay<'_> {
             && is_linked
             && position.decree <= self.executed
         {
+            // This only updates the accepted vote. The test below then skips the record's execution.
             self.replay_linked_vote_of_executed(vote, current.name)?;
         }
 
@@ -312,15 +333,18 @@ impl Replay<'_> {
         // This vote may replace votes in an earlier log that the replay has skipped. That can happen if the
         // checkpoint is ahead of the log, either because the checkpoint was copied or because the log was
         // repaired.
-        let may_be_ahead =
-            self.checkpoint.as_ref().is_some_and(|loaded| loaded.copied || self.relearn.is_some());
+        let may_checkpoint_be_ahead =
+            self.checkpoint.as_ref().is_some_and(|loaded| loaded.is_copy || self.relearn.is_some());
+        // A log is named after its first decree, so the skipped log went past the checkpoint. This vote goes
+        // back to before the checkpoint, and so replaces those votes.
         let reaches_before_checkpoint = vote.decree() < self.executed && self.executed < log;
-        if may_be_ahead && reaches_before_checkpoint {
+        if may_checkpoint_be_ahead && reaches_before_checkpoint {
             self.has_replaced_votes = true;
         }
         if self.accepted.decree() > self.executed {
-            self.replace_accepted()?;
+            self.drop_unexecuted_votes()?;
         }
+        // A new primary has proposed the last executed decree again. That vote is now the newest one.
         if repeats_last_executed {
             self.accepted = vote.clone();
         }
@@ -366,9 +390,11 @@ impl Replay<'_> {
 
     /// Returns the empty placeholder vote with which a new configuration starts after `decree` [WIRE-92].
     pub(super) fn placeholder(&self, decree: Decree) -> Result<Vote, EncodeError> {
-        empty_vote(self.settings.version, self.settings.member, decree.next(), 0)
+        let no_configuration = 0;
+        empty_vote(self.settings.version, self.settings.member, decree.next(), no_configuration)
     }
 
+    /// Makes `vote` the accepted vote, and executes the earlier votes that it proves to be chosen.
     fn replay_vote(
         &mut self,
         vote: Vote,
@@ -379,7 +405,8 @@ impl Replay<'_> {
         if vote.is_linked() {
             return self.replay_linked_vote(vote, target, save_to);
         }
-        if previous != Position::default() {
+        let has_previous_vote = previous != Position::default();
+        if has_previous_vote {
             let found = vote.position();
             // An unlinked vote may follow a linked vote only after a Decision record.
             if !found.is_next(&previous) || self.accepted.is_linked() {
@@ -397,30 +424,14 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Saves a checkpoint if an executed request has asked for one. `next` is the vote that follows the
-    /// checkpoint.
-    pub(super) fn save_if_asked(
-        &mut self,
-        is_asked: bool,
-        next: &Vote,
-        target: &mut dyn RestoreTarget,
-        save_to: Option<&Directory>,
-    ) {
-        // Do not save a checkpoint while the member list is empty, because a replica could not start from
-        // that checkpoint.
-        let can_save = !self.saving_refused && !self.state_configuration.members.nodes.is_empty();
-        if is_asked
-            && can_save
-            && let Some(directory) = save_to
-        {
-            self.save(directory, next, target);
-        }
-    }
-
-    /// Executes the accepted vote, unless its decree is 0 or the state already contains it.
+    /// Executes the accepted vote, unless its decree is 0 or the state already contains it. Returns whether
+    /// one of its requests asks for a checkpoint.
     fn execute_accepted(&mut self, target: &mut dyn RestoreTarget) -> bool {
         let accepted = self.accepted.clone();
-        accepted.decree() != self.executed && self.execute(&accepted, target)
+        if accepted.decree() == self.executed {
+            return false;
+        }
+        self.execute(&accepted, target)
     }
 
     /// Executes a chosen vote. Returns whether one of its requests asks for a checkpoint.

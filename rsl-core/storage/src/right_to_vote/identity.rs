@@ -148,6 +148,7 @@ fn read<T>(
         read => read?,
     };
     match decode(&bytes.into()) {
+        // A tool has written only the set's identity. The first start adds the directory's.
         Err(IdentityError::NoDirectory) => Ok(None),
         decoded => decoded.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error)),
     }

@@ -102,6 +102,7 @@ impl Takeover {
         {
             found.push(Takeover::MadeCheckpoint(decree));
         }
+        // The reasons that void the progress file also drop all that `OtherCheckpoint` would drop.
         let is_progress_void = found.iter().any(|takeover| takeover.voids_progress());
         if !is_progress_void && expects_other_checkpoint(disk, dir, &listing) {
             found.push(Takeover::OtherCheckpoint);
@@ -117,6 +118,7 @@ impl Takeover {
 
     /// Removes from the identity file's contents what this change to the directory has made unreliable.
     fn correct(self, record: &mut DirectoryRecord) {
+        // The generations of the other members are out of date after every kind of change.
         record.members.clear();
         record.is_provisional |= self == Takeover::Legacy;
         if self == Takeover::OtherCheckpoint {
@@ -139,7 +141,9 @@ impl Takeover {
             // Treat the set's identity as only proposed, and no longer as agreed. The members will agree on
             // it again, unless they have meanwhile agreed on another identity.
             let proposal = Some(SetProposal { ballot: Ballot::EMPTY, set, accepted: true });
-            record.identity = record.identity.claiming(SetClaim { settled: None, proposal }, 0);
+            let no_settling_time = 0;
+            record.identity =
+                record.identity.claiming(SetClaim { settled: None, proposal }, no_settling_time);
         }
     }
 }
@@ -236,7 +240,8 @@ fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> i
         .open(&dir.join(FileName::Checkpoint(decree).to_string()), OpenMode::Read)
         .map_err(CheckpointError::from)
         .and_then(|file| read_header(&*file, file.size()?));
-    Ok(header.is_ok_and(|(header, _)| is_made(&header)).then_some(decree))
+    let is_made_by_tool = header.is_ok_and(|(header, _)| is_made(&header));
+    Ok(is_made_by_tool.then_some(decree))
 }
 
 impl Directory {
@@ -253,6 +258,8 @@ impl Directory {
             // A damaged identity file is handled elsewhere during startup.
             if let Ok(Some(mut record)) = read_record(disk, dir) {
                 takeover.correct(&mut record);
+                // The corrected facts hold for the newest checkpoint. After an earlier release, the old
+                // fingerprint stays, so that a different checkpoint is still found as `OtherCheckpoint`.
                 if record.is_provisional && *takeover != Takeover::EarlierRelease {
                     let newest = Listing::read(disk, dir)?.checkpoints.last().copied();
                     record.checkpoint = checkpoint_fingerprint(disk, dir, newest);
@@ -266,7 +273,10 @@ impl Directory {
                 // have been wiped, and the checkpoint may have been placed there only as a starting point.
                 // Such a member must ask the other members before it votes, as usual.
                 Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}
-                Takeover::MadeCheckpoint(_) => self.forget_loss().and_then(|()| vouch(disk, dir))?,
+                Takeover::MadeCheckpoint(_) => {
+                    self.forget_loss()?;
+                    vouch(disk, dir)?;
+                }
             }
         }
         // Mark the checkpoint last, because `find` no longer reports it afterwards.

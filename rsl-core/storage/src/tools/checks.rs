@@ -85,7 +85,7 @@ pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String>
 
 /// Returns the reason, if any, why a replica could not start from `dir` even if it were given a member list;
 /// see [`start_refusal`].
-pub(super) fn refusal(
+pub(super) fn start_refusal_with_members(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     zeroes_ahead: usize,

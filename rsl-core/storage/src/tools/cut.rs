@@ -68,6 +68,11 @@ pub(super) struct Cut {
 const NO_TIME: &str = "the requests of this service carry no time: name a position or a decree";
 
 impl LogsAfter {
+    /// Whether the service is a `Replicated`. Only the state of such a service has a timestamp.
+    pub(super) const fn is_replicated_service(&self) -> bool {
+        self.time.is_some()
+    }
+
     /// Calls `keep` with each decree to restore and that decree's requests. A membership change has no
     /// requests.
     ///
@@ -82,7 +87,7 @@ impl LogsAfter {
         let mut is_past_cut = false;
         let mut last_request_count = 0;
         let end = read_chosen(&self.disk, &self.dir, self.backup, limit, &mut |vote| {
-            if self.time.is_some() {
+            if self.is_replicated_service() {
                 time = (self.timekeeping.after)(time, vote);
             }
             is_past_cut |= excludes(until, time);
@@ -113,6 +118,7 @@ impl LogsAfter {
         // Check that the logs have reached the requested cut.
         match until {
             Until::Position(_) if end.last < limit => Err(self.cut_not_reached(&end)),
+            // The position may be that of a request, or directly after the last one.
             Until::Position(position) if position.index > last_request_count => Err(format!(
                 "there is no position {position}: decree {} has {last_request_count} requests",
                 position.decree
@@ -129,8 +135,8 @@ impl LogsAfter {
 
     /// Returns the last decree to read for `until`, or the maximum decree if the end is not known in advance.
     fn last_needed(&self, until: Until) -> Result<Decree, String> {
-        let is_before = matches!(until, Until::Position(position) if position.decree <= self.backup);
-        if is_before || self.time.is_some_and(|time| excludes(until, time)) {
+        let is_before_backup = matches!(until, Until::Position(position) if position.decree <= self.backup);
+        if is_before_backup || self.time.is_some_and(|time| excludes(until, time)) {
             return Err(format!(
                 "the cut is before the backup, which has the state after decree {}: use an earlier backup",
                 self.backup
@@ -138,12 +144,12 @@ impl LogsAfter {
         }
         match until {
             Until::Position(position) if position.index == 0 => Ok(position.decree.previous()),
-            Until::Position(_) if self.time.is_none() => {
+            Until::Position(_) if !self.is_replicated_service() => {
                 Err("only the log of a `Replicated` service can be cut inside a decree: name a decree"
                     .to_owned())
             }
             Until::Position(position) => Ok(position.decree),
-            Until::Time(_) if self.time.is_none() => Err(NO_TIME.to_owned()),
+            Until::Time(_) if !self.is_replicated_service() => Err(NO_TIME.to_owned()),
             Until::Time(_) | Until::End => Ok(Decree(u64::MAX)),
         }
     }

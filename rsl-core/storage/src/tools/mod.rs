@@ -47,8 +47,13 @@ pub fn convert(conversion: &Conversion<'_>, dry_run: bool, usable: Usable<'_>) -
     // A dry run takes no lock, because locking writes a file.
     let _lock = if dry_run { None } else { Some(disk.lock(dir).map_err(io::Error::other)?) };
     let mut plan = ConversionPlan::default();
+    // Merely leaving a journal needs no directory that a replica can start from, as long as the journal can
+    // be read.
     if conversion.changes_history() || missing_from_logs(&**disk, dir).is_err() {
-        plan.problems.extend(journal_problem(&**disk, dir).or_else(|| checks::refusal(disk, dir, 0, usable)));
+        let no_zeroes = 0;
+        let problem = journal_problem(&**disk, dir)
+            .or_else(|| checks::start_refusal_with_members(disk, dir, no_zeroes, usable));
+        plan.problems.extend(problem);
     }
     if plan.problems.is_empty() {
         plan = conversion.plan()?;

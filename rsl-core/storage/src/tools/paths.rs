@@ -39,7 +39,8 @@ pub fn member_directory(into: &Path, member: MemberId) -> Result<PathBuf, Direct
     if names.is_empty() || names.iter().any(is_dots_and_spaces) {
         return Err(DirectoryError::MemberId(member));
     }
-    data_directory(into, member, true)
+    let add_member_id = true;
+    data_directory(into, member, add_member_id)
 }
 
 /// Returns whether writing to `path` could harm a replica. That is the case if the file belongs to a replica,
@@ -59,6 +60,7 @@ pub fn is_replica_file(disk: &dyn Disk, path: &Path) -> bool {
         ancestor.extension().is_some_and(|ending| ending == "store")
             && has_replica(disk, &ancestor.with_extension(""))
     };
+
     if has_replica(disk, directory) {
         return is_reserved || holds_other_file();
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::checks::{journal_problem, refusal};
+use super::checks::{journal_problem, start_refusal_with_members};
 use super::{Usable, member_directory};
 use crate::format::{Identity, Lineage};
 use crate::types::{CommandPosition, DirectoryId, Node, SetId};
@@ -29,8 +29,9 @@ pub fn examine_survivor(
     }
     // The files do not record whether the log was preallocated with zeroes, so check it first as an ordinary
     // log and then as a preallocated one.
-    if let Some(why) = refusal(disk, path, 0, usable)
-        && refusal(disk, path, Preallocation::ZEROES, usable).is_some()
+    let no_zeroes = 0;
+    if let Some(why) = start_refusal_with_members(disk, path, no_zeroes, usable)
+        && start_refusal_with_members(disk, path, Preallocation::ZEROES, usable).is_some()
     {
         return Ok(Err(why));
     }
@@ -97,11 +98,14 @@ impl NewSet<'_> {
         let fork = from.start().accepted.decree();
         let lineage = parent.map_or(Lineage { set, forks: Vec::new() }, |parent| parent.fork(set, fork));
         let repairs = read_repairs(&**disk, from.path())?.before(CommandPosition::after(fork));
+
+        // Build all directories in the staging area first, so that no incomplete one appears in `into`.
         let staged = |node: &Node| member_directory(self.stage, node.id).map_err(io::Error::other);
         for node in self.nodes {
             from.make_member(disk, &staged(node)?, self.nodes)?;
-            let own = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
-            let identity = Identity::new(own, node.id, node.ip, node.rsl_port, node.effective_learn_port());
+            let directory_id = DirectoryId::from_bytes(random()?).ok_or(io::ErrorKind::Other)?;
+            let identity =
+                Identity::new(directory_id, node.id, node.ip, node.rsl_port, node.effective_learn_port());
             let opened = Directory::open(Arc::clone(disk), &staged(node)?).map_err(io::Error::other)?;
             opened.write_repairs(&repairs)?;
             opened.write_record(&lineage.record(identity.claiming(identity.claim, self.now)))?;

@@ -109,25 +109,29 @@ pub fn restore_with_token(
     // The directory must be empty, except for `lost+found`, which exists at the root of a volume, and files
     // left by an interrupted restore. The leftover files will be overwritten, so the backup itself must not
     // be one of them.
-    let was_interrupted = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
+    let lacks_directory_id = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
     let is_tolerated = |entry: &str| {
-        let is_left_over = [&*format!("{name}.tmp"), SCRATCH].contains(&entry)
-            || (entry == IDENTITY_FILE && was_interrupted);
+        let is_temporary = entry == format!("{name}.tmp") || entry == SCRATCH;
+        // An identity file without a directory id shows that no replica has started here.
+        let is_left_over = is_temporary || (entry == IDENTITY_FILE && lacks_directory_id);
         entry == "lost+found" || (is_left_over && !backup.ends_with(entry))
     };
     if !disk.list(own).map_err(failed(own))?.iter().all(|entry| is_tolerated(&entry.name)) {
         return Err(BackupError::NotEmpty(own.to_owned()));
     }
     // Check that the members can be used, before any file is written.
-    changed_header(state.header(), None, members.clone())?;
+    let same_version = None;
+    changed_header(state.header(), same_version, members.clone())?;
     // Write the set's identity first, so that a crash never leaves the state without it.
     write_lineage(disk, own, &Lineage { set, forks: Vec::new() }).map_err(failed(own))?;
     let target = own.join(name);
     // Drop a pending change of the members. A member without a log does not vote while such a change is
     // undecided, and no member of this set has a log [HARD-395].
-    rewrite(disk, backup, &target, None, members, PendingChange::Drop).map_err(|error| match error {
-        RewriteError::Io(error) => failed(&target)(error),
-        error => error.into(),
-    })?;
+    rewrite(disk, backup, &target, same_version, members, PendingChange::Drop).map_err(
+        |error| match error {
+            RewriteError::Io(error) => failed(&target)(error),
+            error => error.into(),
+        },
+    )?;
     Ok(set)
 }

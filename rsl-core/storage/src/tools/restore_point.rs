@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// The number of bytes of the log that are written at a time.
-const PIECE: usize = 1 << 20;
+const WRITE_BUFFER_SIZE: usize = 1 << 20;
 
 /// A backup, together with the logs from the backup up to the point to restore. All directories created from
 /// one `RestorePoint` get the same history, even if the source logs are still growing.
@@ -39,10 +39,11 @@ pub struct RestorePoint {
     /// The backup file. It is kept open, because a newer backup may replace the file at that path.
     backup: Arc<dyn DiskFile>,
     backup_path: PathBuf,
+    /// The header of the backup.
     header: CheckpointHeader,
     logs: LogsAfter,
     /// The contents of the identity file in the source logs' directory.
-    source: Option<DirectoryRecord>,
+    source_identity: Option<DirectoryRecord>,
     cut: Cut,
     /// The commands before the restore point that the old set has skipped.
     repairs: Repairs,
@@ -86,9 +87,10 @@ impl RestorePoint {
         let refused = |reason| BackupError::Logs { path: dir.to_owned(), reason };
         let (file, mut reader, state_checksum) = open_backup(&**disk, backup)?;
         reader.rewind().map_err(failed(backup))?;
+        // The time is `None` unless the service is a `Replicated`.
         let time = (timekeeping.of_state)(&mut reader);
         let header = reader.header().clone();
-        let (names, source) = examine_source(&**disk, dir, header.executed).map_err(refused)?;
+        let (log_names, source_identity) = examine_source(&**disk, dir, header.executed).map_err(refused)?;
         let logs = LogsAfter {
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
@@ -96,43 +98,30 @@ impl RestorePoint {
             time,
             timekeeping,
         };
-        if let Some(why) = contradiction(&header, &logs, &names) {
+        if let Some(why) = contradiction(&header, &logs, &log_names) {
             return Err(refused(format!("the logs belong to another history than the backup: {why}")));
         }
+
         // This pass only finds the cut and a checksum of the requests. `write_log` reads them again.
-        let mut sum = Checksum::new();
-        let mut first = None;
+        let mut requests_checksum = Checksum::new();
+        let mut first_requests = None;
         let mut keep = |decree, requests: Vec<Bytes>| {
-            add_to_checksum(&mut sum, decree, &requests);
-            first.get_or_insert(requests);
+            add_to_checksum(&mut requests_checksum, decree, &requests);
+            first_requests.get_or_insert(requests);
         };
         let cut = logs.walk(until, &mut keep).map_err(refused)?;
-        let backup_path = backup.to_owned();
-
-        let mut repairs = read_repairs(&**disk, dir).map_err(failed(dir))?;
-        // Also collect the skipped commands from the logs, because an archive may lack the file that lists
-        // those commands. Read the logs to their end, because the entry that skips a command may come after
-        // the restore point.
-        if time.is_some() {
-            read_chosen(disk, dir, header.executed, Decree(u64::MAX), &mut |vote| {
-                repairs.add_skips(&(timekeeping.skips)(vote));
-            });
-        }
-        let mut repairs = repairs.before(cut.position);
-        // Remove the commands up to the backup's decree from the list of commands to skip. That part of the
-        // list may differ between members.
-        repairs.skips.retain(|skip| skip.decree > header.executed);
+        let repairs = skipped_commands(&logs, cut.position)?;
         Ok(RestorePoint {
             backup: file,
-            backup_path,
+            backup_path: backup.to_owned(),
             header,
             logs,
-            source,
+            source_identity,
             cut,
             repairs,
-            first_requests: first,
+            first_requests,
             state_checksum,
-            requests_checksum: sum.value(),
+            requests_checksum: requests_checksum.value(),
         })
     }
 
@@ -158,7 +147,7 @@ impl RestorePoint {
     /// Returns the identity of the set that wrote the logs, if the source directory records it.
     #[must_use]
     pub fn source_set(&self) -> Option<SetId> {
-        self.source.as_ref()?.identity.claim.settled
+        self.source_identity.as_ref()?.identity.claim.settled
     }
 
     /// Builds a member set from `nodes` and the configuration cookie that was current at the restore point.
@@ -184,35 +173,38 @@ impl RestorePoint {
         let not_a_member =
             || failed(own)(io::Error::other(format!("{} is not among the members", member.id)));
         let node = member.members.get(member.id).ok_or_else(not_a_member)?;
-        let mut header = changed_header(&self.header, None, member.members.clone())?;
+        let same_version = None;
+        let mut header = changed_header(&self.header, same_version, member.members.clone())?;
         let votes = NewVotes::after(&header);
         // The checkpoint's header must store the first vote of the new log as its next vote.
-        let first = match self.first_requests.clone() {
+        let first_vote = match self.first_requests.clone() {
             Some(requests) => votes.with_requests(header.executed.next(), requests),
-            None => votes.change(header.executed.next(), member.members),
+            None => votes.reconfiguration(header.executed.next(), member.members),
         };
-        header.next_vote = first.map_err(RewriteError::from)?;
+        header.next_vote = first_vote.map_err(RewriteError::from)?;
         header.promised = votes.template.ballot;
 
         let checkpoint = own.join(FileName::Checkpoint(header.executed).to_string());
         let unfinished = with_suffix(&checkpoint, ".tmp");
         create_directories(&**disk, own).map_err(failed(own))?;
-        if !self.is_free(own, &unfinished).map_err(failed(own))? {
+        if !self.may_overwrite(own, &unfinished).map_err(failed(own))? {
             return Err(BackupError::NotEmpty(own.to_owned()));
         }
+
         // Each step is durable before the next begins. The temporary checkpoint is written first: if the
         // restore is interrupted, that file tells the next attempt that it may overwrite the directory's
         // files. The log is written before the identity file, because a replica refuses to start with this
         // log until the checkpoint has its final name.
-        self.write_state(header, &unfinished)
-            .and_then(|()| disk.sync_dir(own))
-            .map_err(failed(&unfinished))?;
+        self.write_checkpoint(header, &unfinished).map_err(failed(&unfinished))?;
+        disk.sync_dir(own).map_err(failed(&unfinished))?;
         self.write_log(own, &votes, member.members)?;
         let directory = Directory::open(Arc::clone(disk), own)?;
         // This member may already have been restored once, and may have voted after that earlier restore. So
         // it must ask the other members before it votes [HARD-395].
-        directory.keep_return_mark(Some(Promise::all_lost(0))).map_err(failed(own))?;
+        let all_votes_lost = Promise::all_lost(0);
+        directory.keep_return_mark(Some(all_votes_lost)).map_err(failed(own))?;
         directory.write_repairs(&self.repairs).map_err(failed(own))?;
+
         let set = self.set_id(&member);
         let identity =
             Identity::new(member.directory, node.id, node.ip, node.rsl_port, node.effective_learn_port());
@@ -235,9 +227,9 @@ impl RestorePoint {
         SetId::derived(self.state_checksum, checksum_of_ids(&bytes, &member.members.nodes))
     }
 
-    /// Returns whether the directory `own` is empty, or holds only files left by an interrupted restore.
-    fn is_free(&self, own: &Path, unfinished: &Path) -> io::Result<bool> {
-        let listing = Listing::read(&*self.logs.disk, own)?;
+    /// Returns whether the directory `new_dir` is empty, or holds only files left by an interrupted restore.
+    fn may_overwrite(&self, new_dir: &Path, unfinished: &Path) -> io::Result<bool> {
+        let listing = Listing::read(&*self.logs.disk, new_dir)?;
         let has_unfinished = listing.entries.iter().any(|entry| unfinished.ends_with(&entry.name));
         // The backup itself may have the name of that temporary file.
         let may_be_the_backup = self.backup_path.ends_with(unfinished.file_name().unwrap_or_default());
@@ -251,7 +243,8 @@ impl RestorePoint {
         FileName::Log(self.header.executed.next()).to_string()
     }
 
-    fn write_state(&self, header: CheckpointHeader, path: &Path) -> io::Result<()> {
+    /// Copies the backup's state into a new checkpoint file with `header`.
+    fn write_checkpoint(&self, header: CheckpointHeader, path: &Path) -> io::Result<()> {
         let mut state = CheckpointReader::new(Arc::clone(&self.backup)).map_err(io::Error::other)?;
         let mut file = CheckpointRewrite::create(Arc::clone(&self.logs.disk), header, path)?;
         io::copy(&mut state, &mut file)?;
@@ -259,37 +252,41 @@ impl RestorePoint {
     }
 
     /// Writes the log durably, and verifies it by reading it as a starting replica would.
-    fn write_log(&self, own: &Path, votes: &NewVotes, members: &MemberSet) -> Result<(), BackupError> {
+    fn write_log(&self, new_dir: &Path, votes: &NewVotes, members: &MemberSet) -> Result<(), BackupError> {
         let disk = &self.logs.disk;
-        let path = own.join(self.log_name());
+        let path = new_dir.join(self.log_name());
         let mut log = NewLog::create(&**disk, &path).map_err(failed(&path))?;
-        let mut written = Ok(());
-        let mut last = self.header.executed;
-        let mut keep = |decree, requests| {
-            if written.is_ok() {
-                written = log.append(votes.with_requests(decree, requests).map(Record::Vote));
-                last = decree;
+
+        // `walk` cannot be stopped, so the first write error is kept, and the later decrees are ignored.
+        let mut write_result = Ok(());
+        let mut last_decree = self.header.executed;
+        let mut append = |decree, requests| {
+            if write_result.is_ok() {
+                write_result = log.append_vote(votes.with_requests(decree, requests));
+                last_decree = decree;
             }
         };
         let refused = |reason| BackupError::Logs { path: self.logs.dir.clone(), reason };
-        self.logs.walk(Until::Position(self.cut()), &mut keep).map_err(refused)?;
-        let finish = |()| {
-            log.append(votes.change(last.next(), members).map(Record::Vote))?;
-            log.append(Ok(Record::Decision(votes.header(last.next()))))?;
-            log.finish()?;
-            disk.sync_dir(own)?;
-            self.check_log(own, last.next()).map_err(wrong_result)
-        };
-        written.and_then(finish).map_err(failed(&path))
+        self.logs.walk(Until::Position(self.cut()), &mut append).map_err(refused)?;
+        write_result.map_err(failed(&path))?;
+
+        // End the log with the committed change to the new members.
+        let change_decree = last_decree.next();
+        log.append_vote(votes.reconfiguration(change_decree, members)).map_err(failed(&path))?;
+        log.append(&Record::Decision(votes.header(change_decree))).map_err(failed(&path))?;
+        log.finish().map_err(failed(&path))?;
+        disk.sync_dir(new_dir).map_err(failed(&path))?;
+        self.check_log(new_dir, change_decree).map_err(wrong_result).map_err(failed(&path))
     }
 
-    fn check_log(&self, own: &Path, change: Decree) -> io::Result<()> {
-        let mut sum = Checksum::new();
-        let end = read_chosen(&self.logs.disk, own, self.header.executed, change, &mut |vote| {
-            add_to_checksum(&mut sum, vote.decree(), &vote.requests().collect::<Vec<_>>());
+    /// Checks that the new log proves all decrees up to `change_decree`, with the expected requests.
+    fn check_log(&self, new_dir: &Path, change_decree: Decree) -> io::Result<()> {
+        let mut requests_checksum = Checksum::new();
+        let end = read_chosen(&self.logs.disk, new_dir, self.header.executed, change_decree, &mut |vote| {
+            add_to_checksum(&mut requests_checksum, vote.decree(), &vote.requests().collect::<Vec<_>>());
         });
-        require_equal("the last chosen decree", end.last, change)?;
-        require_equal("the checksum of the requests", sum.value(), self.requests_checksum)
+        require_equal("the last chosen decree", end.last, change_decree)?;
+        require_equal("the checksum of the requests", requests_checksum.value(), self.requests_checksum)
     }
 }
 
@@ -316,9 +313,27 @@ fn examine_source(
     Ok((names, record))
 }
 
-fn add_to_checksum(sum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
+/// Collects the commands between the backup and `cut` that the old set has skipped.
+fn skipped_commands(logs: &LogsAfter, cut: CommandPosition) -> Result<Repairs, BackupError> {
+    let mut repairs = read_repairs(&*logs.disk, &logs.dir).map_err(failed(&logs.dir))?;
+    // Only a `Replicated` service logs which commands it skips.
+    if logs.is_replicated_service() {
+        // An archive may lack the file that lists the skipped commands, so search the logs too. Read them to
+        // their end, because the entry that skips a command may come after the restore point.
+        read_chosen(&logs.disk, &logs.dir, logs.backup, Decree(u64::MAX), &mut |vote| {
+            repairs.add_skips(&(logs.timekeeping.skips)(vote));
+        });
+    }
+    let mut repairs = repairs.before(cut);
+    // Leave out the commands up to the backup's decree. That part of the list may differ between members, and
+    // the list goes into the identity of the new set.
+    repairs.skips.retain(|skip| skip.decree > logs.backup);
+    Ok(repairs)
+}
+
+fn add_to_checksum(requests_checksum: &mut Checksum, decree: Decree, requests: &[Bytes]) {
     for request in requests {
-        sum.update([decree.0, checksum(request)].map(u64::to_le_bytes).as_flattened());
+        requests_checksum.update([decree.0, checksum(request)].map(u64::to_le_bytes).as_flattened());
     }
 }
 
@@ -331,7 +346,8 @@ struct NewVotes {
 impl NewVotes {
     fn after(checkpoint: &CheckpointHeader) -> NewVotes {
         let configuration = checkpoint.configuration.as_ref().expect("a changed header has members");
-        // The order of the members may differ between the machines.
+        // The ballot belongs to the member with the lowest id, and not to the first one, because the order of
+        // the members may differ between the machines.
         let ids = configuration.members.nodes.iter().map(|node| node.id);
         let owner = ids.min_by(|one, other| one.as_bytes().cmp(other.as_bytes())).unwrap_or(MemberId::EMPTY);
         // Add 2 so that the ballot is never 1. A starting replica takes ballot 1 as a sign that an operator
@@ -350,7 +366,7 @@ impl NewVotes {
         Vote::new(self.header(decree), &VoteContent { requests, ..VoteContent::default() })
     }
 
-    fn change(&self, decree: Decree, members: &MemberSet) -> Result<Vote, EncodeError> {
+    fn reconfiguration(&self, decree: Decree, members: &MemberSet) -> Result<Vote, EncodeError> {
         let reconfiguration = Some(Arc::new(members.clone()));
         Vote::new(self.header(decree), &VoteContent { reconfiguration, ..VoteContent::default() })
     }
@@ -360,28 +376,35 @@ impl NewVotes {
 struct NewLog {
     file: Arc<dyn DiskFile>,
     written: u64,
-    piece: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl NewLog {
     fn create(disk: &dyn Disk, path: &Path) -> io::Result<NewLog> {
+        // An interrupted restore may have left the file.
         let file = disk.open(path, OpenMode::Write).or_else(|_| disk.open(path, OpenMode::Create))?;
-        file.set_len(0).map(|()| NewLog { file, written: 0, piece: Vec::new() })
+        file.set_len(0)?;
+        Ok(NewLog { file, written: 0, buffer: Vec::new() })
     }
 
-    fn append(&mut self, record: Result<Record, EncodeError>) -> io::Result<()> {
-        record.and_then(|record| record.append_to(&mut self.piece)).map_err(io::Error::other)?;
-        if self.piece.len() < PIECE { Ok(()) } else { self.write_piece() }
+    fn append_vote(&mut self, vote: Result<Vote, EncodeError>) -> io::Result<()> {
+        self.append(&Record::Vote(vote.map_err(io::Error::other)?))
     }
 
-    fn write_piece(&mut self) -> io::Result<()> {
-        self.file.write_at(self.written, &self.piece)?;
-        self.written += self.piece.len() as u64;
-        self.piece.clear();
+    fn append(&mut self, record: &Record) -> io::Result<()> {
+        record.append_to(&mut self.buffer).map_err(io::Error::other)?;
+        if self.buffer.len() < WRITE_BUFFER_SIZE { Ok(()) } else { self.flush() }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.write_at(self.written, &self.buffer)?;
+        self.written += self.buffer.len() as u64;
+        self.buffer.clear();
         Ok(())
     }
 
     fn finish(mut self) -> io::Result<()> {
-        self.write_piece().and_then(|()| self.file.sync())
+        self.flush()?;
+        self.file.sync()
     }
 }
