@@ -20,7 +20,7 @@ const FEW_FILES: u64 = 256;
 
 /// How many files this process may have open. `None` if there is no limit, or the system does not tell.
 #[cfg(unix)]
-fn open_files() -> Option<u64> {
+fn open_file_limit() -> Option<u64> {
     rustix::process::getrlimit(rustix::process::Resource::Nofile).current
 }
 
@@ -66,10 +66,19 @@ impl Reserve {
         loop {
             match open() {
                 // Another thread may take the released descriptor first, so releasing one may not be enough.
-                Err(error) if is_exhausted(&error) && self.0.lock().pop().is_some() => {}
+                Err(error) if is_exhausted(&error) => {
+                    if !self.release_one() {
+                        return Err(error);
+                    }
+                }
                 result => return result,
             }
         }
+    }
+
+    /// Closes a spare descriptor. Returns false if none is left.
+    fn release_one(&self) -> bool {
+        self.0.lock().pop().is_some()
     }
 
     /// Opens spare file descriptors until this reserve holds `count` of them. Returns false if one cannot be
@@ -87,10 +96,10 @@ impl Reserve {
     }
 }
 
-/// Returns how many spare file descriptors to keep in `RESERVE`.
+/// Returns how many spare file descriptors to keep in `RESERVE`: a twelfth of the limit, at most 16.
 #[cfg(unix)]
-fn reserved() -> usize {
-    open_files().map_or(0, |limit| usize::try_from(limit / 12).unwrap_or(0).min(16))
+fn reserve_size() -> usize {
+    open_file_limit().map_or(0, |limit| usize::try_from(limit / 12).unwrap_or(0).min(16))
 }
 
 /// Raises the limit of open files as far as this process may. Warns if the limit stays low, so that the
@@ -108,8 +117,8 @@ pub fn raise_open_files() {
             Err(error) => tracing::info!(%error, "the limit of open files cannot be raised"),
         }
     }
-    RESERVE.fill(reserved());
-    if let Some(limit) = open_files().filter(|limit| *limit < FEW_FILES) {
+    RESERVE.fill(reserve_size());
+    if let Some(limit) = open_file_limit().filter(|limit| *limit < FEW_FILES) {
         tracing::warn!(
             "this process may open {limit} files only, {FEW_FILES} or more are advised: {}",
             OPEN_FILES_ADVICE
@@ -133,10 +142,10 @@ const OPEN_FILES_ADVICE: &str = "raise `ulimit -n`, or LimitNOFILE= of a systemd
 #[cfg(unix)]
 pub fn is_scarce(socket: &impl std::os::fd::AsRawFd) -> bool {
     let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);
-    if !RESERVE.fill(reserved()) {
+    if !RESERVE.fill(reserve_size()) {
         return true;
     }
-    let Some(limit) = open_files() else { return false };
+    let Some(limit) = open_file_limit() else { return false };
     let kept_free = (limit / 4).min(256);
     number + kept_free >= limit
 }
@@ -152,7 +161,7 @@ pub const fn is_scarce<T>(_socket: &T) -> bool {
 pub fn explain(error: io::Error) -> io::Error {
     let why = match error.raw_os_error() {
         Some(libc::EMFILE) => {
-            let limit = open_files().map_or_else(|| "no more".to_owned(), |limit| limit.to_string());
+            let limit = open_file_limit().map_or_else(|| "no more".to_owned(), |limit| limit.to_string());
             format!("this process may open {limit} files: {OPEN_FILES_ADVICE}")
         }
         Some(libc::ENFILE) => "the machine's limit: raise the sysctl fs.file-max".to_owned(),
@@ -195,7 +204,7 @@ mod tests {
     /// [HARD-103] Whoever reads the message knows which limit was hit, its value, and how to raise it.
     #[test]
     fn errors_name_the_limit() {
-        let limit = open_files().map_or_else(|| "no more".to_owned(), |limit| limit.to_string());
+        let limit = open_file_limit().map_or_else(|| "no more".to_owned(), |limit| limit.to_string());
         let text = explain(io::Error::from_raw_os_error(libc::EMFILE)).to_string();
         assert!(text.contains(&format!("may open {limit} files")) && text.contains("ulimit -n"), "{text}");
         let text = explain_thread(io::Error::from_raw_os_error(libc::EAGAIN)).to_string();
@@ -238,7 +247,7 @@ mod tests {
                 self.0
             }
         }
-        let Some(limit) = open_files() else { return };
+        let Some(limit) = open_file_limit() else { return };
         let fd = |number: u64| Fd(i32::try_from(number).unwrap_or(i32::MAX));
         assert!(is_scarce(&fd(limit - 1)) && is_scarce(&fd(limit - (limit / 4).min(256))));
         assert!(!is_scarce(&fd(limit - (limit / 4).min(256) - 1)) && !is_scarce(&fd(3)));

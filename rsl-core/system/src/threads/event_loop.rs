@@ -100,7 +100,8 @@ impl EventLoops {
         let mut loops = self.loops.lock();
         for event_loop in loops.iter() {
             let parked_poll = event_loop.parked_poll.lock();
-            if parked_poll.is_none() {
+            let has_thread = parked_poll.is_none();
+            if has_thread {
                 event_loop.dismissed.store(true, Ordering::SeqCst);
                 // An error does no harm, because the caller calls `dismiss` again.
                 let _ = event_loop.waker.wake();
@@ -263,7 +264,8 @@ impl EventLoop {
 
     /// Starts the thread, unless it is already running.
     fn ensure_thread(self: &Arc<Self>) -> io::Result<()> {
-        if self.parked_poll.lock().is_none() {
+        let has_thread = self.parked_poll.lock().is_none();
+        if has_thread {
             return Ok(());
         }
         // Two callers may each start a thread at once. That is harmless: the second thread finds the `Poll`
@@ -277,11 +279,13 @@ impl EventLoop {
         })
     }
 
+    /// The main loop of the thread. It ends when no client is left and the thread is not wanted any more.
     fn run(&self, mut poll: Poll) {
         super::become_loop_thread();
         let mut events = Events::with_capacity(MAX_EVENTS);
         let mut clients = Clients::default();
         loop {
+            // The thread may sleep soon, so whoever posts from now on must wake it.
             self.signalled.store(false, Ordering::SeqCst);
             if clients.all.is_empty() && self.should_end() {
                 // Clear the signal and check the inbox under this lock. Whoever adds to the inbox later then
@@ -300,6 +304,7 @@ impl EventLoop {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => {
+                    // With no clients left, the next round ends the thread.
                     self.fail_clients(std::mem::take(&mut clients), &error);
                     continue;
                 }
@@ -412,6 +417,7 @@ impl Clients {
         for number in runnable {
             // A client may have been woken after it ended. Skip such a client.
             let Some(scheduled) = self.all.get_mut(&number) else { continue };
+            // A client that panics names no next turn, and so it ends.
             let mut turn = Turn::End;
             if let Err(text) = catch_panic("rsl loop", || turn = scheduled.client.turn()) {
                 scheduled.client.panicked(text);
@@ -421,12 +427,14 @@ impl Clients {
                 Turn::Within(Some(Duration::ZERO)) | Turn::About(Some(Duration::ZERO)) => {
                     self.runnable.push(number);
                 }
-                Turn::Within(mut timeout) | Turn::About(mut timeout) => {
+                Turn::Within(None) | Turn::About(None) => {}
+                Turn::Within(Some(timeout)) => {
+                    scheduled.wakes_at = Instant::now().checked_add(timeout);
+                    scheduled.set_timer(number, &mut self.timers);
+                }
+                Turn::About(Some(timeout)) => {
                     let now = Instant::now();
-                    if matches!(turn, Turn::About(_)) {
-                        timeout = timeout.map(|timeout| round_up(now - rounding_origin, timeout));
-                    }
-                    scheduled.wakes_at = timeout.and_then(|timeout| now.checked_add(timeout));
+                    scheduled.wakes_at = now.checked_add(round_up(now - rounding_origin, timeout));
                     scheduled.set_timer(number, &mut self.timers);
                 }
                 Turn::End => {

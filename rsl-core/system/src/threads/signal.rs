@@ -54,7 +54,12 @@ impl Signal {
             // Wake the tasks in order, and stop at the first task that was not running. A task that is woken
             // while running checks the queue once more.
             Some(tasks) => {
-                tasks.iter().any(Task::wake);
+                for task in tasks {
+                    let was_not_running = task.wake();
+                    if was_not_running {
+                        break;
+                    }
+                }
             }
             None => {
                 self.changed.notify_one();

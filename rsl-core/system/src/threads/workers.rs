@@ -34,13 +34,21 @@ pub struct Workers {
     name: &'static str,
     /// Up to this many threads start as soon as there is work. Further threads start only after a delay.
     core_threads: usize,
-    /// Whether these workers run application callbacks.
-    is_for_callbacks: bool,
+    purpose: Purpose,
     state: Mutex<State>,
     /// Wakes an idle worker.
     work: Condvar,
     /// Wakes the *keeper*, a thread that fires the timers, and adds workers when work waits for too long.
     keeper: Condvar,
+}
+
+/// What a pool runs, which determines how it grows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    /// The pool grows by one thread at a time, up to [`MAX_THREADS`].
+    BlockingIo,
+    /// The pool doubles while all its threads are blocked, without a limit.
+    Callbacks,
 }
 
 #[derive(Default)]
@@ -49,7 +57,9 @@ struct State {
     queue: VecDeque<(Instant, Work)>,
     /// When a thread last took work.
     taken_at: Option<Instant>,
+    /// The number of worker threads, busy or idle.
     threads: usize,
+    /// The number of worker threads that wait for work.
     idle: usize,
     timers: BTreeMap<Timer, Weak<Task>>,
     next_timer: u64,
@@ -101,26 +111,26 @@ impl Workers {
     /// Creates a group that has no threads yet. Up to `usual` threads start as soon as there is work for
     /// them.
     pub fn new(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
-        Workers::create(threads, name, usual, false)
+        Workers::create(threads, name, usual, Purpose::BlockingIo)
     }
 
     /// Creates a thread pool for application callbacks. Many callbacks may block on a shared lock at once. So
     /// the pool doubles in size while all its threads are blocked, until every callback has a thread.
     pub fn for_callbacks(threads: &Arc<Threads>, name: &'static str, usual: usize) -> Arc<Workers> {
-        Workers::create(threads, name, usual, true)
+        Workers::create(threads, name, usual, Purpose::Callbacks)
     }
 
     fn create(
         threads: &Arc<Threads>,
         name: &'static str,
         core_threads: usize,
-        is_for_callbacks: bool,
+        purpose: Purpose,
     ) -> Arc<Workers> {
         let threads = Arc::clone(threads);
         let state = Mutex::default();
         let work = Condvar::new();
         let keeper = Condvar::new();
-        Arc::new(Workers { threads, name, core_threads, is_for_callbacks, state, work, keeper })
+        Arc::new(Workers { threads, name, core_threads, purpose, state, work, keeper })
     }
 
     /// Stops the idle threads. New threads are started when more work arrives.
@@ -162,7 +172,7 @@ impl Workers {
             self.work.notify_one();
         }
         for _ in state.idle..wanted {
-            if state.threads >= MAX_THREADS && !self.is_for_callbacks {
+            if state.threads >= MAX_THREADS && self.purpose == Purpose::BlockingIo {
                 return;
             }
             if let Err(error) = self.start_thread(state) {
@@ -204,12 +214,14 @@ impl Workers {
                 });
                 continue;
             }
+
+            // Wait for work. Once the runtime is closed, the wait counts as expired at once.
             state.idle += 1;
-            let dismissals = state.dismissals;
+            let dismissals_before = state.dismissals;
             let timed_out =
                 self.threads.is_closed() || self.work.wait_for(&mut state, IDLE_TIMEOUT).timed_out();
             state.idle -= 1;
-            let should_end = timed_out || state.dismissals > dismissals;
+            let should_end = timed_out || state.dismissals > dismissals_before;
             if should_end && state.queue.is_empty() {
                 state.threads -= 1;
                 return;
@@ -264,7 +276,7 @@ impl Workers {
         let is_stuck = all_are_blocked && waited >= SPAWN_DELAY;
         let is_slow = waited >= MAX_QUEUE_DELAY && state.threads < MANY_THREADS.max(self.core_threads);
         if is_stuck || is_slow {
-            let doubles = all_are_blocked && self.is_for_callbacks;
+            let doubles = all_are_blocked && self.purpose == Purpose::Callbacks;
             let wanted = if doubles { state.queue.len().min(state.threads.max(1)) } else { 1 };
             self.add_threads(state, wanted);
         }
@@ -348,9 +360,11 @@ impl Task {
     fn run(self: &Arc<Self>) {
         self.state.store(RUNNING, Ordering::Release);
         let mut body = self.body.lock();
-        let ended = body.as_mut().is_none_or(|body| body());
-        if ended {
-            *body = None;
+        if let Some(run_body) = body.as_mut() {
+            let has_finished = run_body();
+            if has_finished {
+                *body = None;
+            }
         }
         drop(body);
         let was_woken_meanwhile =
