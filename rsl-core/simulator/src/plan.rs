@@ -105,7 +105,7 @@ pub(super) struct Plan {
     pub(super) seed: u64,
     pub(super) versions: Vec<ProtocolVersion>,
     /// Which nodes begin as the model of the legacy library.
-    pub(super) models: Vec<bool>,
+    pub(super) begins_as_legacy: Vec<bool>,
     /// The size of the first configuration. The other nodes may join later.
     pub(super) initial: usize,
     /// The replicas start without a list of members, and a Bootstrap call supplies it.
@@ -271,14 +271,15 @@ impl Plan {
             frail = Some(node);
         }
         faults.extend(stops_and_copies(&mut Rng::new(seed, 3), members, safety));
-        let models: Vec<bool> =
-            (0..members).map(|node| mixture.is_some_and(|mixture| mixture.is_model(node))).collect();
+        let begins_as_legacy: Vec<bool> =
+            (0..members).map(|node| mixture.is_some_and(|mixture| mixture.is_legacy(node))).collect();
         // A liar needs a set that can spare a member, which a set before its bootstrap cannot. And no other
         // node may be legacy, not even one that joins later, because legacy replicas believe the liar.
         let mut liar = None;
-        if let Some((node, time, says)) = draw_liar(&mut Rng::new(seed, 5), &models[..initial], frail, safety)
+        if let Some((node, time, says)) =
+            draw_liar(&mut Rng::new(seed, 5), &begins_as_legacy[..initial], frail, safety)
         {
-            let is_other_legacy = (0..members).any(|other| other != node && models[other]);
+            let is_other_legacy = (0..members).any(|other| other != node && begins_as_legacy[other]);
             let can_spare_a_member = !bootstrap && !loses_minority;
             if can_spare_a_member && !is_other_legacy {
                 liar = Some(node);
@@ -305,7 +306,7 @@ impl Plan {
         let mut plan = Plan {
             seed,
             upgrades: rng.chance(300),
-            models,
+            begins_as_legacy,
             versions,
             initial,
             bootstrap,
@@ -397,12 +398,12 @@ impl Plan {
 
     /// Whether any node begins as the model of the legacy library.
     pub(super) fn has_legacy(&self) -> bool {
-        self.models.contains(&true)
+        self.begins_as_legacy.contains(&true)
     }
 
     /// The number of machines that may become members. A twin and a second set get further ones.
     pub(super) const fn size(&self) -> usize {
-        self.models.len()
+        self.begins_as_legacy.len()
     }
 
     /// The first members. Their ids are 1, 2, and so on, which every protocol version can encode.
@@ -416,7 +417,7 @@ impl Plan {
 struct Mixture {
     members: usize,
     /// Bit i is set if node i runs the model of the legacy library.
-    models: u64,
+    legacy_bits: u64,
     version: ProtocolVersion,
     /// All nodes start in `version`. Otherwise each starts in that version or a higher one.
     uniform: bool,
@@ -432,12 +433,12 @@ impl Mixture {
         let (members, index) = if index < 48 { (3, index) } else { (5, index - 48) };
         let splits = 1 << members;
         let version = ProtocolVersion::ALL[usize::try_from(index / splits).unwrap_or(0)];
-        Mixture { members, models: index % splits, version, uniform: round.is_multiple_of(2) }
+        Mixture { members, legacy_bits: index % splits, version, uniform: round.is_multiple_of(2) }
     }
 
     /// Whether a node is legacy. Nodes that join later repeat the pattern of the first members.
-    const fn is_model(&self, node: usize) -> bool {
-        self.models >> (node % self.members) & 1 == 1
+    const fn is_legacy(&self, node: usize) -> bool {
+        self.legacy_bits >> (node % self.members) & 1 == 1
     }
 }
 

@@ -24,7 +24,7 @@ fn sets(members: usize, faults: &[(u32, Fault)]) -> impl Iterator<Item = Plan> {
     let plans = (0..).map(|seed| Plan::new(seed, Profile::Belonging));
     plans.filter(|plan| plan.service.is_replicated).take(MAX_RUNS).map(move |plan| Plan {
         initial: members,
-        models: vec![false; members],
+        begins_as_legacy: vec![false; members],
         versions: vec![ProtocolVersion::V6; members],
         slips: None,
         preferred: None,
@@ -85,9 +85,9 @@ fn an_old_directory_ends_up_as_the_only_voter() {
         (15, Fault::Replace { members: vec![0] }),
     ];
     reach(sets(3, &faults).map(|plan| Plan { checks_changes: false, ..plan }), |world| {
-        let known = &world.nodes[0];
-        let status = known.process.as_ref().map(|process| process.node.status());
-        known.soundness == Soundness::Lost
+        let machine = &world.nodes[0];
+        let status = machine.process.as_ref().map(|process| process.node.status());
+        machine.soundness == Soundness::Lost
             && status.is_some_and(|status| voters_of(&status.state_members) == [0])
     });
 }
@@ -97,10 +97,10 @@ fn a_wiped_member_catches_up_between_long_votes() {
     let mut faults = vec![(10, Fault::Lose { node: 0, loss: Loss::Disk, down: SECOND })];
     faults.extend((10..30).map(|at| (at, Fault::LongRequest)));
     reach(sets(3, &faults).map(|plan| Plan { long_packet_takes: SECOND * 2, ..plan }), |world| {
-        let known = &world.nodes[0];
+        let machine = &world.nodes[0];
         RareBranch::LongMessage.take_count() > 0
-            && known.soundness == Soundness::Lost
-            && known.process.is_some()
+            && machine.soundness == Soundness::Lost
+            && machine.process.is_some()
     });
 }
 
@@ -142,8 +142,8 @@ fn a_damaged_member_starts_with_a_bad_build() {
         plan
     });
     reach(plans, |world| {
-        let known = &world.nodes[0];
-        known.build.has(Flaw::Loads) && known.process.as_ref().is_some_and(|process| process.is_repaired)
+        let machine = &world.nodes[0];
+        machine.build.has(Flaw::Loads) && machine.process.as_ref().is_some_and(|process| process.is_repaired)
     });
 }
 
@@ -196,7 +196,7 @@ fn the_only_log_with_the_newest_entries_goes_bad() {
         });
         reach(plans, |world| {
             world.checker.excuses.contains(Excuse::DamagedLogs)
-                && world.course.is_open() == incident.is_some()
+                && world.incident_state.is_open() == incident.is_some()
                 && world.waits_for_damaged_logs()
         });
     }
@@ -266,7 +266,9 @@ fn the_effect_of_a_stray_command_is_kept_across_restarts() {
     });
     reach(plans, |world| {
         let mut services = world.processes().filter_map(|process| process.machine.service());
-        !world.course.is_open() && world.counts.unloaded == 0 && services.any(|service| service.has_strayed())
+        !world.incident_state.is_open()
+            && world.counts.unloaded == 0
+            && services.any(|service| service.has_strayed())
     });
 }
 

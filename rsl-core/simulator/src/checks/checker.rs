@@ -142,7 +142,7 @@ pub(crate) struct Checker {
     /// `Some` in the world of a new set.
     pub(crate) inheritance: Option<Inheritance>,
     /// A slip has happened, so `history` is no longer updated, and the rules that assume one history are off.
-    is_mixed_up: bool,
+    history_may_fork: bool,
     /// The clients of a service on the core of `Replicated`.
     pub(crate) population: Population,
     facts: Vec<ReplicaFacts>,
@@ -177,12 +177,12 @@ impl Checker {
         self.is_legacy[node] = !self.is_legacy[node];
     }
 
-    pub(crate) const fn is_mixed_up(&self) -> bool {
-        self.is_mixed_up
+    pub(crate) const fn history_may_fork(&self) -> bool {
+        self.history_may_fork
     }
 
-    pub(crate) const fn mix_up(&mut self) {
-        self.is_mixed_up = true;
+    pub(crate) const fn allow_forks(&mut self) {
+        self.history_may_fork = true;
         self.population.allow_forks();
     }
 
@@ -190,7 +190,7 @@ impl Checker {
     /// instead.
     pub(crate) fn inherit(&mut self, inheritance: Inheritance) {
         self.inheritance = Some(inheritance);
-        self.mix_up();
+        self.allow_forks();
     }
 
     pub(crate) fn add_machine(&mut self, is_legacy: bool) {
@@ -209,7 +209,7 @@ impl Checker {
             has_slips,
             excuses: Excuses::default(),
             inheritance: None,
-            is_mixed_up: false,
+            history_may_fork: false,
             population: Population::new(Rng::new(seed, 16)),
             facts: Vec::new(),
             acknowledged: Vec::new(),
@@ -266,7 +266,7 @@ impl Checker {
     /// chosen with its help.
     fn check_log_end(&self, node: usize, decree: Decree) -> Check {
         let helped_choose = self.facts[node].helped_choose;
-        if decree < helped_choose && !self.is_mixed_up {
+        if decree < helped_choose && !self.history_may_fork {
             let text = format!(
                 "node {node} votes or answers with {decree}; {helped_choose} was chosen with its help"
             );
@@ -289,7 +289,7 @@ impl Checker {
                 facts.check_append(node, vote)?;
                 facts.last_appended = vote.position();
                 facts.values.insert((vote.decree(), vote.ballot()), value_of(vote));
-                if is_own_proposal && !self.is_mixed_up {
+                if is_own_proposal && !self.history_may_fork {
                     self.acknowledge_as_sole_legacy_member(node, vote.header().configuration)?;
                     self.history.proposed(vote)?;
                 }
@@ -350,7 +350,7 @@ impl Checker {
     fn check_entered(&mut self, node: usize) -> Check {
         let facts = &mut self.facts[node];
         let awaits_appends = self.is_legacy[node] && !facts.pending.is_empty();
-        if awaits_appends || self.is_mixed_up {
+        if awaits_appends || self.history_may_fork {
             return Ok(());
         }
         match facts.entered.take() {
@@ -363,7 +363,7 @@ impl Checker {
     /// proposed it and made it durable.
     fn acked(&mut self, node: usize, key: Key) -> Check {
         self.check_log_end(node, self.newest_durable(node))?;
-        if !self.is_mixed_up {
+        if !self.history_may_fork {
             self.check_first_vote_after_loss(node, key.configuration)?;
         }
         let facts = &mut self.facts[node];
@@ -378,7 +378,7 @@ impl Checker {
         facts.acked_linked =
             facts.linked.contains_key(&(key.decree, key.ballot)) || self.history.is_linked(&key);
         facts.announced_ballot = facts.announced_ballot.max(key.ballot);
-        if self.is_mixed_up {
+        if self.history_may_fork {
             return Ok(());
         }
         self.history.acked(member(node), key, value)
@@ -412,7 +412,7 @@ impl Checker {
         if let Call::Answered(vote, _, Some(executed)) = call {
             return self.population.executed(vote, executed);
         }
-        if self.is_mixed_up {
+        if self.history_may_fork {
             return Ok(());
         }
         match call {
@@ -454,7 +454,7 @@ impl Checker {
             return fail(format!("{decree}.codex names no members"));
         }
         let Some(digest) = digest else { return fail(format!("the state in {decree}.codex is damaged")) };
-        if self.is_mixed_up {
+        if self.history_may_fork {
             return Ok(());
         }
         self.history.is_state_after(decree, digest).or_else(fail)
@@ -485,7 +485,7 @@ impl Checker {
         decree: Decree,
     ) -> Check {
         let answered_before = self.close_request(node, token)?;
-        if decree <= answered_before && !self.is_mixed_up {
+        if decree <= answered_before && !self.history_may_fork {
             let text = format!(
                 "token {token} of node {node} is executed in {decree}, submitted after {answered_before}"
             );
@@ -548,7 +548,7 @@ impl Checker {
         executed: Decree,
         digest: [u64; 4],
     ) -> Result<bool, Violation> {
-        if self.is_mixed_up {
+        if self.history_may_fork {
             return self.histories.state_with(node, (executed, digest)).map(|_| true);
         } else if executed < self.answered {
             return Ok(false);
@@ -566,7 +566,7 @@ impl Checker {
         if let Some(request) = self.refused.iter().find(|request| is_executed(request)) {
             return Err(Violation::new("forwarding", format!("{request:?} is executed after its refusal")));
         }
-        if self.is_mixed_up {
+        if self.history_may_fork {
             return Ok(());
         }
         match self.acknowledged.iter().find(|request| !self.history.contains_request(request)) {

@@ -8,7 +8,7 @@ use super::excuses::Excuse;
 use super::soundness::{nodes_of, voters_of};
 use crate::plan::{member, node_of};
 use crate::world::clients::Way;
-use crate::world::network::End;
+use crate::world::network::ProcessId;
 use crate::world::{Check, Phase, World};
 use rsl_core_protocol::engine::{Event as EngineEvent, Role};
 use rsl_core_protocol::types::{Decree, Instant};
@@ -58,17 +58,20 @@ impl World<'_> {
     }
 
     fn set_task(&mut self, node: usize, task: Task) {
-        let since = self.now;
-        let chosen = self.checker.history.last_chosen();
-        let given_at = None;
-        let token = 0;
-        let backlog = usize::MAX;
-        self.phase = Phase::Examination(Examination { node, task, since, given_at, chosen, token, backlog });
+        self.phase = Phase::Examination(Examination {
+            node,
+            task,
+            since: self.now,
+            given_at: None,
+            chosen: self.checker.history.last_chosen(),
+            token: 0,
+            backlog: usize::MAX,
+        });
     }
 
     /// Whether the task applies to this node under the present primary. `None` while there is no primary.
-    fn has_task(&self, node: usize, task: Task) -> Option<bool> {
-        let primary = self.open().last()?.node;
+    fn does_task_apply(&self, node: usize, task: Task) -> Option<bool> {
+        let primary = self.serving_primaries().last()?.node;
         let status = self.nodes[primary].process.as_ref()?.node.status();
         let is_excused = self.is_legacy(node) || self.nodes[node].is_stranded;
         if is_excused || !nodes_of(&status.state_members).contains(&node) {
@@ -94,7 +97,7 @@ impl World<'_> {
             Task::BeReady => process.is_ready(self.now),
             Task::Report => {
                 let since = Instant(self.now.0.saturating_sub(MAX_REPORT_GAP_MICROS));
-                let takes_reports = |peer: &usize| !self.is_legacy(*peer) && self.end(*peer).is_some();
+                let takes_reports = |peer: &usize| !self.is_legacy(*peer) && self.pid_of(*peer).is_some();
                 let peers = process.peers.iter().filter_map(|peer| node_of(peer.id));
                 peers.filter(takes_reports).all(|peer| self.has_reported(examination.node, peer, since))
             }
@@ -113,17 +116,17 @@ impl World<'_> {
         }
     }
 
-    fn give_task(&mut self, end: End, examination: &mut Examination) -> Check {
+    fn give_task(&mut self, pid: ProcessId, examination: &mut Examination) -> Check {
         match examination.task {
             Task::BeReady | Task::Report | Task::EndRequests => {}
-            Task::Read => self.begin_read(end),
+            Task::Read => self.begin_read(pid),
             Task::Forward => {
                 let timeout = self.time_bound(0) / 3;
-                let Some(request) = self.request(end, Way::Anywhere(timeout))? else { return Ok(()) };
+                let Some(request) = self.request(pid, Way::Anywhere(timeout))? else { return Ok(()) };
                 examination.token = self.requests;
-                self.forward(end, request, timeout);
+                self.forward(pid, request, timeout);
             }
-            Task::TakeOver => self.give(end, EngineEvent::HandOver(member(end.node))),
+            Task::TakeOver => self.give_event(pid, EngineEvent::HandOver(member(pid.node))),
         }
         examination.given_at = Some(self.now);
         Ok(())
@@ -153,7 +156,8 @@ impl World<'_> {
     /// Moves on if the member has done its task. Otherwise fails if its time is up, or repeats the task.
     pub(crate) fn examine(&mut self, mut examination: Examination) -> Check {
         let Examination { node, task, since, given_at, .. } = examination;
-        if self.has_done(&examination) || self.has_task(node, task) == Some(false) {
+        // Without a primary it is unknown whether the task applies, so the member keeps it.
+        if self.has_done(&examination) || self.does_task_apply(node, task) == Some(false) {
             // All members do one task before the next begins, because the election of a takeover would cure a
             // member that is shut out.
             match task {
@@ -167,6 +171,7 @@ impl World<'_> {
             }
             return Ok(());
         }
+
         // The clients may have submitted far more than the set can commit in any given time. So that backlog
         // only has to shrink. Readiness waits for the requests of all members: the request for a digest is
         // queued after them, and they may fill the retained logs while a member loads a copy.
@@ -177,19 +182,21 @@ impl World<'_> {
             self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
             return Ok(());
         }
+
         let bound = self.time_limit(&examination);
         if self.now.since(since) > bound {
             return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
         }
+
         // The task is repeated, because a member that is saving cannot take over, and an election can abort a
         // write.
         let interval =
             if task == Task::TakeOver { self.plan.slowest_delay() * 3 } else { self.time_bound(0) / 3 };
         let should_repeat = given_at.is_none_or(|at| self.now.since(at) > interval);
-        if let Some(end) = self.end(node)
+        if let Some(pid) = self.pid_of(node)
             && should_repeat
         {
-            self.give_task(end, &mut examination)?;
+            self.give_task(pid, &mut examination)?;
         }
         self.phase = Phase::Examination(examination);
         Ok(())

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::checker::Violation;
-use crate::world::network::End;
+use crate::world::network::ProcessId;
 use crate::world::{Check, World};
 use rsl_core_node::{Action, NodeEvent};
 use rsl_core_protocol::engine::Fate;
@@ -89,14 +89,15 @@ impl World<'_> {
     /// Checks a turn in which a process has received these placements.
     pub(crate) fn check_forwards(
         &mut self,
-        end: End,
+        pid: ProcessId,
         placements: Vec<(Header, Placement)>,
         actions: &[Action],
     ) -> Check {
-        let Some(process) = &mut self.nodes[end.node].process else { return Ok(()) };
+        let Some(process) = &mut self.nodes[pid.node].process else { return Ok(()) };
         let Some(engine) = process.node.engine() else { return Ok(()) };
         let forwards = &mut process.forwards;
-        let term = (engine.reached().1, engine.promised());
+        let configuration = engine.reached().1;
+        let term = (configuration, engine.promised());
         if forwards.term != term {
             *forwards = Forwards { term, ..Forwards::default() };
         }
@@ -112,7 +113,7 @@ impl World<'_> {
                         if *fate == Fate::Unknown && is_owed_answer {
                             let text = format!(
                                 "node {} has no answer for token {} under an unchanged primary",
-                                end.node, write.token.0
+                                pid.node, write.token.0
                             );
                             return Err(Violation::new("V7-39", text));
                         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::checker::Violation;
 use super::excuses::Excuse;
 use super::soundness::nodes_of;
-use crate::world::network::End;
+use crate::world::network::ProcessId;
 use crate::world::process::DIRECTORY;
 use crate::world::{Check, Event, Phase, World};
 use rsl_core_node::NodeEvent;
@@ -33,23 +33,23 @@ impl World<'_> {
     }
 
     /// Connects a replica of this library to a peer, and retries until its greeting is sent.
-    pub(crate) fn greet(&mut self, end: End, node: usize) {
-        let is_peer = self.peer_at(end, node).is_some();
-        let has_greeting = self.process(end).is_some_and(|process| process.identity.is_some());
+    pub(crate) fn greet(&mut self, pid: ProcessId, node: usize) {
+        let is_peer = self.peer_at(pid, node).is_some();
+        let has_greeting = self.process(pid).is_some_and(|process| process.identity.is_some());
         if !is_peer || !has_greeting {
             return;
         }
-        let is_sent = self.connect(end, node);
+        let is_sent = self.connect(pid, node);
         if !is_sent {
-            self.after(REDIAL_INTERVAL, Event::Greet(end, node));
+            self.after(REDIAL_INTERVAL, Event::Greet(pid, node));
         }
     }
 
     /// Writes the identity file.
-    pub(crate) fn store_identity(&mut self, end: End) {
-        let Some(process) = self.process(end) else { return };
+    pub(crate) fn store_identity(&mut self, pid: ProcessId) {
+        let Some(process) = self.process(pid) else { return };
         process.mailbox.push(NodeEvent::IdentityStored(process.files.write_identity()));
-        self.wake_soon(end);
+        self.wake_soon(pid);
     }
 
     /// Compares the identity that a node announces with that of the others.
@@ -57,7 +57,7 @@ impl World<'_> {
         let Some(set) = settled else {
             return Ok(());
         };
-        if self.is_restored(node) || self.is_mixed_up() {
+        if self.is_restored(node) || self.history_may_fork() {
             return Ok(());
         }
         self.counts.settled += 1;
@@ -84,7 +84,7 @@ impl World<'_> {
     /// Checks that the set has an identity before it acknowledges a request. A set with legacy members is
     /// exempt.
     pub(crate) fn check_identity_is_known(&self) -> Check {
-        if self.is_mixed_up() || self.plan.has_legacy() {
+        if self.history_may_fork() || self.plan.has_legacy() {
             return Ok(());
         }
         if self.checker.acknowledged() > 0 && self.set_identity.is_none() {

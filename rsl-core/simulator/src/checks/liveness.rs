@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::checker::Violation;
 use super::excuses::Excuse;
+use super::soundness::nodes_of;
 use crate::plan::node_of;
 use crate::world::app::SAVE;
 use crate::world::disk::Crash;
@@ -11,15 +12,18 @@ use crate::world::process::{Process, Work};
 use crate::world::{Check, Conditions, Event, Phase, World};
 use rsl_core_node::Step;
 use rsl_core_protocol::engine::Role;
-use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::types::{Decree, Instant};
 
 /// Requests that must be acknowledged after the cluster was healed.
 const REQUIRED_ANSWERS: u64 = 3;
+/// The pause between two checks of whether a phase has reached its goal.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl World<'_> {
     /// Ends all faults, and begins the liveness phase.
     pub(crate) fn heal(&mut self) -> Check {
         self.trace.note(self.now, &[21], || "everything is healed".to_owned());
+        // From here on the world counts as healed. A more demanding phase may replace this one below.
         self.demand_progress();
         self.network.heal();
         self.correct_defect();
@@ -35,47 +39,59 @@ impl World<'_> {
                 self.after(pause, Event::Start(node));
             }
         }
-        if self.plan.slips.is_some() {
-            self.end_slips()?;
-        } else if self.has_sound_majority() {
-            self.begin_outages();
-        } else {
-            if !self.has_majority(|node| self.is_sound(node)) {
-                self.excuse(Excuse::UnadmittedMajority, "liveness");
-            }
-            if self.plan.loses_minority && !self.plan.node.waits_for_all_founders {
-                self.lose_minority();
-            }
-        }
-        self.after(Duration::from_millis(50), Event::PollLiveness);
-        if self.plan.models.contains(&true) {
-            self.after(self.plan.patience() / 2, Event::Care);
+        self.choose_first_phase()?;
+        self.after(POLL_INTERVAL, Event::PollLiveness);
+        if self.plan.has_legacy() {
+            self.after(self.plan.patience() / 2, Event::RestartStuckLegacyReplicas);
         }
         Ok(())
     }
 
+    /// Replaces `Phase::Progress` by the phase that precedes it in this run, if there is one.
+    fn choose_first_phase(&mut self) -> Check {
+        if self.plan.slips.is_some() {
+            return self.end_slips();
+        }
+        if self.must_serve_in_time() {
+            self.begin_outages();
+            return Ok(());
+        }
+
+        // No time bound holds. Only a lack of sound members counts as an excuse for that. The other causes
+        // are legacy replicas and stranded members.
+        let sound_members_are_majority = self.has_majority(|node| self.is_sound(node));
+        if !sound_members_are_majority {
+            self.excuse(Excuse::UnadmittedMajority, "liveness");
+        }
+        if self.plan.loses_minority && !self.plan.node.waits_for_all_founders {
+            self.lose_minority();
+        }
+        Ok(())
+    }
+
+    /// Ends the faults of a machine, and cancels those that are planned for it.
     pub(crate) fn repair_machine(&mut self, node: usize) {
-        self.nodes[node].conditions = Conditions::default();
-        self.nodes[node].disk.set_full(false);
-        self.nodes[node].disk.set_broken(false);
-        self.nodes[node].store.defuse();
-        if let Some(process) = &mut self.nodes[node].process {
-            process.fuse = None;
-            self.lift(node);
-            if let Some(end) = self.end(node)
-                && self.is_draining(node)
-            {
-                self.drained(end);
-            }
+        let machine = &mut self.nodes[node];
+        machine.conditions = Conditions::default();
+        machine.disk.set_full(false);
+        machine.disk.set_broken(false);
+        machine.store.cancel_failure();
+        let Some(process) = &mut machine.process else { return };
+        process.fuse = None;
+        self.end_expired_conditions(node);
+        if let Some(pid) = self.pid_of(node)
+            && self.is_draining(node)
+        {
+            self.kill_drained_primary(pid);
         }
     }
 
     /// Restarts the members whose application has refused a checkpoint, if the majority needs them. This
     /// stands for an operator who starts a build that can load the checkpoint.
     fn replace_bad_builds(&mut self) {
-        if !self.has_majority(|node| self.is_sound(node) && !self.nodes[node].has_refused) {
+        if !self.has_majority(|node| self.is_sound(node) && !self.nodes[node].has_refused_checkpoint) {
             for node in 0..self.nodes.len() {
-                if self.nodes[node].has_refused {
+                if self.nodes[node].has_refused_checkpoint {
                     self.excuse(Excuse::RefusedCheckpoint, "liveness");
                     self.crash(node, Crash::Kill, Duration::ZERO);
                 }
@@ -101,9 +117,9 @@ impl World<'_> {
         // Members that are already down come first.
         members.sort_by_cached_key(|node| (self.nodes[*node].process.is_some(), self.rng.bits()));
         for node in members {
-            if self
-                .has_majority(|other| other != node && !self.absent.contains(&other) && self.is_intact(other))
-            {
+            let remains =
+                |other: usize| other != node && !self.absent.contains(&other) && self.is_intact(other);
+            if self.has_majority(remains) {
                 self.absent.push(node);
                 self.counts.absent += 1;
                 self.crash(node, Crash::Power, Duration::ZERO);
@@ -114,32 +130,30 @@ impl World<'_> {
     /// An operator restarts the legacy replicas that lag. Their shutdown can deadlock [HARD-329], and their
     /// catch-up can loop for ever on status answers that no longer match the sources'
     /// files [HARD-372] [HARD-378].
-    pub(crate) fn care(&mut self) -> Check {
-        let decree = self.checker.history.last_executed();
-        // After a restart, a legacy replica does not serve decree 0. Another legacy replica then keeps trying
-        // to fetch that decree from it instead of winning an election, so the operator stops the first one
-        // for a while [HARD-369].
-        let hides_decree_0 = |process: &Process| {
-            process.node.is_legacy() && process.node.status().log_range.min_decree_in_log == Decree(1)
-        };
-        let has_decree_0 = !self.plan.bootstrap;
+    pub(crate) fn restart_stuck_legacy_replicas(&mut self) -> Check {
+        let last_executed = self.checker.history.last_executed();
+        // A set that begins with a Bootstrap call has no decree 0.
+        let may_need_decree_0 = !self.plan.bootstrap && last_executed == Decree::ZERO;
         for node in 0..self.nodes.len() {
-            let behind =
-                |process: &Process| process.node.is_legacy() && process.state.progress.executed() < decree;
-            if self.nodes[node].process.as_ref().is_some_and(behind) {
+            let Some(process) = self.process_at(node) else { continue };
+            if !process.node.is_legacy() {
+                continue;
+            }
+            let hides_decree_0 = || process.node.status().log_range.min_decree_in_log == Decree(1);
+            if process.state.progress.executed() < last_executed {
                 self.counts.legacy_restarts += 1;
                 self.excuse(Excuse::LegacyBug, "liveness");
                 self.crash(node, Crash::Kill, Duration::from_secs(1));
-            } else if has_decree_0
-                && decree == Decree::ZERO
-                && self.nodes[node].process.as_ref().is_some_and(hides_decree_0)
-            {
+            } else if may_need_decree_0 && hides_decree_0() {
+                // After a restart, a legacy replica does not serve decree 0. Another legacy replica then
+                // keeps trying to fetch that decree from it instead of winning an election, so the operator
+                // stops the first one for a while [HARD-369].
                 self.counts.legacy_restarts += 1;
                 self.excuse(Excuse::LegacyBug, "liveness");
                 self.keep_down(node, Crash::Kill, self.plan.patience() / 4);
             }
         }
-        self.after(self.plan.patience() / 2, Event::Care);
+        self.after(self.plan.patience() / 2, Event::RestartStuckLegacyReplicas);
         Ok(())
     }
 
@@ -150,6 +164,7 @@ impl World<'_> {
 
     /// Advances the liveness phase when its goal is reached, and fails when its time is up.
     pub(crate) fn poll_liveness(&mut self) -> Check {
+        // An outage must pass without an operator, and a recovery has its own.
         if !matches!(self.phase, Phase::Outage(_) | Phase::Recovery(_)) {
             self.restart_without_files();
             self.vouch_where_needed();
@@ -159,104 +174,137 @@ impl World<'_> {
             Phase::Safety | Phase::Done => return Ok(()),
             Phase::Recovery(recovery) => self.watch_recovery(recovery)?,
             Phase::Outage(outage) => self.watch_outage(outage)?,
-            Phase::BareMajority { until, decree } => {
-                // A change of the configuration that was under way can leave too few members.
-                let are_needed = !self.must_serve();
-                if are_needed {
-                    self.excuse(Excuse::NoMajority, "liveness");
-                }
-                if self.checker.answered > decree || are_needed {
-                    for node in std::mem::take(&mut self.absent) {
-                        self.after(Duration::ZERO, Event::Start(node));
-                    }
-                    self.demand_progress();
-                } else if self.now > until {
-                    return Err(self.stuck("the majority acknowledges no request", self.plan.patience()));
-                }
-            }
+            Phase::BareMajority { until, decree } => self.watch_bare_majority(until, decree)?,
             Phase::Progress { .. } | Phase::Convergence { .. } | Phase::Examination(_) | Phase::Quiet(_)
                 if !self.must_serve() =>
             {
                 self.excuse(Excuse::NoMajority, "liveness");
-                self.phase = Phase::Beyond { until: self.now + self.plan.settings.election_delay * 6 };
+                self.phase =
+                    Phase::BeyondFaultModel { until: self.now + self.plan.settings.election_delay * 6 };
             }
-            Phase::Beyond { until } if self.now > until => self.phase = Phase::Done,
-            Phase::Beyond { .. } => {}
+            Phase::BeyondFaultModel { until } if self.now > until => self.phase = Phase::Done,
+            Phase::BeyondFaultModel { .. } => {}
             Phase::Examination(examination) => self.examine(examination)?,
             Phase::Quiet(quiet) => self.watch_quiet(quiet)?,
-            Phase::Progress { until, acknowledged } => {
-                if self.checker.acknowledged() >= acknowledged {
-                    let until = self.now + self.plan.patience();
-                    let decree = self.checker.history.last_chosen();
-                    self.phase = Phase::Convergence { until, decree };
-                } else if self.now > until {
-                    return Err(self.stuck("no request is acknowledged", self.plan.patience()));
-                }
-            }
-            Phase::Convergence { until, decree } => {
-                // A ported service saves for each such request, so slow saves would pile up for ever.
-                let saves = |process: &Process| matches!(process.work, Some(Work::Step(Step::Save(..))));
-                if self.rng.chance(10) && !self.processes().any(saves) {
-                    self.submit_special(SAVE, &[]);
-                }
-                if self.has_converged(decree) {
-                    self.begin_examination();
-                } else if self.now > until {
-                    return Err(self.stuck(&format!("not all have executed {decree}"), self.plan.patience()));
-                }
-            }
+            Phase::Progress { until, acknowledged } => self.watch_progress(until, acknowledged)?,
+            Phase::Convergence { until, decree } => self.watch_convergence(until, decree)?,
         }
-        self.after(Duration::from_millis(50), Event::PollLiveness);
+        self.after(POLL_INTERVAL, Event::PollLiveness);
+        Ok(())
+    }
+
+    /// Starts the absent members once the others have answered a request after `decree`.
+    fn watch_bare_majority(&mut self, until: Instant, decree: Decree) -> Check {
+        // A change of the configuration that was under way can leave too few members.
+        let needs_absent_members = !self.must_serve();
+        if needs_absent_members {
+            self.excuse(Excuse::NoMajority, "liveness");
+        }
+        if self.checker.answered > decree || needs_absent_members {
+            for node in std::mem::take(&mut self.absent) {
+                self.after(Duration::ZERO, Event::Start(node));
+            }
+            self.demand_progress();
+        } else if self.now > until {
+            return Err(self.stuck("the majority acknowledges no request", self.plan.patience()));
+        }
+        Ok(())
+    }
+
+    /// Begins the convergence once the set has acknowledged `required` requests in all.
+    fn watch_progress(&mut self, until: Instant, required: u64) -> Check {
+        if self.checker.acknowledged() >= required {
+            self.phase = Phase::Convergence {
+                until: self.now + self.plan.patience(),
+                decree: self.checker.history.last_chosen(),
+            };
+        } else if self.now > until {
+            return Err(self.stuck("no request is acknowledged", self.plan.patience()));
+        }
+        Ok(())
+    }
+
+    /// Begins the examination once all members have executed `decree`. Meanwhile it sometimes asks for a
+    /// checkpoint.
+    fn watch_convergence(&mut self, until: Instant, decree: Decree) -> Check {
+        // A ported service saves for each such request, so slow saves would pile up for ever.
+        let is_saving = |process: &Process| matches!(process.work, Some(Work::Step(Step::Save(..))));
+        if self.rng.chance(10) && !self.processes().any(is_saving) {
+            self.submit_special(SAVE, &[]);
+        }
+        if self.has_converged(decree) {
+            self.begin_examination();
+        } else if self.now > until {
+            return Err(self.stuck(&format!("not all have executed {decree}"), self.plan.patience()));
+        }
         Ok(())
     }
 
     /// Whether there is exactly one primary, that primary is ready, and all members of its configuration have
     /// executed `decree`.
     fn has_converged(&self, decree: Decree) -> bool {
-        let process = |node: usize| self.nodes.get(node).and_then(|node| node.process.as_ref());
-        let leads = |node: &usize| process(*node).is_some_and(|process| process.node.role() == Role::Primary);
-        let liar = self.misreport.as_ref().map(|(node, _)| *node);
-        let mut leading: Vec<usize> = (0..self.nodes.len()).filter(leads).collect();
-        if leading.len() > 1 {
-            // A member that reports wrong values (a liar) may consider itself primary for a long time.
-            leading.retain(|node| Some(*node) != liar);
-        }
-        let [lead] = leading[..] else { return false };
-        let Some(primary) = process(lead) else { return false };
-        if self.owes_wish(lead) {
+        let Some(leader) = self.only_primary() else { return false };
+        let Some(primary) = self.process_at(leader) else { return false };
+        if self.has_unfinished_wish(leader) {
             return false;
         }
-        if Some(lead) != liar && primary.node.unready(primary.clock.shows(self.now)).is_some() {
+        if !self.is_misreporting(leader) && !primary.is_ready(self.now) {
             return false;
         }
-        let members = primary.node.status().state_members;
-        let mut members = members.nodes.iter().filter_map(|node| node_of(node.id));
-        // If the liar leads, a member that is joining the set may wait until another member becomes primary.
-        let is_outside = |process: &Process| {
-            process.node.status().configuration == 0 || process.node.role() == Role::Inactive
-        };
-        let is_misled = |process: &Process| Some(lead) == liar && is_outside(process);
-        // With slow copies, a member could reach any decree by copying checkpoints alone. It must also follow
-        // the primary.
-        let follows = |process: &Process| {
-            self.plan.copy_takes.is_zero()
-                || process.must_relearn()
-                || process.node.role() != Role::Initializing
-        };
-        let has_it = |process: &Process| {
-            (process.state.progress.is_readable(decree, true) && follows(process)) || is_misled(process)
-        };
-        // `WrongValue` and `BrokenFiles`: such a member can keep others from voting, but not from catching
-        // up.
-        let is_excused = |node: usize| Some(node) == liar || self.nodes[node].is_stranded;
-        self.open().iter().filter(|end| end.node == lead || Some(end.node) != liar).count() == 1
-            && members.all(|node| is_excused(node) || process(node).is_some_and(has_it))
+        let members = nodes_of(&primary.node.status().state_members);
+        let mut serving = self.serving_primaries();
+        serving.retain(|other| other.node == leader || !self.is_misreporting(other.node));
+        serving.len() == 1 && members.into_iter().all(|node| self.has_member_converged(node, leader, decree))
     }
 
+    /// Whether a node reports wrong values.
+    fn is_misreporting(&self, node: usize) -> bool {
+        self.misreport.as_ref().is_some_and(|(liar, _)| *liar == node)
+    }
+
+    /// The node that has the role of the primary. `None` if none has it, or several do.
+    fn only_primary(&self) -> Option<usize> {
+        let is_primary =
+            |node: &usize| self.process_at(*node).is_some_and(|process| process.node.role() == Role::Primary);
+        let mut primaries: Vec<usize> = (0..self.nodes.len()).filter(is_primary).collect();
+        if primaries.len() > 1 {
+            // A member that reports wrong values may consider itself primary for a long time.
+            primaries.retain(|node| !self.is_misreporting(*node));
+        }
+        let [primary] = primaries[..] else { return None };
+        Some(primary)
+    }
+
+    /// Whether a member has executed `decree` and follows `leader`, or has an excuse.
+    fn has_member_converged(&self, node: usize, leader: usize, decree: Decree) -> bool {
+        // The excuses `WrongValue` and `BrokenFiles` hold only for the member itself. It can keep others from
+        // voting, but not from catching up.
+        if self.is_misreporting(node) || self.nodes[node].is_stranded {
+            return true;
+        }
+        let Some(process) = self.process_at(node) else { return false };
+        let role = process.node.role();
+
+        let has_executed = process.allows_consistent_read(decree);
+        // With slow copies, a member could reach any decree by copying checkpoints alone. It must also follow
+        // the primary, unless it may not vote yet.
+        let has_slow_copies = !self.plan.copy_takes.is_zero();
+        let only_copies = has_slow_copies && role == Role::Initializing && !process.must_relearn();
+        if has_executed && !only_copies {
+            return true;
+        }
+
+        // A joining member may wait for another primary, if this one reports wrong values.
+        let is_joining = || process.node.status().configuration == 0 || role == Role::Inactive;
+        self.is_misreporting(leader) && is_joining()
+    }
+
+    /// The violation of a set that has not reached a goal in time.
     pub(crate) fn stuck(&self, what: &str, after: Duration) -> Violation {
         Violation::new("liveness", format!("{what} after {after:?}: {}", self.describe_nodes()))
     }
 
+    /// The status of every node, for the text of a violation.
     pub(crate) fn describe_nodes(&self) -> String {
         let state = |node: &crate::world::Node| match &node.process {
             None => "down".to_owned(),

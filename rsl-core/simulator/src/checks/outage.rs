@@ -53,9 +53,10 @@ struct ProgressSample {
 impl World<'_> {
     /// Whether the sound members that do not stay broken are a majority. Always false with legacy members,
     /// which have no time bound.
-    pub(crate) fn has_sound_majority(&self) -> bool {
-        let can_serve =
-            |node| self.is_sound(node) && !self.nodes[node].is_stranded && !self.outside.contains(&node);
+    pub(crate) fn must_serve_in_time(&self) -> bool {
+        let can_serve = |node| {
+            self.is_sound(node) && !self.nodes[node].is_stranded && !self.broken_members.contains(&node)
+        };
         !self.plan.has_legacy() && self.has_majority(can_serve)
     }
 
@@ -64,20 +65,22 @@ impl World<'_> {
         self.begin_outage(outages_left);
     }
 
-    /// Breaks as many members as the set can spare, if the plan says so. `self.outside` lists them.
+    /// Breaks as many members as the set can spare, if the plan says so. `self.broken_members` lists them.
     fn begin_outage(&mut self, outages_left: u64) {
         self.choose_broken_members();
 
         // The time limit begins when the other members have started and finished their pending work.
-        let must_start = |node: usize| self.nodes[node].process.is_none() && !self.outside.contains(&node);
+        let must_start =
+            |node: usize| self.nodes[node].process.is_none() && !self.broken_members.contains(&node);
         let start_time = if (0..self.nodes.len()).any(must_start) { MAX_START_TIME } else { Duration::ZERO };
-        let begins_at = self.calm_at(|node| !self.outside.contains(&node)).max(self.now + start_time);
+        let begins_at =
+            self.pending_work_ends_at(|node| !self.broken_members.contains(&node)).max(self.now + start_time);
 
-        for node in self.outside.clone() {
+        for node in self.broken_members.clone() {
             self.counts.absent += 1;
             self.break_for_good(node);
         }
-        let delays = if self.outside.is_empty() { 0 } else { MIN_ELECTION_DELAYS };
+        let delays = if self.broken_members.is_empty() { 0 } else { MIN_ELECTION_DELAYS };
         self.phase = Phase::Outage(Outage {
             outages_left,
             answers_left: MIN_ANSWERS,
@@ -87,12 +90,12 @@ impl World<'_> {
         });
     }
 
-    /// Adds members to `self.outside` in a random order, as long as the others are a sound majority.
+    /// Adds members to `self.broken_members` in a random order, as long as the others are a sound majority.
     fn choose_broken_members(&mut self) {
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
         // A broken primary is the hardest case, so the primary often comes first.
-        let first = match self.open().last() {
+        let first = match self.serving_primaries().last() {
             Some(primary) if self.rng.chance(600) => Some(primary.node),
             _ => None,
         };
@@ -101,9 +104,9 @@ impl World<'_> {
             return;
         }
         for node in members {
-            self.outside.push(node);
-            if !self.has_sound_majority() {
-                self.outside.pop();
+            self.broken_members.push(node);
+            if !self.must_serve_in_time() {
+                self.broken_members.pop();
             }
         }
     }
@@ -125,25 +128,25 @@ impl World<'_> {
                 "is frozen"
             }
             2 | 3 => {
-                conditions.hung_disk = until;
+                conditions.hung_disk_until = until;
                 "has a disk that hangs"
             }
             // GUARANTEES covers a hung application only with the switches of a new service. Without them,
             // such a primary is not replaced.
             4 if self.plan.all_watch_execution() => {
-                conditions.hung_execution = until;
+                conditions.hung_execution_until = until;
                 "has an application that hangs"
             }
             5 => {
-                conditions.gate_closed = until;
-                conditions.unelectable = until;
-                if let Some(end) = self.end(node) {
-                    self.command(end, Command::SetAcceptMessages(false));
+                conditions.gate_closed_until = until;
+                conditions.unelectable_until = until;
+                if let Some(pid) = self.pid_of(node) {
+                    self.command(pid, Command::SetAcceptMessages(false));
                 }
                 "has an application that declines everything"
             }
             6 => {
-                conditions.slow_execution = until;
+                conditions.slow_execution_until = until;
                 "has a slow application"
             }
             _ => "runs",
@@ -203,7 +206,7 @@ impl World<'_> {
         for (source, timeout) in &self.silent_sources {
             // A sound source whose connection has died costs two timeouts: the learner avoids it for a second
             // one, even if needed [XFER-53].
-            let count = if self.outside.contains(source) { 1 } else { 2 };
+            let count = if self.broken_members.contains(source) { 1 } else { 2 };
             source_timeouts += *timeout * count;
         }
         // Each copy can repeat these waits, because the restart after a copied checkpoint forgets which
@@ -221,7 +224,7 @@ impl World<'_> {
     pub(crate) fn watch_outage(&mut self, mut outage: Outage) -> Check {
         // A change of the members that was under way can leave too few of them. GUARANTEES calls that "No
         // majority runs".
-        if !self.has_sound_majority() {
+        if !self.must_serve_in_time() {
             self.excuse(Excuse::NoMajority, "liveness");
             if self.load == Load::Paused {
                 self.load = Load::Light;
@@ -244,7 +247,7 @@ impl World<'_> {
         if !has_served || self.load == Load::Paused {
             if self.now > outage.pause_began_at + bound {
                 if !self.relieve_overload(earlier.chosen) {
-                    let text = format!("a sound majority without {:?} serves nothing", self.outside);
+                    let text = format!("a sound majority without {:?} serves nothing", self.broken_members);
                     return Err(self.stuck(&text, bound));
                 }
                 outage.pause_began_at = self.now;
@@ -270,14 +273,15 @@ impl World<'_> {
     /// If nobody is broken, the next outage or phase follows. Otherwise the broken members are repaired, once
     /// the majority has admitted every member that waits for its vote. It has `bound` for that.
     fn end_outage(&mut self, outage: Outage, bound: Duration) -> Check {
-        if self.outside.is_empty() {
+        if self.broken_members.is_empty() {
             match outage.outages_left.checked_sub(1) {
                 Some(outages_left) => self.begin_outage(outages_left),
                 None => self.demand_progress(),
             }
         } else if let Some(node) = self.member_awaiting_admission() {
             if self.now > outage.until + bound {
-                let text = format!("a sound majority without {:?} does not admit node {node}", self.outside);
+                let text =
+                    format!("a sound majority without {:?} does not admit node {node}", self.broken_members);
                 return Err(self.stuck(&text, bound));
             }
         } else {
@@ -305,7 +309,7 @@ impl World<'_> {
     fn member_awaiting_admission(&self) -> Option<usize> {
         let wait_of = |node: usize| self.process_at(node)?.node.engine()?.waits_for();
         let awaits_admission = |node: &usize| {
-            wait_of(*node).is_some_and(|wait| wait != Wait::Membership) && !self.outside.contains(node)
+            wait_of(*node).is_some_and(|wait| wait != Wait::Membership) && !self.broken_members.contains(node)
         };
         self.checker.history.members().into_iter().filter_map(node_of).find(awaits_admission)
     }
@@ -315,10 +319,10 @@ impl World<'_> {
         self.trace.note(self.now, &[32], || "the outage ends".to_owned());
         self.network.heal();
         self.absent.clear();
-        for node in std::mem::take(&mut self.outside) {
+        for node in std::mem::take(&mut self.broken_members) {
             self.nodes[node].conditions = Conditions::default();
-            self.thaw(node, self.now + LASTING_FAULT_DURATION / 2);
-            self.lift(node);
+            self.end_freeze(node, self.now + LASTING_FAULT_DURATION / 2);
+            self.end_expired_conditions(node);
             self.after(MAX_START_TIME, Event::Start(node));
         }
     }

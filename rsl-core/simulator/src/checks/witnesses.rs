@@ -13,7 +13,7 @@ use super::soundness::{Soundness, nodes_of, voters_of};
 use crate::faults::slips::record_of;
 use crate::plan::member;
 use crate::world::World;
-use crate::world::network::End;
+use crate::world::network::ProcessId;
 use rsl_core_protocol::types::{Decree, Instant, MemberSet};
 use rsl_core_protocol::wire::{Kind, Message, Named};
 
@@ -27,7 +27,7 @@ pub(crate) struct DirectoryProgress {
 /// The last summary that has reached another node.
 #[derive(Clone, Copy, Debug)]
 struct ReceivedSummary {
-    receiver: End,
+    receiver: ProcessId,
     received_at: Instant,
     progress: DirectoryProgress,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Witnesses {
 
 impl World<'_> {
     /// If `message` is a summary, records what its receiver now knows about the sender's directory.
-    pub(crate) fn note_report(&mut self, from: End, to: End, message: &Message) {
+    pub(crate) fn note_report(&mut self, from: ProcessId, to: ProcessId, message: &Message) {
         if message.kind() != Kind::Summary {
             return;
         }
@@ -86,7 +86,7 @@ impl World<'_> {
         progress: DirectoryProgress,
     ) {
         self.account_for_hidden_loss(node);
-        if self.is_mixed_up() {
+        if self.history_may_fork() {
             return;
         }
         self.nodes[node].witnesses.old = Some(OldDirectory { configuration, progress });
@@ -101,8 +101,8 @@ impl World<'_> {
     /// Whether `other` remembers that the node's directory was once beyond `progress`.
     fn remembers_more(&self, other: usize, node: usize, progress: DirectoryProgress) -> bool {
         if let Some(summary) = self.nodes[node].witnesses.summaries.get(&other) {
-            let is_in_memory =
-                self.end(other) == Some(summary.receiver) && self.peer_at(summary.receiver, node).is_some();
+            let is_in_memory = self.pid_of(other) == Some(summary.receiver)
+                && self.peer_at(summary.receiver, node).is_some();
             if is_in_memory && summary.progress > progress {
                 return true;
             }
@@ -119,7 +119,7 @@ impl World<'_> {
         let Some(old) = self.nodes[node].witnesses.old else { return false };
         let is_witness = |other: usize| other != node && self.remembers_more(other, node, old.progress);
         let is_reachable = |other: usize| {
-            self.end(other).is_some()
+            self.pid_of(other).is_some()
                 && self.network.passes(other, node, self.now)
                 && self.network.passes(node, other, self.now)
         };
@@ -166,7 +166,7 @@ impl World<'_> {
     /// The excuses for losses that nobody could detect, and that are not over.
     pub(crate) fn excuses_for_losses(&self) -> Vec<Excuse> {
         let mut open = Vec::new();
-        if self.is_mixed_up() {
+        if self.history_may_fork() {
             return open;
         }
         if self.nodes.iter().any(|node| node.witnesses.is_unnoticed) {

@@ -2,7 +2,7 @@
 //! restored snapshot, a wrong list of members, and a *twin*: a second process with a member's id.
 //!
 //! The usual checks assume that there is one history. After a slip, even a correct library may let the
-//! history fork. So the first slip turns those checks off, and the run is then called *mixed up*.
+//! history fork. So the first slip turns those checks off (`history_may_fork`).
 //!
 //! The rules below hold throughout a run with slips, and use only what clients and operators see. The
 //! simulator's own records (the *account*) say whether any member could have noticed a slip. The processes,
@@ -46,7 +46,7 @@ mod steps;
 use std::time::Duration;
 
 use crate::world::{Check, Event, Node, World};
-pub(crate) use account::{Account, Seen};
+pub(crate) use account::{Account, Observations};
 pub(crate) use healing::Recovery;
 pub(crate) use histories::{Histories, SECOND_SET_REQUEST, State};
 use rsl_core_protocol::types::{Ballot, Instant, SetId};
@@ -80,8 +80,8 @@ impl Node {
 
 impl World<'_> {
     /// Whether a slip has ended the rules about the one history.
-    pub(crate) const fn is_mixed_up(&self) -> bool {
-        self.checker.is_mixed_up()
+    pub(crate) const fn history_may_fork(&self) -> bool {
+        self.checker.history_may_fork()
     }
 
     /// Brings the account up to date, and compares the members with each other.
@@ -98,7 +98,7 @@ impl World<'_> {
         let now = self.now;
         let describe = |(index, node): (usize, &Node)| {
             let unready = node.process.as_ref().map(|process| process.node.unready(process.clock.shows(now)));
-            let Seen { state, executed, loss, configuration, .. } = &node.seen;
+            let Observations { state, executed, loss, configuration, .. } = &node.observed;
             let members = configuration.as_ref().map(|own| (own.number, own.members.nodes.len()));
             format!(
                 "node {index}: {state:?} at {executed}, configuration and size {members:?}, {:?}, {loss:?}, unready: {unready:?}",

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::checks::checker::Violation;
 use crate::rng::Rng;
 use crate::world::disk::Harm;
-use crate::world::network::End;
+use crate::world::network::ProcessId;
 use crate::world::process::Work;
 use crate::world::{Check, Event, World};
 use rsl_core_node::Step;
@@ -25,13 +25,13 @@ pub(crate) struct Decay {
     rng: Rng,
     /// The next transfer of a checkpoint (true) or of a log (false) finds such a file of its source damaged.
     pub(crate) awaits_checkpoint: Option<bool>,
-    met: Vec<MetDamage>,
+    sent_damage: Vec<SentDamage>,
 }
 
 /// A damaged checkpoint that its member was asked to send.
 #[derive(Debug)]
-struct MetDamage {
-    source: End,
+struct SentDamage {
+    source: ProcessId,
     decree: Decree,
     /// How often the member has checked its directory since.
     checks: u32,
@@ -39,12 +39,12 @@ struct MetDamage {
 
 impl Decay {
     pub(crate) fn new(seed: u64) -> Decay {
-        Decay { rng: Rng::new(seed, 1052), awaits_checkpoint: None, met: Vec::new() }
+        Decay { rng: Rng::new(seed, 1052), awaits_checkpoint: None, sent_damage: Vec::new() }
     }
 
-    pub(crate) fn note_directory_check(&mut self, end: End) {
-        for met in self.met.iter_mut().filter(|met| met.source == end) {
-            met.checks += 1;
+    pub(crate) fn note_directory_check(&mut self, pid: ProcessId) {
+        for sent in self.sent_damage.iter_mut().filter(|sent| sent.source == pid) {
+            sent.checks += 1;
         }
     }
 }
@@ -52,14 +52,19 @@ impl Decay {
 impl World<'_> {
     /// Damages a log or a checkpoint of a running member. Returns whether there was one that `may_hit`
     /// allows.
-    pub(crate) fn rot(&mut self, node: usize, harm: Harm, may_hit: impl Fn(FileName) -> bool) -> bool {
-        if self.end(node).is_none() || !self.may_lose(node) {
+    pub(crate) fn damage_while_running(
+        &mut self,
+        node: usize,
+        harm: Harm,
+        may_hit: impl Fn(FileName) -> bool,
+    ) -> bool {
+        if self.pid_of(node).is_none() || !self.may_lose(node) {
             return false;
         }
-        let known = &mut self.nodes[node];
-        let Some(text) = known.disk.harm_among(harm, may_hit, &mut self.decay.rng) else { return false };
-        known.has_suffered = true;
-        known.has_lost_way_back |= self.release.has_reached(node);
+        let machine = &mut self.nodes[node];
+        let Some(text) = machine.disk.harm_among(harm, may_hit, &mut self.decay.rng) else { return false };
+        machine.was_ever_damaged = true;
+        machine.has_lost_way_back |= self.release.has_reached(node);
         self.counts.harmed += 1;
         self.trace.note(self.now, &[105, node as u64], || format!("node {node}, while it runs: {text}"));
         true
@@ -67,7 +72,7 @@ impl World<'_> {
 
     /// Damages a file just before `source` sends it, because damage at a random place is seldom read by
     /// anybody.
-    pub(crate) fn rot_before_transfer(&mut self, source: End, request: &Message) {
+    pub(crate) fn damage_before_transfer(&mut self, source: ProcessId, request: &Message) {
         let decree = request.header().decree;
         let is_checkpoint = matches!(request, Message::FetchCheckpoint(_));
         let is_due = self.decay.awaits_checkpoint == Some(is_checkpoint);
@@ -75,46 +80,52 @@ impl World<'_> {
             FileName::Checkpoint(found) => is_checkpoint && found == decree,
             _ => !is_checkpoint,
         };
-        if is_due && !self.is_healed() && !self.course.is_calm && self.rot(source.node, Harm::Flip, is_asked)
-        {
+        let have_faults_ended = self.is_healed() || self.incident_state.is_calm;
+        if !is_due || have_faults_ended {
+            return;
+        }
+        let has_damaged = self.damage_while_running(source.node, Harm::Flip, is_asked);
+        if has_damaged {
             self.decay.awaits_checkpoint = None;
         }
     }
 
     /// Notes that `source` has begun to send the checkpoint of `decree` from its first byte.
-    pub(crate) fn note_sent_checkpoint(&mut self, source: End, decree: Decree) {
+    pub(crate) fn note_sent_checkpoint(&mut self, source: ProcessId, decree: Decree) {
         if self.nodes[source.node].disk.is_damaged(FileName::Checkpoint(decree)) {
-            self.decay.met.push(MetDamage { source, decree, checks: 0 });
+            self.decay.sent_damage.push(SentDamage { source, decree, checks: 0 });
         }
     }
 
     /// Checks the checkpoint that a message offers.
-    pub(crate) fn check_offer(&mut self, end: End, message: &Message) -> Check {
+    pub(crate) fn check_offer(&mut self, pid: ProcessId, message: &Message) -> Check {
         let decree = match message {
             Message::StatusResponse(status) => status.log.checkpointed_decree,
             Message::Join(join) => join.log.checkpointed_decree,
             _ => return Ok(()),
         };
-        let is_known =
-            |met: &MetDamage| met.source == end && met.decree == decree && met.checks >= CHECKS_TO_WITHDRAW;
-        if self.decay.met.iter().any(is_known) {
-            let text = format!("node {} still offers its damaged checkpoint {decree}", end.node);
+        let is_known = |sent: &SentDamage| {
+            sent.source == pid && sent.decree == decree && sent.checks >= CHECKS_TO_WITHDRAW
+        };
+        if self.decay.sent_damage.iter().any(is_known) {
+            let text = format!("node {} still offers its damaged checkpoint {decree}", pid.node);
             return Err(Violation::new("XFER-56", text));
         }
         Ok(())
     }
 
     /// Notes that a member has saved or copied this checkpoint, which replaces a damaged one of that name.
-    pub(crate) fn note_new_checkpoint(&mut self, end: End, decree: Decree) {
-        self.decay.met.retain(|met| met.source != end || met.decree != decree);
+    pub(crate) fn note_new_checkpoint(&mut self, pid: ProcessId, decree: Decree) {
+        self.decay.sent_damage.retain(|sent| sent.source != pid || sent.decree != decree);
     }
 
     /// When to try `event` again, if it ends a save that hangs.
     pub(crate) fn save_hangs_until(&mut self, event: &Event) -> Option<Instant> {
-        let (Event::Worked(end) | Event::SavedAside(end)) = *event else { return None };
-        let hangs = self.nodes[end.node].conditions.hung_save > self.now;
-        let saves_in_place = matches!(self.process(end)?.work, Some(Work::Step(Step::Save(..))));
-        (hangs && (saves_in_place || matches!(event, Event::SavedAside(_)))).then(|| self.now + POLL_INTERVAL)
+        let (Event::Worked(pid) | Event::SavedAside(pid)) = *event else { return None };
+        let hangs = self.nodes[pid.node].conditions.hung_save_until > self.now;
+        let saves_in_place = matches!(self.process(pid)?.work, Some(Work::Step(Step::Save(..))));
+        let ends_save = saves_in_place || matches!(event, Event::SavedAside(_));
+        if hangs && ends_save { Some(self.now + POLL_INTERVAL) } else { None }
     }
 }
 

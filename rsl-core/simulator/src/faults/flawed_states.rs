@@ -84,7 +84,7 @@ impl World<'_> {
         }
         if self.checker.population.has_spoiled_digest() {
             // "What nobody can detect": a majority of the voters has lost the same data.
-            self.course.is_unwitnessed = self.plan.service.spoils_stores();
+            self.incident_state.is_unwitnessed = self.plan.service.spoils_stores();
             return Err(Violation::new("V7-58", "the voters agree on the digest of a spoiled store"));
         }
         let Some(process) = &self.nodes[node].process else { return Ok(()) };

@@ -3,6 +3,8 @@
 //!
 //! A run has at most one such mistake, its `Incident`. `attend_incident` takes one step of the matching
 //! procedure at a time, and each procedure returns true when the incident is over.
+//!
+//! A *poison* command makes the application fail. A *stray* command has another effect at one member.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -36,11 +38,13 @@ const MAX_OPEN_REQUESTS: usize = 200;
 
 /// The progress of the plan's incident.
 #[derive(Debug, Default)]
-pub(crate) struct Course {
+pub(crate) struct IncidentState {
+    /// Tells the builds when the difference from a stray command has ended.
     pub(crate) mended: Mended,
     /// The other faults have ended, because they have kept the operator from finishing for half of the time
     /// limit.
     pub(crate) is_calm: bool,
+    /// The plan has an incident, and it is not over yet.
     is_open: bool,
     /// The token of the request with the mistake.
     token: u64,
@@ -59,31 +63,33 @@ pub(crate) struct Course {
     pub(crate) is_unwitnessed: bool,
 }
 
-impl Course {
+impl IncidentState {
     pub(crate) const fn is_open(&self) -> bool {
         self.is_open
     }
 }
 
 impl World<'_> {
+    /// Plants the plan's mistake in the builds, and schedules the operator's first step.
     pub(crate) fn plan_incident(&mut self) {
         self.checker.population.bad_clock = self.plan.service.bad_clock;
         let Some(incident) = self.plan.service.incident else { return };
-        for (index, node) in self.nodes.iter_mut().enumerate() {
-            node.build.fails_at_poison = match incident {
+        for (index, machine) in self.nodes.iter_mut().enumerate() {
+            machine.build.fails_at_poison = match incident {
                 Incident::Poison { immune } => immune != Some(index),
-                _ => incident == Incident::BadBuild { node: index },
+                Incident::BadBuild { node } => node == index,
+                _ => false,
             };
-            node.build.strays = incident == Incident::Stray { node: index };
+            machine.build.strays = incident == Incident::Stray { node: index };
         }
-        self.course.is_open = true;
-        let at = self.rng.between(Duration::ZERO, self.plan.safety);
-        self.after(at, Event::Incident);
+        self.incident_state.is_open = true;
+        let delay = self.rng.between(Duration::ZERO, self.plan.safety);
+        self.after(delay, Event::Incident);
     }
 
     /// Whether the safety phase is over, and only the incident delays the healing.
     pub(crate) fn is_healing_overdue(&self) -> bool {
-        self.course.is_open && self.now > Instant(0) + self.plan.safety
+        self.incident_state.is_open && self.now > Instant(0) + self.plan.safety
     }
 
     /// Whether the clients wait, because the safety phase is over and the set commits less than they submit.
@@ -124,13 +130,19 @@ impl World<'_> {
     pub(crate) fn note_service_end(&mut self, node: usize, why: &str) -> Check {
         if matches!(self.plan.service.incident, Some(Incident::BadRelease(_))) {
             self.roll_forward(node, why);
-        } else if !why.starts_with("poison") {
-            let has_same_members = !self.is_mixed_up() && self.checker.history.configurations().count() <= 1;
-            if has_same_members && node < self.plan.initial {
-                return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
-            }
-            self.nodes[node].build.version = NEWEST_VERSION;
+            return Ok(());
         }
+        if why.starts_with("poison") {
+            // `attend_incident` deals with a poison command.
+            return Ok(());
+        }
+
+        // The build is too old. That must not happen to a founder while the members have never changed.
+        let has_same_members = !self.history_may_fork() && self.checker.history.configurations().count() <= 1;
+        if has_same_members && node < self.plan.initial {
+            return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
+        }
+        self.nodes[node].build.version = NEWEST_VERSION;
         Ok(())
     }
 
@@ -142,6 +154,7 @@ impl World<'_> {
         }
         self.check_flawed_state(node)?;
         if self.plan.service.spoils_stores() {
+            // A defect that spoils stores may cause differences at any position.
             return Ok(());
         }
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
@@ -166,6 +179,7 @@ impl World<'_> {
         Err(Violation::new("V7-49", format!("node {node} says: {differences}")))
     }
 
+    /// Whether every position in this report of differences is one at which a mistake was planted.
     fn names_only_planted_positions(&self, differences: &str) -> bool {
         differences.split("first at position ").skip(1).all(|text| {
             let position = text.split([':', ',', ' ']).next().and_then(|word| word.parse().ok());
@@ -174,7 +188,7 @@ impl World<'_> {
     }
 
     /// The process of each founder, or `None` while it is down.
-    pub(crate) fn members(&self) -> impl Iterator<Item = Option<&Process>> + Clone {
+    pub(crate) fn founder_processes(&self) -> impl Iterator<Item = Option<&Process>> + Clone {
         self.nodes[..self.plan.initial].iter().map(|node| node.process.as_ref())
     }
 
@@ -184,33 +198,34 @@ impl World<'_> {
             let findings = process.node.findings(process.clock.shows(self.now));
             !findings.has_stopped && !findings.is_under_repair && !process.state.progress.lacks_state()
         };
-        self.members().all(|process| process.is_some_and(is_working))
+        self.founder_processes().all(|process| process.is_some_and(is_working))
     }
 
     /// Gives a running member an order. Returns whether the member accepts it.
     pub(crate) fn order(&mut self, node: usize, order: Order) -> bool {
-        let Some(end) = self.end(node) else { return false };
+        let Some(pid) = self.pid_of(node) else { return false };
         let now = self.now;
         let is_accepted = self
-            .process(end)
+            .process(pid)
             .is_some_and(|process| process.node.obey(process.clock.shows(now), order).is_ok());
         self.trace.note(now, &[45, node as u64, is_accepted.into()], || {
             format!("node {node} gets {order:?}: taken {is_accepted}")
         });
-        self.wake_soon(end);
+        self.wake_soon(pid);
         is_accepted
     }
 
     /// Takes the operator's next step in the incident, and schedules the one after it.
     pub(crate) fn attend_incident(&mut self) -> Check {
         let Some(incident) = self.plan.service.incident else { return Ok(()) };
-        if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT + self.plan.patience() {
+        let safety_ends_at = Instant(0) + self.plan.safety;
+        if self.now > safety_ends_at + INCIDENT_TIMEOUT + self.plan.patience() {
             let reasons = self
-                .members()
+                .founder_processes()
                 .map(|process| process.map(|process| process.node.unready(process.clock.shows(self.now))));
             let text = format!(
                 "{incident:?} does not end: {:?}, and the members say {:?}",
-                self.course,
+                self.incident_state,
                 Vec::from_iter(reasons)
             );
             return Err(Violation::new("incident", text));
@@ -223,25 +238,26 @@ impl World<'_> {
             }
         }
         // Half of the time is gone, so end all other faults.
-        if self.now > Instant(0) + self.plan.safety + INCIDENT_TIMEOUT / 2 && !self.course.is_calm {
-            self.course.is_calm = true;
+        if self.now > safety_ends_at + INCIDENT_TIMEOUT / 2 && !self.incident_state.is_calm {
+            self.incident_state.is_calm = true;
             self.network.heal();
             for node in 0..self.nodes.len() {
                 self.repair_machine(node);
             }
         }
         self.upgrade_where_needed();
-        self.course.position = self.checker.population.planted.first().copied();
-        let is_resolved = match (incident, self.course.position) {
+
+        self.incident_state.position = self.checker.population.planted.first().copied();
+        let is_resolved = match (incident, self.incident_state.position) {
             (Incident::NeedlessRepair, _) => self.repair_needlessly(),
             (Incident::BadRelease(flaw), _) => self.roll_out(flaw)?,
             (Incident::TimeAhead, _) => self.reset_time(),
             (Incident::Poison { immune }, _) => self.skip_poison(immune),
-            (Incident::BadBuild { node }, _) => self.skip_alone(node),
+            (Incident::BadBuild { node }, _) => self.skip_at_one_member(node),
             (Incident::Stray { .. }, None) => self.submit_mistake(STRAY),
             (Incident::Stray { .. }, Some(position)) => self.take_states(position),
         };
-        self.course.is_open = !is_resolved;
+        self.incident_state.is_open = !is_resolved;
         if !is_resolved {
             self.after(OPERATOR_INTERVAL, Event::Incident);
         }
@@ -251,72 +267,75 @@ impl World<'_> {
     /// Submits the request with the mistake once. Returns true if that request was lost, which ends the
     /// incident.
     fn submit_mistake(&mut self, prefix: &[u8]) -> bool {
-        let Some(submitted_at) = self.course.submitted_at else {
+        let Some(submitted_at) = self.incident_state.submitted_at else {
             if self.submit_special(prefix, b"") {
-                self.course.token = self.requests;
-                self.course.submitted_at = Some(self.now);
-                self.course.proposed = self.checker.history.last_proposed();
+                self.incident_state.token = self.requests;
+                self.incident_state.submitted_at = Some(self.now);
+                self.incident_state.proposed = self.checker.history.last_proposed();
             }
             return false;
         };
         if self.now.since(submitted_at) < 3 * OPERATOR_TIMEOUT {
             // The request may still be queued at the primary.
-            self.course.proposed = self.checker.history.last_proposed();
+            self.incident_state.proposed = self.checker.history.last_proposed();
             return false;
         }
 
         // The request is lost if later entries have been executed, and no member still has it.
-        let has_request = |node| self.checker.open_requests(node).any(|token| *token == self.course.token);
-        let has_later_entries = self.checker.history.last_executed() > self.course.proposed;
+        let has_request =
+            |node| self.checker.open_requests(node).any(|token| *token == self.incident_state.token);
+        let has_later_entries = self.checker.history.last_executed() > self.incident_state.proposed;
         has_later_entries && !(0..self.nodes.len()).any(has_request)
     }
 
     /// Orders a sound member to take another's state, and waits until all work again.
     fn repair_needlessly(&mut self) -> bool {
-        if self.course.submitted_at.is_some() {
+        if self.incident_state.submitted_at.is_some() {
             return self.are_all_working();
         }
         let node = self.rng.index(self.plan.initial);
         let source = self.rng.index(self.plan.initial);
         // No member has a state to give before the first request is executed.
         if self.checker.acknowledged() > 0 && self.order(node, Order::TakeState(member(source))) {
-            self.course.submitted_at = Some(self.now);
+            self.incident_state.submitted_at = Some(self.now);
         }
         false
     }
 
     /// Submits a request with a time far ahead, and then orders resets until no member's time is ahead.
     fn reset_time(&mut self) -> bool {
-        let Some(end) = self.open().pop() else { return false };
-        let wall = self.checker.population.clock(end.node, self.now);
+        let Some(pid) = self.serving_primaries().pop() else { return false };
+        let wall = self.checker.population.clock(pid.node, self.now);
+        // For each founder, whether its time is far ahead. `None` if it is down or cannot tell.
         let is_ahead = |process: &Process| {
-            let ahead = process
-                .node
-                .service_status(process.clock.shows(self.now))
-                .and_then(|status| status.time_ahead);
-            ahead.map(|ahead| ahead > Duration::from_micros(YEAR / 2))
+            let lead = process.node.service_status(process.clock.shows(self.now))?.time_ahead?;
+            Some(lead > Duration::from_micros(YEAR / 2))
         };
-        let are_ahead: Vec<Option<bool>> = self.members().map(|process| is_ahead(process?)).collect();
-        if self.course.submitted_at.is_none() {
+        let are_ahead: Vec<Option<bool>> =
+            self.founder_processes().map(|process| process.and_then(is_ahead)).collect();
+
+        if self.incident_state.submitted_at.is_none() {
             self.requests += 1;
             let request = with_payload(
                 &Kind::Alarm.bare(Some(Time(wall.0 + 2 * YEAR))),
                 format!("request {} ", self.requests).as_bytes(),
             );
-            if self.submit(end, request, Grouping::Batched) {
-                self.course.submitted_at = Some(self.now);
+            if self.submit(pid, request, Grouping::Batched) {
+                self.incident_state.submitted_at = Some(self.now);
             }
-        } else if are_ahead[end.node] == Some(true) {
-            self.order(end.node, Order::ResetTime);
+        } else if are_ahead[pid.node] == Some(true) {
+            self.order(pid.node, Order::ResetTime);
         }
-        self.course.submitted_at.is_some_and(|at| self.now.since(at) > OPERATOR_TIMEOUT)
-            && are_ahead.iter().all(|ahead| *ahead == Some(false))
+
+        let has_waited =
+            self.incident_state.submitted_at.is_some_and(|at| self.now.since(at) > OPERATOR_TIMEOUT);
+        has_waited && are_ahead.iter().all(|ahead| *ahead == Some(false))
     }
 
     /// Orders the members that report a difference, one at a time, to take the state of a working member.
     /// Returns true when all agree.
     fn take_states(&mut self, position: Position) -> bool {
-        let Some(members) = self.members().collect::<Option<Vec<_>>>() else { return false };
+        let Some(members) = self.founder_processes().collect::<Option<Vec<_>>>() else { return false };
         let nodes = 0..members.len();
         let is_under_repair =
             |process: &&Process| process.node.findings(process.clock.shows(self.now)).is_under_repair;
@@ -338,12 +357,14 @@ impl World<'_> {
         if self.are_all_working() && nodes.clone().all(has_executed) && have_one_state {
             if !nodes.clone().any(reports_difference) {
                 // The corrected build could not reproduce the stray command's effect from the log.
-                if has_strayed(0) && !self.order_checkpoints(position.decree) {
+                let have_all_strayed = has_strayed(0);
+                if have_all_strayed && !self.order_checkpoints(position.decree) {
                     return false;
                 }
-                self.course.mended.after(self.checker.history.last_proposed());
+                self.incident_state.mended.after(self.checker.history.last_proposed());
                 return true;
             }
+            // The states agree, but a report remains. It needs a repair only if members stop for answers.
             if !self.plan.service.stops_for_answers {
                 return false;
             }
@@ -359,7 +380,7 @@ impl World<'_> {
         if let Some(source) = sources.min_by_key(|source| has_strayed(*source)) {
             self.order(node, Order::TakeState(member(source)));
         } else {
-            // All members contradict the log.
+            // All members contradict the log, so the operator declares the state of the first one right.
             self.order(0, Order::ChooseState);
         }
         false
@@ -382,9 +403,9 @@ impl World<'_> {
     fn order_checkpoints(&mut self, decree: Decree) -> bool {
         let mut have_all = true;
         for node in 0..self.plan.initial {
-            let Some(end) = self.end(node) else { return false };
-            if self.process(end).is_some_and(|process| process.files.current_checkpoint() < Some(decree)) {
-                self.give(end, EngineEvent::OrderCheckpoint(decree));
+            let Some(pid) = self.pid_of(node) else { return false };
+            if self.process(pid).is_some_and(|process| process.files.current_checkpoint() < Some(decree)) {
+                self.give_event(pid, EngineEvent::OrderCheckpoint(decree));
                 have_all = false;
             }
         }
@@ -413,7 +434,7 @@ impl World<'_> {
     /// Whether all members work, and have executed or skipped the command at this position.
     fn have_all_recovered(&self, position: Position) -> bool {
         let has_executed = |process: &Process| process.state.progress.finished() >= position.decree;
-        self.are_all_working() && self.members().flatten().all(has_executed)
+        self.are_all_working() && self.founder_processes().flatten().all(has_executed)
     }
 
     /// Stops a member for a moment, and runs the tool on its directory. The operator tries again after a
@@ -428,9 +449,11 @@ impl World<'_> {
 
     /// Orders a skip at the only member that fails. The skip must not happen, and the member must copy a
     /// state that includes the command.
-    fn skip_alone(&mut self, node: usize) -> bool {
+    fn skip_at_one_member(&mut self, node: usize) -> bool {
         let failed_command = self.failed_command(node);
-        self.checker.population.planted.extend(failed_command);
+        if let Some(position) = failed_command {
+            self.checker.population.planted.insert(position);
+        }
         let Some(position) = self.checker.population.planted.first().copied() else {
             return self.submit_mistake(POISON);
         };
@@ -449,10 +472,10 @@ impl World<'_> {
         let mut failed_nodes = Vec::new();
         for node in 0..self.plan.initial {
             let Some(position) = self.failed_command(node) else { continue };
-            let is_first_failure = failed_nodes.is_empty() && self.course.position.is_none();
+            let is_first_failure = failed_nodes.is_empty() && self.incident_state.position.is_none();
             if is_first_failure {
                 self.checker.population.planted.insert(position);
-                self.course.since = self.now;
+                self.incident_state.since = self.now;
             }
             failed_nodes.push(node);
         }
@@ -464,25 +487,27 @@ impl World<'_> {
         let is_agreed = repairs.iter().any(|repairs| repairs.skips.contains(&position));
         // Each run of the tool stops a member, and an election has to fit between two runs.
         let timeout = OPERATOR_TIMEOUT.max(self.plan.slowest_delay() * 6);
-        let is_overdue = self.now.since(self.course.since) > timeout;
+        let is_overdue = self.now.since(self.incident_state.since) > timeout;
         if is_agreed {
             // The members that were left out may return now.
             self.absent.clear();
-            for node in std::mem::take(&mut self.course.left_out) {
+            for node in std::mem::take(&mut self.incident_state.left_out) {
                 self.after(OPERATOR_INTERVAL, Event::Start(node));
             }
-        } else if is_overdue && self.course.left_out.is_empty() {
-            self.course.since = self.now;
+        } else if is_overdue && self.incident_state.left_out.is_empty() {
+            self.incident_state.since = self.now;
             if immune.is_some_and(|node| self.can_reach_command(node, position)) {
+                // The immune member will execute the command, so the operator keeps waiting for it.
                 return false;
             }
             self.leave_out_all_but(&failed_nodes);
         }
 
         // Run the tool at each failed member that lacks the present order.
-        let left_out: Vec<MemberId> = self.course.left_out.iter().map(|node| member(*node)).collect();
+        let left_out: Vec<MemberId> = self.incident_state.left_out.iter().map(|node| member(*node)).collect();
         for node in failed_nodes {
             let has_order = match &repairs[node].pending {
+                // Until the skip is agreed, an order must leave out the same members as the present one.
                 Some(Repair::Skip { without, .. }) => is_agreed || *without == left_out,
                 _ => repairs[node].skips.contains(&position),
             };
@@ -506,10 +531,11 @@ impl World<'_> {
     /// ones are a majority.
     fn leave_out_all_but(&mut self, remaining: &[usize]) {
         if self.has_majority(|node| remaining.contains(&node)) {
-            self.course.left_out = (0..self.plan.initial).filter(|node| !remaining.contains(node)).collect();
+            self.incident_state.left_out =
+                (0..self.plan.initial).filter(|node| !remaining.contains(node)).collect();
         }
-        self.absent.clone_from(&self.course.left_out);
-        for node in self.course.left_out.clone() {
+        self.absent.clone_from(&self.incident_state.left_out);
+        for node in self.incident_state.left_out.clone() {
             self.crash(node, Crash::Kill, OPERATOR_INTERVAL);
         }
     }

@@ -7,7 +7,7 @@ use crate::plan::{Fault, LONG_PACKET, Stop, member};
 use crate::world::app::{PAD, SAVE};
 use crate::world::clients::Way;
 use crate::world::disk::{Crash, Harm};
-use crate::world::network::End;
+use crate::world::network::ProcessId;
 use crate::world::process::Process;
 use crate::world::{Check, Event, World};
 use rsl_core_node::{Grouping, NodeEvent};
@@ -18,14 +18,14 @@ impl World<'_> {
     /// Injects the plan's fault with this index. `target` is a node that has just crashed, if the fault is
     /// repeated there as a follow-up.
     pub(crate) fn fault(&mut self, index: usize, target: Option<usize>) -> Check {
-        if self.is_healed() || self.course.is_calm {
-            self.skip();
+        if self.is_healed() || self.incident_state.is_calm {
+            self.count_skipped_fault();
             return Ok(());
         }
         let mut fault = self.plan.faults[index].1.clone();
         if let Fault::AtPrimary(aimed) = fault {
             fault = *aimed;
-            if let Some(primary) = self.open().last() {
+            if let Some(primary) = self.serving_primaries().last() {
                 fault.aim_at(primary.node);
             }
         }
@@ -37,13 +37,16 @@ impl World<'_> {
         let now = self.now;
         match fault {
             // The operator takes each step once, so none follows a crash.
-            Fault::Step(_) if target.is_some() => self.skip(),
+            Fault::Step(_) if target.is_some() => self.count_skipped_fault(),
             Fault::Step(step) => return self.take_step(&step),
             // The checks of these faults need a single history, which an operator's mistake may have forked.
-            Fault::NewSet { .. } | Fault::RestoreOne { .. } | Fault::Vouch { .. } if self.is_mixed_up() => {
-                self.skip()
+            Fault::NewSet { .. } | Fault::RestoreOne { .. } | Fault::Vouch { .. }
+                if self.history_may_fork() =>
+            {
+                self.count_skipped_fault()
             }
             Fault::Crash { node, crash, fuse: None, down } => self.crash(node, crash, down),
+            // With a fuse, the process dies only after that many more actions.
             Fault::Crash { node, fuse, .. } => {
                 if let Some(process) = &mut self.nodes[node].process {
                     process.fuse = fuse;
@@ -83,18 +86,20 @@ impl World<'_> {
             Fault::Storm { lasts } => self.network.storm(now + lasts),
             Fault::Reset { a, b, late } => {
                 self.network.reset(a, b, late);
-                if let Some(end) = self.end(a)
+                if let Some(pid) = self.pid_of(a)
                     && !self.is_legacy(a)
                 {
-                    self.report_closed(end, b);
+                    self.report_closed(pid, b);
                 }
             }
             Fault::Mute { node, others } => self.network.mute(node, &others),
-            Fault::HangExecution { node, lasts } => self.nodes[node].conditions.hung_execution = now + lasts,
-            Fault::HangSave { node, lasts } => self.nodes[node].conditions.hung_save = now + lasts,
+            Fault::HangExecution { node, lasts } => {
+                self.nodes[node].conditions.hung_execution_until = now + lasts
+            }
+            Fault::HangSave { node, lasts } => self.nodes[node].conditions.hung_save_until = now + lasts,
             Fault::Rot { node, harm } => {
-                if !self.rot(node, harm, |_| true) {
-                    self.skip();
+                if !self.damage_while_running(node, harm, |_| true) {
+                    self.count_skipped_fault();
                 }
             }
             Fault::RotInTransfer { is_checkpoint } => self.decay.awaits_checkpoint = Some(is_checkpoint),
@@ -104,49 +109,50 @@ impl World<'_> {
                     self.nodes[node].conditions.broken = Some(down);
                 }
             }
-            Fault::SlowDisk { node, lasts } => self.nodes[node].conditions.slow_disk = now + lasts,
+            Fault::SlowDisk { node, lasts } => self.nodes[node].conditions.slow_disk_until = now + lasts,
             Fault::FullDisk { node, lasts } => {
                 self.nodes[node].disk.set_full(true);
-                self.nodes[node].conditions.full_disk = now + lasts;
+                self.nodes[node].conditions.full_disk_until = now + lasts;
                 self.nodes[node].has_lost_way_back |= self.release.has_reached(node);
-                self.after(lasts, Event::Lifted(node));
+                self.after(lasts, Event::ConditionExpires(node));
             }
             Fault::SlowExecution { node, lasts } => {
-                self.nodes[node].conditions.slow_execution = now + lasts;
+                self.nodes[node].conditions.slow_execution_until = now + lasts;
             }
             Fault::RefuseSaves { node, lasts } => {
-                self.nodes[node].conditions.refuses_saves = now + lasts;
+                self.nodes[node].conditions.refuses_saves_until = now + lasts;
                 if self.rng.chance(300) {
                     self.allow_saving(node, false);
                 }
-                self.after(lasts, Event::Lifted(node));
+                self.after(lasts, Event::ConditionExpires(node));
             }
-            Fault::Unelectable { node, lasts } => self.nodes[node].conditions.unelectable = now + lasts,
+            Fault::Unelectable { node, lasts } => self.nodes[node].conditions.unelectable_until = now + lasts,
             Fault::CloseGate { node, lasts } => {
-                self.nodes[node].conditions.gate_closed = now + lasts;
-                if let Some(end) = self.end(node) {
-                    self.command(end, Command::SetAcceptMessages(false));
+                self.nodes[node].conditions.gate_closed_until = now + lasts;
+                if let Some(pid) = self.pid_of(node) {
+                    self.command(pid, Command::SetAcceptMessages(false));
                 }
-                self.after(lasts, Event::Lifted(node));
+                self.after(lasts, Event::ConditionExpires(node));
             }
             Fault::Relinquish => {
-                for end in self.open() {
+                for pid in self.serving_primaries() {
                     // A legacy primary that sees a higher ballot while it relinquishes never works
                     // again [HARD-317].
-                    if !self.is_legacy(end.node) {
-                        self.relinquish(end);
+                    if !self.is_legacy(pid.node) {
+                        self.relinquish(pid);
                     }
                 }
             }
             Fault::Promote { node } => {
-                if let Some(end) = self.end(node) {
-                    self.command(end, Command::AttemptPromotion);
+                if let Some(pid) = self.pid_of(node) {
+                    self.command(pid, Command::AttemptPromotion);
                 }
             }
             Fault::HandOver { node, at_primary } => {
-                let recipient = if at_primary { self.open().last().copied() } else { self.end(node) };
-                if let Some(end) = recipient {
-                    self.hand_over(end, member(node));
+                let recipient =
+                    if at_primary { self.serving_primaries().last().copied() } else { self.pid_of(node) };
+                if let Some(pid) = recipient {
+                    self.hand_over(pid, member(node));
                 }
             }
             Fault::LongRequest => _ = self.submit_special(&[b'x'; LONG_PACKET], &[]),
@@ -155,12 +161,12 @@ impl World<'_> {
             Fault::Pad { length } => _ = self.submit_special(PAD, &length.to_le_bytes()),
             Fault::Checkpoint { node } => {
                 let decree = self.checker.history.last_executed();
-                if let Some(end) = self.end(node) {
-                    self.give(end, EngineEvent::OrderCheckpoint(decree));
+                if let Some(pid) = self.pid_of(node) {
+                    self.give_event(pid, EngineEvent::OrderCheckpoint(decree));
                 }
             }
             Fault::StoreFails { node, writes } => self.nodes[node].store.die_after(writes),
-            Fault::LoseStore { node, .. } if !self.may_lose(node) => self.skip(),
+            Fault::LoseStore { node, .. } if !self.may_lose(node) => self.count_skipped_fault(),
             Fault::LoseStore { node, down } => {
                 self.crash(node, Crash::Kill, down);
                 self.empty_store(node);
@@ -179,13 +185,13 @@ impl World<'_> {
             Fault::OldDirectory { node, is_late, lasts } => self.shelve(node, is_late, lasts),
             Fault::RestoreOne { node, lasts } => return self.restore_one(node, lasts),
             Fault::DeleteFiles { node, checkpoints } => self.delete_files(node, checkpoints),
-            Fault::MoveDirectory { node, .. } if self.end(node).is_none() || self.is_legacy(node) => {
-                self.skip()
+            Fault::MoveDirectory { node, .. } if self.pid_of(node).is_none() || self.is_legacy(node) => {
+                self.count_skipped_fault()
             }
             Fault::MoveDirectory { node, is_unmounted } => self.nodes[node].disk.move_away(is_unmounted),
-            Fault::Unload { node } => match self.end(node) {
-                Some(end) if self.is_legacy(node) => self.command(end, Command::Stop(StopReason::Unloaded)),
-                Some(end) => self.shut_down(end),
+            Fault::Unload { node } => match self.pid_of(node) {
+                Some(pid) if self.is_legacy(node) => self.command(pid, Command::Stop(StopReason::Unloaded)),
+                Some(pid) => self.shut_down(pid),
                 None => {}
             },
             Fault::CopyState { node, source } => return self.copy_state(node, source),
@@ -194,7 +200,7 @@ impl World<'_> {
             Fault::Misreport { node, .. }
                 if !(0..self.plan.initial).all(|other| other == node || self.is_sound(other)) =>
             {
-                self.after(Duration::from_secs(1), Event::Fault(index, target));
+                self.after(Duration::from_secs(1), Event::Fault { index, target });
             }
             Fault::Misreport { node, says } => self.misreport = Some((node, says)),
         }
@@ -212,11 +218,11 @@ impl World<'_> {
             None
         };
         if damage.is_some() {
-            self.nodes[node].has_suffered = true;
+            self.nodes[node].was_ever_damaged = true;
             self.nodes[node].has_lost_way_back |= self.release.has_reached(node);
             self.counts.harmed += 1;
         } else {
-            self.skip();
+            self.count_skipped_fault();
         }
 
         if harm == Harm::SmallFile {
@@ -231,8 +237,8 @@ impl World<'_> {
 
     /// May block a node's messages right after it changes its role. Faults at random times seldom hit that
     /// moment.
-    pub(crate) fn interrupt(&mut self, node: usize) {
-        if self.is_healed() || self.course.is_calm || !self.rng.chance(self.plan.interruptions) {
+    pub(crate) fn maybe_block_after_role_change(&mut self, node: usize) {
+        if self.is_healed() || self.incident_state.is_calm || !self.rng.chance(self.plan.interruptions) {
             return;
         }
         let delay = self.plan.settings.election_delay;
@@ -244,38 +250,39 @@ impl World<'_> {
         }
     }
 
+    /// Suspends the process of a node for this time.
     pub(crate) fn freeze(&mut self, node: usize, lasts: Duration) {
         let now = self.now;
-        let thaw = self.now + lasts;
-        let Some(end) = self.end(node) else { return };
-        let Some(process) = self.process(end) else { return };
+        let frozen_until = self.now + lasts;
+        let Some(pid) = self.pid_of(node) else { return };
+        let Some(process) = self.process(pid) else { return };
         process.frozen_at = now;
-        process.frozen_until = process.frozen_until.max(thaw);
-        process.blocked_until = process.blocked_until.max(thaw);
+        process.frozen_until = process.frozen_until.max(frozen_until);
+        process.blocked_until = process.blocked_until.max(frozen_until);
         process.wake_at = None;
-        self.wake(end, thaw);
+        self.wake(pid, frozen_until);
     }
 
     fn allow_saving(&mut self, node: usize, allow: bool) {
-        if let (Some(end), Some(process)) = (self.end(node), &self.nodes[node].process) {
-            self.command(end, process.state.allow_saving(allow));
+        if let (Some(pid), Some(process)) = (self.pid_of(node), &self.nodes[node].process) {
+            self.command(pid, process.state.allow_saving(allow));
         }
     }
 
     /// Ends the expired conditions of a node: a full disk, refused saves and declined messages.
-    pub(crate) fn lift(&mut self, node: usize) {
+    pub(crate) fn end_expired_conditions(&mut self, node: usize) {
         let now = self.now;
         let conditions = &self.nodes[node].conditions;
-        let is_disk_full = conditions.full_disk > now;
-        let refuses_to_save = conditions.refuses_saves > now;
-        let declines_messages = conditions.gate_closed > now;
+        let is_disk_full = conditions.full_disk_until > now;
+        let refuses_to_save = conditions.refuses_saves_until > now;
+        let declines_messages = conditions.gate_closed_until > now;
         self.nodes[node].disk.set_full(is_disk_full);
-        if let Some(end) = self.end(node) {
+        if let Some(pid) = self.pid_of(node) {
             if !refuses_to_save {
                 self.allow_saving(node, true);
             }
             if !declines_messages {
-                self.command(end, Command::SetAcceptMessages(true));
+                self.command(pid, Command::SetAcceptMessages(true));
             }
         }
     }
@@ -290,29 +297,29 @@ impl World<'_> {
             let is_idle = process.sockets.is_empty() && process.mailbox.iter().all(is_execution_report);
             is_idle && process.node.role() == Role::Primary
         };
-        let mut primaries = self.open();
-        primaries.retain(|end| self.process_at(end.node).is_some_and(is_idle_primary));
+        let mut primaries = self.serving_primaries();
+        primaries.retain(|pid| self.process_at(pid.node).is_some_and(is_idle_primary));
         if primaries.is_empty() {
             return Ok(());
         }
 
-        let end = self.rng.pick(&primaries);
-        let Some(request) = self.request(end, Way::Plain)? else { return Ok(()) };
+        let pid = self.rng.pick(&primaries);
+        let Some(request) = self.request(pid, Way::Plain)? else { return Ok(()) };
         let token = self.requests;
-        if self.submit(end, request, Grouping::LastDecree)
-            && let Some(process) = self.process(end)
+        if self.submit(pid, request, Grouping::LastDecree)
+            && let Some(process) = self.process(pid)
         {
             process.last_request.get_or_insert(token);
-            self.after(lasts, Event::Drained(end));
+            self.after(lasts, Event::KillDrainedPrimary(pid));
         }
         Ok(())
     }
 
     /// Ends a replica that has taken its last request.
-    pub(crate) fn drained(&mut self, end: End) {
-        if self.process(end).is_some() {
+    pub(crate) fn kill_drained_primary(&mut self, pid: ProcessId) {
+        if self.process(pid).is_some() {
             let down = self.rng.millis(10, 1_000);
-            self.crash(end.node, Crash::Kill, down);
+            self.crash(pid.node, Crash::Kill, down);
         }
     }
 
@@ -323,11 +330,11 @@ impl World<'_> {
             return;
         }
         let node = self.rng.index(self.plan.initial);
-        if let Some(end) = self.end(node) {
+        if let Some(pid) = self.pid_of(node) {
             self.requests += 1;
             let members = self.plan.members();
             let token = BootstrapToken(self.requests);
-            self.command(end, Command::Bootstrap { members, timeout: Duration::from_secs(10), token });
+            self.command(pid, Command::Bootstrap { members, timeout: Duration::from_secs(10), token });
         }
         let pause = self.rng.millis(1_000, 6_000);
         self.after(pause, Event::Bootstrap);

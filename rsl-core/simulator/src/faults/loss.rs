@@ -30,7 +30,7 @@ impl World<'_> {
     /// Kills a replica and takes files away. The loss is undone if the checks could not judge it.
     pub(crate) fn lose(&mut self, node: usize, loss: Loss, down: Duration) {
         if !self.may_lose(node) {
-            return self.skip();
+            return self.count_skipped_fault();
         }
         self.crash(node, Crash::Kill, down);
         if loss == Loss::Disk {
@@ -41,50 +41,52 @@ impl World<'_> {
         let generation = record_of(&disk).map_or(0, |record| record.generation);
         let newest_log = disk.lose(loss, &mut self.rng);
         let written = &self.nodes[node].written;
-        let progress_file_shows_loss = if loss == Loss::EndOfLog {
-            written.shows_decree() > disk.highest_decree()
-        } else if matches!(loss, Loss::NewestLog | Loss::NewestLogContents) {
+        let progress_file_shows_loss = match loss {
+            Loss::EndOfLog => written.shows_decree() > disk.highest_decree(),
             // A log file that only an unfinished write has created holds nothing that was acknowledged.
-            written.shows_log() && newest_log <= self.nodes[node].durable_log
-        } else {
-            written.shows_log()
-        };
-        if progress_file_shows_loss || loss == Loss::AllLogs {
-            self.note_loss(node, loss);
-            if !progress_file_shows_loss {
-                self.note_loss_of_all_logs(node);
+            Loss::NewestLog | Loss::NewestLogContents => {
+                written.shows_log() && newest_log <= self.nodes[node].durable_log
             }
-        } else if self.plan.journal.is_none() && disk.highest_decree() < self.checker.acknowledged_by(node) {
-            // The node's own files do not show the loss, so it is like an old directory.
+            _ => written.shows_log(),
+        };
+        let has_lost_acknowledged_vote =
+            || self.plan.journal.is_none() && disk.highest_decree() < self.checker.acknowledged_by(node);
+        if progress_file_shows_loss {
             self.note_loss(node, loss);
-            self.note_old_directory(
-                node,
-                0,
-                DirectoryProgress { generation, last_decree: disk.highest_decree() },
-            );
+        } else if loss == Loss::AllLogs {
+            self.note_loss(node, loss);
+            self.note_loss_of_all_logs(node);
+        } else if has_lost_acknowledged_vote() {
+            // The node's own files do not show the loss, so it is like an old directory of any configuration.
+            self.note_loss(node, loss);
+            let from_configuration = 0;
+            let progress = DirectoryProgress { generation, last_decree: disk.highest_decree() };
+            self.note_old_directory(node, from_configuration, progress);
         } else {
             disk.put_back(before);
-            self.skip();
+            self.count_skipped_fault();
         }
     }
 
     /// Records that a node has lost all its logs, and that its other files may not show it.
     pub(crate) fn note_loss_of_all_logs(&mut self, node: usize) {
         self.account_for_hidden_loss(node);
-        if !self.leaves_a_witness(node, 1) {
+        let from_configuration = 1;
+        if !self.leaves_a_witness(node, from_configuration) {
             self.note_unwitnessed_loss(node);
         }
     }
 
     /// Counts a fault that was drawn but is not injected.
-    pub(crate) const fn skip(&mut self) {
+    pub(crate) const fn count_skipped_fault(&mut self) {
         self.counts.skipped += 1;
     }
 
     /// Whether the set could notice that this node's disk was wiped. The sole founder of a set that has grown
     /// notices it because the other members connect to it.
     pub(crate) fn would_notice_wipe(&self, node: usize) -> bool {
-        self.leaves_a_witness(node, if self.has_grown() { 2 } else { 1 })
+        let from_configuration = if self.has_grown() { 2 } else { 1 };
+        self.leaves_a_witness(node, from_configuration)
     }
 
     /// Whether the set had a sole founder, and has changed its configuration since.
@@ -122,7 +124,7 @@ impl World<'_> {
     /// Tells all checks that a node has lost data.
     pub(crate) fn note_loss(&mut self, node: usize, loss: Loss) {
         self.nodes[node].soundness = Soundness::Lost;
-        self.nodes[node].has_suffered = true;
+        self.nodes[node].was_ever_damaged = true;
         self.nodes[node].has_lost_way_back = loss != Loss::Disk && self.release.has_reached(node);
         self.nodes[node].needs_progress =
             matches!(loss, Loss::NewestLog | Loss::NewestLogContents | Loss::EndOfLog);
@@ -134,10 +136,10 @@ impl World<'_> {
     }
 
     /// Whether the node is a wiped sole founder that should delay its start until a primary connects to it.
-    pub(crate) fn awaits_call(&self, node: usize) -> bool {
+    pub(crate) fn should_wait_for_primary(&self, node: usize) -> bool {
         let machine = &self.nodes[node];
         machine.would_found_alone
-            && !self.is_mixed_up()
+            && !self.history_may_fork()
             && !self.gets_founding_list(node)
             && machine.disk.highest_decree() == Decree::ZERO
     }
@@ -152,7 +154,7 @@ impl World<'_> {
         if !self.nodes[node].would_found_alone {
             return true;
         }
-        let is_repaired = self.is_healed() && !self.outside.contains(&node);
+        let is_repaired = self.is_healed() && !self.broken_members.contains(&node);
         is_repaired && self.processes().any(|process| self.is_primary_connecting_to(process, node))
     }
 

@@ -81,11 +81,13 @@ impl World<'_> {
         } else if may_continue && self.rng.chance(upgrade_chance) {
             let node = self.rng.pick(&older);
             if upgraded.is_empty() {
-                self.course.proposed = self.checker.history.last_executed();
+                self.incident_state.proposed = self.checker.history.last_executed();
             }
             self.install_new_build(node, flaw);
         }
 
+        // When the time is up, all members have been rolled back above. That suffices unless a majority may
+        // have had the wrong state.
         if is_time_up && flaw == Flaw::AppliesAtSeveral {
             return Ok(upgraded.is_empty() && !must_choose_state && self.is_rollback_complete()?);
         }
@@ -98,9 +100,9 @@ impl World<'_> {
 
     fn install_new_build(&mut self, node: usize, flaw: Flaw) {
         let machine = &mut self.nodes[node];
-        machine.build.flaw = Some((flaw, self.course.proposed));
-        machine.build.version = self.course.sound_version + 1;
-        machine.has_lost_way_back |= machine.conditions.full_disk > self.now;
+        machine.build.flaw = Some((flaw, self.incident_state.proposed));
+        machine.build.version = self.incident_state.sound_version + 1;
+        machine.has_lost_way_back |= machine.conditions.full_disk_until > self.now;
         self.release.upgraded.insert(node);
         self.restart_for_release(node);
     }
@@ -108,7 +110,7 @@ impl World<'_> {
     fn roll_back(&mut self, node: usize) {
         let build = &mut self.nodes[node].build;
         build.flaw = None;
-        build.version = self.course.sound_version;
+        build.version = self.incident_state.sound_version;
         self.release.rolled_back_at = self.checker.history.last_proposed();
         self.restart_for_release(node);
     }
@@ -116,10 +118,11 @@ impl World<'_> {
     /// Runs `rsl choose-state`, as the messages say. The operator knows the right state, and names a member
     /// with the earlier build.
     fn choose_state(&mut self, is_advised: bool) {
-        let are_all_spoiled = self.members().all(|process| process.is_some_and(Process::has_spoiled_state));
+        let are_all_spoiled =
+            self.founder_processes().all(|process| process.is_some_and(Process::has_spoiled_state));
         if are_all_spoiled {
             // "What nobody can detect": the new build has spoiled every store.
-            self.course.is_unwitnessed |= self.plan.service.stores_state;
+            self.incident_state.is_unwitnessed |= self.plan.service.stores_state;
         }
 
         let has_right_state =
@@ -149,10 +152,10 @@ impl World<'_> {
             let report = process.node.findings(process.clock.shows(self.now)).service;
             report.and_then(|report| report.reproduced) > Some(self.release.rolled_back_at)
         };
-        if !self.are_all_working() || !self.members().flatten().all(is_confirmed) {
+        if !self.are_all_working() || !self.founder_processes().flatten().all(is_confirmed) {
             // This is `rsl check`, which waits for its digests.
             let has_last_check_ended = self.now >= self.release.check_ends_at;
-            if let Some(primary) = self.open().pop()
+            if let Some(primary) = self.serving_primaries().pop()
                 && has_last_check_ended
                 && self.rng.chance(100)
             {
@@ -161,7 +164,7 @@ impl World<'_> {
             }
             return Ok(false);
         }
-        match self.members().flatten().position(Process::has_spoiled_state) {
+        match self.founder_processes().flatten().position(Process::has_spoiled_state) {
             Some(node) => {
                 Err(Violation::new("V7-63", format!("node {node} serves the wrong state after the rollback")))
             }
@@ -189,12 +192,12 @@ impl World<'_> {
 
         let newest_configuration = self.checker.history.configurations().next_back();
         let is_only_voter = newest_configuration.is_some_and(|(.., members)| voters_of(members) == [node]);
-        self.course.is_unwitnessed |= may_be_spoiled && !is_revealed && is_only_voter;
+        self.incident_state.is_unwitnessed |= may_be_spoiled && !is_revealed && is_only_voter;
     }
 
     /// Whether a mistake that nobody could notice is still in a state or in the log.
     pub(crate) fn has_unwitnessed_build(&self) -> bool {
-        if !self.course.is_unwitnessed {
+        if !self.incident_state.is_unwitnessed {
             return false;
         }
         self.checker.population.has_spoiled_digest() || self.processes().any(Process::has_spoiled_state)
@@ -216,9 +219,9 @@ impl World<'_> {
         let number = why.strip_prefix("the set has version ").and_then(|text| text.split(' ').next());
         let set_version =
             number.and_then(|number| number.parse().ok()).expect("the message names the version");
-        self.course.sound_version = self.course.sound_version.max(set_version);
+        self.incident_state.sound_version = self.incident_state.sound_version.max(set_version);
         let build = &mut self.nodes[node].build;
-        build.version = build.version.max(self.course.sound_version);
+        build.version = build.version.max(self.incident_state.sound_version);
     }
 
     /// Checks that a sound build never gets a spoiled state, and that a member stops only if its state or the
@@ -234,8 +237,8 @@ impl World<'_> {
         let has_version_risen = process
             .machine
             .service()
-            .is_some_and(|service| service.set_version() > self.course.sound_version);
-        self.course.is_unwitnessed |= has_version_risen && build.has(Flaw::AppliesAtSeveral);
+            .is_some_and(|service| service.set_version() > self.incident_state.sound_version);
+        self.incident_state.is_unwitnessed |= has_version_risen && build.has(Flaw::AppliesAtSeveral);
 
         if process.has_spoiled_state() {
             if build.flaw.is_none() && !self.plan.service.stores_state {
@@ -249,7 +252,7 @@ impl World<'_> {
             return Ok(());
         }
 
-        let has_reason_to_stop = self.checker.population.has_spoiled_digest() || self.is_mixed_up();
+        let has_reason_to_stop = self.checker.population.has_spoiled_digest() || self.history_may_fork();
         if process.has_diverged() && !has_reason_to_stop {
             let differences = process.node.findings(process.clock.shows(self.now)).differences;
             let text = format!("node {node} has a sound state, and has stopped: {differences}");
@@ -278,10 +281,10 @@ impl World<'_> {
     fn update_heard_since(&mut self, node: usize) {
         // A primary hears itself and its connected peers.
         let mut heard = Vec::new();
-        if let Some(end) = self.end(node)
+        if let Some(pid) = self.pid_of(node)
             && self.nodes[node].admits_requests()
         {
-            let connected = self.links(end).into_iter().filter(|link| link.connected);
+            let connected = self.links(pid).into_iter().filter(|link| link.connected);
             heard.extend(connected.filter_map(|link| node_of(link.member)));
             heard.push(node);
         }

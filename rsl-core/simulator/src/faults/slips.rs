@@ -89,7 +89,7 @@ impl World<'_> {
     /// meanwhile.
     pub(crate) fn shelve(&mut self, node: usize, is_late: bool, lasts: Duration) {
         if !self.may_lose_files_by_mistake(node) {
-            return self.skip();
+            return self.count_skipped_fault();
         }
         let down = self.rng.millis(10, 500);
         self.crash(node, Crash::Kill, down);
@@ -98,16 +98,17 @@ impl World<'_> {
         if is_late {
             self.wipe(node);
         }
-        self.nodes[node].slips.shelved = Some((copy, self.present_configuration().0));
+        let (configuration, _) = self.present_configuration();
+        self.nodes[node].slips.shelved = Some((copy, configuration));
         self.after(lasts, Event::PutBack(node));
     }
 
     /// Undoes a restore, or puts an old directory back, whether or not the others could notice.
     pub(crate) fn put_back(&mut self, node: usize) {
         self.undo_restore(node);
-        let Some((copy, number)) = self.nodes[node].slips.shelved.take() else { return };
+        let Some((copy, configuration)) = self.nodes[node].slips.shelved.take() else { return };
         if self.is_healed() || !self.may_lose(node) {
-            return self.skip();
+            return self.count_skipped_fault();
         }
         let generation = record_of(&copy).map_or(0, |record| record.generation);
         let progress = DirectoryProgress { generation, last_decree: copy.highest_decree() };
@@ -117,7 +118,7 @@ impl World<'_> {
         self.nodes[node].slips.forget_directory();
         self.note_loss(node, Loss::Disk);
         self.note_identity_loss();
-        self.note_old_directory(node, number, progress);
+        self.note_old_directory(node, configuration, progress);
         self.trace.note(self.now, &[35, node as u64], || format!("node {node} has its old directory again"));
     }
 
@@ -141,7 +142,7 @@ impl World<'_> {
         let mut station = Workstation::new(self.rng.bits());
         let is_member_of_large_set = members.voters().count() > 2 && members.contains(node(target).id);
         if !is_member_of_large_set || !self.are_all_directories_settled() || !self.may_lose(target) {
-            self.skip();
+            self.count_skipped_fault();
             return Ok(());
         }
         let all_nodes: Vec<usize> = (0..self.nodes.len()).collect();
@@ -196,14 +197,14 @@ impl World<'_> {
     }
 
     /// Deletes files under a running replica.
-    pub(crate) fn delete_files(&mut self, node: usize, checkpoints: bool) {
+    pub(crate) fn delete_files(&mut self, node: usize, includes_checkpoints: bool) {
         let machine = &self.nodes[node];
         if machine.process.is_none() || self.plan.journal.is_some() || !self.may_lose_files_by_mistake(node) {
-            return self.skip();
+            return self.count_skipped_fault();
         }
         let Ok(listing) = Listing::read(&machine.disk, Path::new(DIRECTORY)) else { return };
         let mut names: Vec<FileName> = listing.logs.into_iter().map(FileName::Log).collect();
-        if checkpoints {
+        if includes_checkpoints {
             names.extend(listing.checkpoints.into_iter().map(FileName::Checkpoint));
         }
         for name in names {
@@ -212,14 +213,15 @@ impl World<'_> {
         }
         let _ = machine.disk.sync_dir(Path::new(DIRECTORY));
         self.nodes[node].slips.deleted = Some(Deletion::Unnoticed);
-        self.nodes[node].has_suffered = true;
+        self.nodes[node].was_ever_damaged = true;
         self.nodes[node].slips.notice_deadline = self.now + DELETION_NOTICE_TIMEOUT;
         self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
     }
 
-    /// Before a start, counts the deleted files that the last run has not replaced as a loss of all logs.
+    /// Before a start, counts the deleted files that the last process has not replaced as a loss of all logs.
     pub(crate) fn count_deleted_files(&mut self, node: usize) {
-        if self.nodes[node].slips.deleted.take().is_some() && !has_new_files(&self.nodes[node].disk) {
+        let had_deleted_files = self.nodes[node].slips.deleted.take().is_some();
+        if had_deleted_files && !has_new_files(&self.nodes[node].disk) {
             self.note_loss(node, Loss::AllLogs);
             self.note_loss_of_all_logs(node);
         }
@@ -229,8 +231,9 @@ impl World<'_> {
     /// allows the set to wait for that restart.
     pub(crate) fn restart_without_files(&mut self) {
         let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
+        let is_half_time = self.now + self.plan.patience() / 2 > until;
         for node in 0..self.nodes.len() {
-            if self.nodes[node].slips.has_deleted_files() && self.now + self.plan.patience() / 2 > until {
+            if is_half_time && self.nodes[node].slips.has_deleted_files() {
                 self.excuse(Excuse::DeletedLog, "liveness");
                 self.crash(node, Crash::Kill, Duration::from_millis(100));
             }
@@ -255,7 +258,7 @@ impl World<'_> {
         let slips = &mut machine.slips;
         let misses_files = process.node.has_lost_files();
         slips.deleted = match slips.deleted {
-            None if misses_files && !machine.has_suffered => {
+            None if misses_files && !machine.was_ever_damaged => {
                 let text = format!("node {node} misses files that nobody has deleted");
                 return Err(Violation::new("HARD-399", text));
             }
@@ -268,8 +271,10 @@ impl World<'_> {
 
         // The replica inspects its files beside the loop, so a frozen process or a slow disk postpones the
         // deadline.
-        let stalled_until =
-            process.frozen_until.max(machine.conditions.slow_disk).max(machine.conditions.hung_disk);
+        let stalled_until = process
+            .frozen_until
+            .max(machine.conditions.slow_disk_until)
+            .max(machine.conditions.hung_disk_until);
         slips.notice_deadline =
             slips.notice_deadline.max(stalled_until.min(self.now) + DELETION_NOTICE_TIMEOUT);
         if slips.deleted == Some(Deletion::Unnoticed) && self.now > slips.notice_deadline {
@@ -277,6 +282,7 @@ impl World<'_> {
                 let text = format!("node {node} does not miss its deleted files");
                 return Err(Violation::new("HARD-399", text));
             }
+            // The replica has replaced the files without ever missing them.
             slips.deleted = None;
         }
         Ok(())
@@ -289,7 +295,7 @@ impl World<'_> {
         let Some(process) = &machine.process else { return Ok(()) };
         if let Some(difference) = process.node.difference()
             && process.node.has_other_history()
-            && !self.checker.is_mixed_up()
+            && !self.checker.history_may_fork()
         {
             return Err(Violation::new("V7-47", format!("node {node}: {difference}")));
         }

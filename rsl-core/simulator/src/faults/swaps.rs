@@ -39,7 +39,7 @@ impl World<'_> {
         let machine = &self.nodes[node];
         let guard_file = Path::new(DIRECTORY).join(LEGACY_GUARD_FILE);
         let is_guarded = machine.disk.open(&guard_file, OpenMode::Read).is_ok();
-        let is_planned = self.plan.node.swaps && self.plan.models[node];
+        let is_planned = self.plan.node.swaps && self.plan.begins_as_legacy[node];
         if is_guarded || !is_planned {
             return false;
         }

@@ -122,7 +122,7 @@ impl Plan {
         let other = if uses_other { self.other_defaults } else { None };
         // A legacy primary sends no heartbeats that are frequent enough for the short election delay of a new
         // service.
-        let is_legacy = self.models.get(node) == Some(&true);
+        let is_legacy = self.begins_as_legacy.get(node) == Some(&true);
         let has_defaults = other.is_some() || self.defaults.is_some();
         if is_legacy && has_defaults { Some(Defaults::Ported) } else { other }
     }

@@ -236,17 +236,18 @@ pub(super) fn storage_damage(rng: &mut Rng, node: usize, safety: Duration) -> (D
 /// stay sound for long.
 pub(super) fn draw_liar(
     rng: &mut Rng,
-    models: &[bool],
+    begins_as_legacy: &[bool],
     frail: Option<usize>,
     safety: Duration,
 ) -> Option<(usize, Duration, Misreport)> {
-    let legacy_nodes: Vec<usize> = (0..models.len()).filter(|node| models[*node]).collect();
-    let node = frail.or(legacy_nodes.first().copied()).unwrap_or_else(|| rng.index(models.len()));
+    let legacy_nodes: Vec<usize> =
+        (0..begins_as_legacy.len()).filter(|node| begins_as_legacy[*node]).collect();
+    let node = frail.or(legacy_nodes.first().copied()).unwrap_or_else(|| rng.index(begins_as_legacy.len()));
     let time = rng.between(Duration::ZERO, safety);
     let says = Misreport::draw(rng);
     let is_drawn = rng.chance(200);
 
-    let is_founder_of_large_set = models.len() >= 3 && node < models.len();
+    let is_founder_of_large_set = begins_as_legacy.len() >= 3 && node < begins_as_legacy.len();
     let is_other_legacy = legacy_nodes.iter().any(|other| *other != node);
     let can_be_outvoted = is_founder_of_large_set && !is_other_legacy;
     (is_drawn && can_be_outvoted).then_some((node, time, says))

@@ -121,7 +121,7 @@ impl Plan {
         }
         let store_faults = if self.service.stores_state { rng.pick(&[0, 4, 12]) } else { 0 };
         for _ in 0..store_faults {
-            let node = rng.index(self.models.len());
+            let node = rng.index(self.begins_as_legacy.len());
             let fault = match rng.below(4) {
                 0 => Fault::StoreFails { node, writes: rng.below(8) },
                 1 => Fault::LoseStore { node, down: rng.any_scale(delay) },

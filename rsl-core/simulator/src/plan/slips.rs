@@ -184,7 +184,7 @@ impl Plan {
         let unit = Duration::from_secs(if is_new { 1 } else { 4 });
         let initial = rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 4, 5]);
         let mut plan = Plan {
-            models: vec![false; initial],
+            begins_as_legacy: vec![false; initial],
             initial,
             settings: Settings { max_log_len: rng.pick(&[16, 64, 256, 1024]) * 1024, ..defaults.settings() },
             defaults: Some(defaults),
@@ -237,7 +237,7 @@ impl Plan {
     fn with_episodes(mut self, mut rng: Rng, unit: Duration, kinds: &[Kind]) -> Plan {
         let first_spare = self.size();
         self.slips = Some(Slips { first_spare, reports_refusals: rng.chance(700) });
-        self.models = vec![false; first_spare + SPARES];
+        self.begins_as_legacy = vec![false; first_spare + SPARES];
         // The checks of slips assume a set that is founded with a list of members, and runs version 6.
         self.bootstrap = false;
         self.upgrades = false;
@@ -254,15 +254,15 @@ impl Plan {
             founders,
             first_spare,
             victim,
-            snapshots: 0,
-            at: Duration::ZERO,
+            next_snapshot: 0,
+            time: Duration::ZERO,
             faults: Vec::new(),
         };
         for kind in kinds {
             builder.episode(*kind);
         }
         let last = builder.faults.iter().map(|(at, _)| *at).max().unwrap_or(unit * 8);
-        self.safety = self.safety.max(last + builder.units(1, 12));
+        self.safety = self.safety.max(last + builder.units(1..12));
         self.faults.append(&mut builder.faults);
         self.faults.sort_by_key(|(at, _)| *at);
         self

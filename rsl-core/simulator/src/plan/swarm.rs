@@ -157,7 +157,7 @@ impl Plan {
         Plan {
             seed,
             versions: versions(rng, nodes, lowest),
-            models: vec![false; nodes],
+            begins_as_legacy: vec![false; nodes],
             initial,
             bootstrap,
             lowest,
@@ -207,7 +207,7 @@ impl Plan {
     /// operator's mistakes.
     fn with_operations(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 14);
-        let nodes = self.models.len();
+        let nodes = self.begins_as_legacy.len();
         let delay = self.settings.election_delay;
         self.non_voting = rng.pick(&[0, 0, 300, 600]);
         self.checks_changes = rng.chance(300);

@@ -42,7 +42,11 @@ fn run(world: &mut World<'_>, limit: Duration, is_done: impl Fn(&World<'_>) -> b
 fn begin(plan: &Plan) -> World<'_> {
     let mut world = World::new(plan, Trace::new(None));
     run(&mut world, SECOND * 20, |_| false);
-    assert!(run(&mut world, SECOND * 10, |world| !world.open().is_empty()), "seed {}", plan.seed);
+    assert!(
+        run(&mut world, SECOND * 10, |world| !world.serving_primaries().is_empty()),
+        "seed {}",
+        plan.seed
+    );
     world
 }
 
@@ -68,7 +72,7 @@ fn list(nodes: &[usize]) -> Edit {
 }
 
 fn remove_primary(world: &mut World<'_>) {
-    let primary = world.open()[0].node;
+    let primary = world.serving_primaries()[0].node;
     let others: Vec<usize> = (0..3).filter(|node| *node != primary).collect();
     change(world, &list(&others), &others);
 }
@@ -99,7 +103,10 @@ fn a_successor_that_reaches_no_other_new_voter_hands_back_at_a_cancellation() {
     for plan in plans(&faults) {
         let mut world = begin(&plan);
         change(&mut world, &list(&[3, 4, 5]), &[0, 1, 2, 3]);
-        assert!(run(&mut world, SECOND * 10, |world| world.open().iter().any(|end| end.node == 3)));
+        assert!(run(&mut world, SECOND * 10, |world| world
+            .serving_primaries()
+            .iter()
+            .any(|pid| pid.node == 3)));
         assert_serves(&mut world);
         change(&mut world, &Edit::Cancel, &[0, 1, 2]);
         assert_serves(&mut world);
@@ -116,9 +123,9 @@ fn a_busy_successor_takes_over() {
         plan.settings.max_checkpoint_interval = Duration::ZERO;
         plan.other_defaults = None;
         let mut world = begin(&plan);
-        let primary = world.open()[0].node;
+        let primary = world.serving_primaries()[0].node;
         for node in (0..3).filter(|node| *node != primary) {
-            world.nodes[node].conditions.slow_execution = world.now + LASTS;
+            world.nodes[node].conditions.slow_execution_until = world.now + LASTS;
         }
         run(&mut world, SECOND * 3, |_| false);
         remove_primary(&mut world);

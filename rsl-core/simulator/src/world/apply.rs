@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::app::App;
 use super::machine::Call;
-use super::network::End;
+use super::network::ProcessId;
 use super::process::{CallbackTask, Process, Work};
-use super::{Check, Event, World};
+use super::{Check, Event, SECOND_SET, World};
 use crate::checks::checker::Violation;
 use crate::plan::Durations;
 use rsl_core_node::replicated::Objects;
@@ -37,30 +37,30 @@ fn next_work(node: usize, process: &mut Process, applies_on_loop: bool) -> Resul
 
 impl World<'_> {
     /// Lets the execution thread begin its next step, and the callback thread do what it can.
-    pub(crate) fn work(&mut self, end: End) -> Check {
+    pub(crate) fn start_due_work(&mut self, pid: ProcessId) -> Check {
         let applies_on_loop = self.plan.node.applies_on_loop;
         loop {
-            self.run_callbacks(end)?;
-            let Some(process) = self.process(end) else { return Ok(()) };
+            self.run_callbacks(pid)?;
+            let Some(process) = self.process(pid) else { return Ok(()) };
             if process.work.is_some() {
                 return Ok(());
             }
-            match next_work(end.node, process, applies_on_loop)? {
+            match next_work(pid.node, process, applies_on_loop)? {
                 Due::Notifications => continue,
                 Due::Nothing | Due::End => {}
                 Due::CopyState => {
                     process.work = Some(Work::Copy(Default::default()));
-                    self.after(Duration::ZERO, Event::Worked(end));
+                    self.after(Duration::ZERO, Event::Worked(pid));
                 }
-                Due::Step(step) => self.begin_step(end, step),
+                Due::Step(step) => self.begin_step(pid, step),
             }
             return Ok(());
         }
     }
 
     /// Draws the duration of a step. `worked` performs the step when that time has passed.
-    fn begin_step(&mut self, end: End, step: Step) {
-        let is_slow = self.nodes[end.node].conditions.slow_execution > self.now;
+    fn begin_step(&mut self, pid: ProcessId, step: Step) {
+        let is_slow = self.nodes[pid.node].conditions.slow_execution_until > self.now;
         let mut duration = match step {
             Step::Save(..) | Step::Execute { .. } if is_slow => self.rng.millis(20, 1_000),
             Step::Save(..) => self.rng.millis(0, 100),
@@ -72,13 +72,13 @@ impl World<'_> {
             self.counts.saves_begun += 1;
             duration += self.pause_of_save();
         }
-        if let Some(process) = self.process(end) {
+        if let Some(process) = self.process(pid) {
             process.work = Some(Work::Step(step));
         }
-        self.after(duration, Event::Worked(end));
+        self.after(duration, Event::Worked(pid));
     }
 
-    /// Slow calls are a fault, so they end with the safety phase.
+    /// The extra time of a callback. Slow calls are a fault, so they end with the safety phase.
     fn delay_of_call(&mut self) -> Duration {
         if self.is_healed() || self.is_healing_overdue() {
             Duration::ZERO
@@ -104,28 +104,30 @@ impl World<'_> {
         self.rng.most_of(longest)
     }
 
-    /// The tasks run in order, so a question waits for the notifications before it.
-    fn run_callbacks(&mut self, end: End) -> Check {
-        while let Some(process) = self.process(end) {
+    /// Runs the tasks of the callback thread until one has to wait. They run in order, so a question waits
+    /// for the notifications before it.
+    fn run_callbacks(&mut self, pid: ProcessId) -> Check {
+        while let Some(process) = self.process(pid) {
             match process.callbacks.pop_front() {
                 None => break,
-                Some(CallbackTask::Ask(question, ask)) => self.ask(end, question, &ask),
+                Some(CallbackTask::Ask(question, ask)) => self.ask(pid, question, &ask),
                 Some(CallbackTask::Notify(last)) if process.state.order.lock().is_delivered(last) => {}
                 Some(waiting @ CallbackTask::Notify(_)) => {
+                    // The task stays queued until all its notifications are delivered.
                     process.callbacks.push_front(waiting);
                     let Some((notifications, last_delivered)) = process.state.order.lock().take_due() else {
                         break;
                     };
                     process.machine.executor().deliver(notifications);
                     let duration = self.delay_of_call();
-                    let Some(process) = self.process(end) else { break };
+                    let Some(process) = self.process(pid) else { break };
                     if duration.is_zero() {
                         process.state.order.lock().delivered(last_delivered);
                     } else {
                         process.callbacks.push_front(CallbackTask::Busy);
-                        self.after(duration, Event::Notified(end, last_delivered));
+                        self.after(duration, Event::Notified(pid, last_delivered));
                     }
-                    self.check_calls(end)?;
+                    self.check_calls(pid)?;
                 }
                 Some(CallbackTask::Busy) => {
                     process.callbacks.push_front(CallbackTask::Busy);
@@ -137,39 +139,40 @@ impl World<'_> {
     }
 
     /// The application returns from a slow notification.
-    pub(crate) fn end_notifications(&mut self, end: End, last: u64) -> Check {
-        if let Some(process) = self.process(end) {
+    pub(crate) fn end_notifications(&mut self, pid: ProcessId, last: u64) -> Check {
+        if let Some(process) = self.process(pid) {
+            // This removes `CallbackTask::Busy`.
             process.callbacks.pop_front();
             process.state.order.lock().delivered(last);
         }
-        self.work(end)
+        self.start_due_work(pid)
     }
 
-    fn ask(&mut self, end: End, question: QuestionId, ask: &Question) {
-        let conditions = &self.nodes[end.node].conditions;
+    fn ask(&mut self, pid: ProcessId, question: QuestionId, ask: &Question) {
+        let conditions = &self.nodes[pid.node].conditions;
         let answer = match ask {
             Question::CanBecomePrimary => {
-                let is_willing = conditions.unelectable <= self.now;
-                Answer::MayLead(is_willing.then(|| Bytes::from(format!("cookie {}", end.incarnation))))
+                let is_willing = conditions.unelectable_until <= self.now;
+                Answer::MayLead(is_willing.then(|| Bytes::from(format!("cookie {}", pid.incarnation))))
             }
-            Question::AcceptMessage { .. } => Answer::Accept(conditions.gate_closed <= self.now),
+            Question::AcceptMessage { .. } => Answer::Accept(conditions.gate_closed_until <= self.now),
         };
         let pause = self.rng.millis(0, if self.is_healed() { 2 } else { 40 }) + self.delay_of_call();
-        self.after(pause, Event::Answer(end, question, answer));
+        self.after(pause, Event::Answer(pid, question, answer));
     }
 
     /// Performs the execution thread's step, whose simulated duration has passed.
-    pub(crate) fn worked(&mut self, end: End) -> Check {
-        if self.dies(end) {
+    pub(crate) fn worked(&mut self, pid: ProcessId) -> Check {
+        if self.crashes_here(pid) {
             return Ok(());
         }
-        match self.process(end).and_then(|process| process.work.take()) {
-            Some(Work::Step(step)) => self.perform_step(end, step)?,
-            Some(Work::Digest(held)) => self.end_digest(end, held)?,
-            Some(Work::Copy(copy)) => self.continue_copy(end, copy)?,
+        match self.process(pid).and_then(|process| process.work.take()) {
+            Some(Work::Step(step)) => self.perform_step(pid, step)?,
+            Some(Work::Digest(held)) => self.end_digest(pid, held)?,
+            Some(Work::Copy(copy)) => self.continue_copy(pid, copy)?,
             None => return Err(Violation::new("simulator", "a step ends that has not begun")),
         }
-        self.work(end)
+        self.start_due_work(pid)
     }
 
     /// Updates the clocks and faults that a node's application and disk see during the next call.
@@ -178,93 +181,97 @@ impl World<'_> {
         machine.disk.set_now(self.now.since(Instant(0)));
         if let Some(process) = &machine.process {
             process.machine.now.set(process.clock.shows(self.now));
-            process.machine.refuses_saves.set(machine.conditions.refuses_saves > self.now);
+            process.machine.refuses_saves.set(machine.conditions.refuses_saves_until > self.now);
         }
     }
 
-    pub(crate) fn perform_step(&mut self, end: End, step: Step) -> Check {
+    /// Lets the application perform a step, and schedules the digest or the save that the step has begun.
+    pub(crate) fn perform_step(&mut self, pid: ProcessId, step: Step) -> Check {
         if let Step::Save(request, head) = &step {
             if let Some(next_vote) = &request.next_vote {
-                self.checker.saving(end.node, next_vote)?;
+                self.checker.saving(pid.node, next_vote)?;
             } else if let Some(NextVote::Known(next_vote)) = head {
-                self.checker.saving(end.node, next_vote)?;
+                self.checker.saving(pid.node, next_vote)?;
             }
         }
-        self.prepare_call(end.node);
-        let Some(process) = self.process(end) else { return Ok(()) };
+        self.prepare_call(pid.node);
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let now = process.machine.now.get();
         let performed = process.machine.executor().perform(step, &*process.files, now);
         if process.machine.is_digesting() {
-            return self.begin_digest(end);
+            return self.begin_digest(pid);
         }
         process.end_step();
         if let Performed::Snapshot(save) = performed {
             if process.snapshot.replace(save).is_some() {
                 return Err(Violation::new(
                     "XFER-33",
-                    format!("node {} writes two snapshots at once", end.node),
+                    format!("node {} writes two snapshots at once", pid.node),
                 ));
             }
             let Durations { save, load, digest, .. } = self.plan.durations;
-            let duration = self.rng.any_scale(self.plan.settings.election_delay * 3);
-            let duration = duration.max(self.rng.most_of(save + load + digest));
-            self.after(duration, Event::SavedAside(end));
+            let time_of_writing = self.rng.any_scale(self.plan.settings.election_delay * 3);
+            let time_of_calls = self.rng.most_of(save + load + digest);
+            self.after(time_of_writing.max(time_of_calls), Event::SavedAside(pid));
         }
-        self.check_calls(end)
+        self.check_calls(pid)
     }
 
     /// The callers of a decree have their answers before its digest begins. The loop is told of the decree
     /// afterwards.
-    fn begin_digest(&mut self, end: End) -> Check {
+    fn begin_digest(&mut self, pid: ProcessId) -> Check {
         self.counts.digests += 1;
         let duration = self.rng.most_of(self.plan.durations.digest);
-        self.after(duration, Event::Worked(end));
-        let Some(process) = self.process(end) else { return Ok(()) };
+        self.after(duration, Event::Worked(pid));
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let waits_for_digest = |call: &Call| matches!(call, Call::Posted(EngineEvent::Executed { .. }, _));
         let (held, calls) = process.machine.take_calls().into_iter().partition(waits_for_digest);
         process.work = Some(Work::Digest(held));
-        self.follow_calls(end, calls)
+        self.follow_calls(pid, calls)
     }
 
-    pub(crate) fn end_digest(&mut self, end: End, held: Vec<Call>) -> Check {
-        self.prepare_call(end.node);
-        let Some(process) = self.process(end) else { return Ok(()) };
+    /// Ends a digest. `held` are the events that have waited for it.
+    pub(crate) fn end_digest(&mut self, pid: ProcessId, held: Vec<Call>) -> Check {
+        self.prepare_call(pid.node);
+        let Some(process) = self.process(pid) else { return Ok(()) };
         process.machine.end_digest();
         process.end_step();
-        self.follow_calls(end, held)
+        self.follow_calls(pid, held)
     }
 
-    pub(crate) fn saved_aside(&mut self, end: End) -> Check {
-        self.prepare_call(end.node);
-        if let Some(process) = self.process(end)
+    /// Runs the save of a snapshot on its own thread. A save that still waits for an agreed digest is
+    /// continued after a pause.
+    pub(crate) fn saved_aside(&mut self, pid: ProcessId) -> Check {
+        self.prepare_call(pid.node);
+        if let Some(process) = self.process(pid)
             && let Some(save) = process.snapshot.take()
         {
             process.snapshot = process.machine.executor().save_snapshot(*save, &*process.files);
             if process.snapshot.is_some() {
                 let pause = self.rng.millis(5, 100);
-                self.after(pause, Event::SavedAside(end));
+                self.after(pause, Event::SavedAside(pid));
             }
         }
-        self.check_calls(end)?;
-        self.work(end)
+        self.check_calls(pid)?;
+        self.start_due_work(pid)
     }
 
     /// Checks the node's calls to its application, and delivers the resulting events to the loop.
-    pub(crate) fn check_calls(&mut self, end: End) -> Check {
-        let Some(process) = self.process(end) else { return Ok(()) };
+    pub(crate) fn check_calls(&mut self, pid: ProcessId) -> Check {
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let calls = process.machine.take_calls();
-        self.follow_calls(end, calls)
+        self.follow_calls(pid, calls)
     }
 
-    fn follow_calls(&mut self, end: End, calls: Vec<Call>) -> Check {
+    fn follow_calls(&mut self, pid: ProcessId, calls: Vec<Call>) -> Check {
         for call in calls {
-            self.checker.called(end.node, &call)?;
-            self.watch_call(end, &call)?;
+            self.checker.called(pid.node, &call)?;
+            self.watch_call(pid, &call)?;
             match call {
                 Call::Loaded(_) => {}
-                Call::Answered(vote, cookies, _) => self.answered(end, &vote, &cookies)?,
+                Call::Answered(vote, cookies, _) => self.answered(pid, &vote, &cookies)?,
                 Call::Finished(vote, state) => {
-                    let node = end.node;
+                    let node = pid.node;
                     let decree = vote.decree();
                     self.counts.reconfigured += u64::from(vote.reconfiguration().is_some());
                     self.trace.note(
@@ -273,52 +280,52 @@ impl World<'_> {
                         || format!("node {node} executes {decree}: {} requests", vote.request_count()),
                     );
                 }
-                Call::Notified(notification) => self.notified(end, notification)?,
+                Call::Notified(notification) => self.notified(pid, notification)?,
                 // Only an urgent event wakes the loop.
                 Call::Posted(event, true) => {
                     if let EngineEvent::Saved(outcome) = event {
-                        self.saved(end, outcome)?;
+                        self.saved(pid, outcome)?;
                     }
-                    self.give(end, event);
+                    self.give_event(pid, event);
                 }
                 Call::Posted(event, false) => {
-                    if let Some(process) = self.process(end) {
+                    if let Some(process) = self.process(pid) {
                         process.mailbox.push(NodeEvent::Engine(event));
                     }
                 }
-                Call::Stop(reason) => self.ask_to_stop(end, reason),
+                Call::Stop(reason) => self.ask_to_stop(pid, reason),
             }
         }
-        self.watch_alarm(end);
-        self.answer_reads(end)
+        self.watch_alarm(pid);
+        self.answer_reads(pid)
     }
 
     /// Reports the answered requests of a vote to the checker.
-    fn answered(&mut self, end: End, vote: &Vote, cookies: &[Cookie]) -> Check {
+    fn answered(&mut self, pid: ProcessId, vote: &Vote, cookies: &[Cookie]) -> Check {
         for (&cookie, request) in cookies.iter().zip(vote.request_slices()) {
             if cookie.is_none() {
                 continue;
             }
             let Cookie(token) = cookie;
-            if let Some(process) = self.process(end)
+            if let Some(process) = self.process(pid)
                 && let Some(last) = process.last_request
                 && token > last
                 && !process.forwarded.contains(&token)
             {
-                let text = format!("node {} executes token {token} after its last request {last}", end.node);
+                let text = format!("node {} executes token {token} after its last request {last}", pid.node);
                 return Err(Violation::new("PROTO-99", text));
             }
-            self.checker.ended_well(end.node, token, Some(request), vote.decree())?;
+            self.checker.ended_well(pid.node, token, Some(request), vote.decree())?;
         }
         Ok(())
     }
 
-    fn notified(&mut self, end: End, notification: Notification) -> Check {
-        let node = end.node;
+    fn notified(&mut self, pid: ProcessId, notification: Notification) -> Check {
+        let node = pid.node;
         match notification {
-            Notification::Abort(Cookie(token), why) => self.aborted(end, token, why)?,
+            Notification::Abort(Cookie(token), why) => self.aborted(pid, token, why)?,
             // The checker does not follow the change of a second set.
-            Notification::AbortChange(..) if self.network.addresses.set_of(node) > 0 => {}
+            Notification::AbortChange(..) if self.network.addresses.set_of(node) == SECOND_SET => {}
             Notification::AbortChange(Cookie(token), _) => self.checker.aborted(node, token)?,
             Notification::Status(is_primary) => {
                 self.counts.promotions += u64::from(is_primary);
@@ -327,8 +334,9 @@ impl World<'_> {
                     format!("node {node} is primary: {is_primary}")
                 });
             }
+            // Only the primary that has proposed the change gets a cookie other than 0.
             Notification::ConfigurationChanged(Cookie(token @ 1..)) => {
-                let Some(process) = self.process(end) else { return Ok(()) };
+                let Some(process) = self.process(pid) else { return Ok(()) };
                 let decree = process.state.progress.executed();
                 let number = process.state.configuration.lock().number;
                 self.checker.ended_well(node, token, None, decree)?;
@@ -343,14 +351,14 @@ impl World<'_> {
     }
 
     /// Verifies a new checkpoint, or checks that an injected fault explains why the save has failed.
-    fn saved(&mut self, end: End, outcome: SaveOutcome) -> Check {
-        let node = end.node;
+    fn saved(&mut self, pid: ProcessId, outcome: SaveOutcome) -> Check {
+        let node = pid.node;
         let may_fail = self.may_save_fail(node);
         self.trace.note(self.now, &[10, node as u64], || format!("node {node} saves: {outcome:?}"));
         match outcome {
             SaveOutcome::Done { decree, .. } => {
                 self.counts.saved += 1;
-                self.verify_checkpoint(end, decree)
+                self.verify_checkpoint(pid, decree)
             }
             SaveOutcome::Failed if !may_fail => {
                 Err(Violation::new("XFER-34", format!("node {node} fails to save")))
@@ -370,7 +378,7 @@ impl World<'_> {
         }
         let Some(process) = &machine.process else { return false };
 
-        let has_forked = self.is_mixed_up() && process.state.differs();
+        let has_forked = self.history_may_fork() && process.state.differs();
         let is_build_too_old =
             process.state.failure().is_some_and(|why| why.starts_with("the set has version"));
         if has_forked || is_build_too_old {
@@ -387,7 +395,7 @@ impl World<'_> {
         }
 
         // The save may have been due before the application failed, or before a repair brought a later state.
-        let may_need_repair = self.course.is_open() || machine.has_refused;
+        let may_need_repair = self.incident_state.is_open() || machine.has_refused_checkpoint;
         let is_obsolete =
             process.state.failure().is_some() || process.state.stored.skips_through() > Decree::ZERO;
         may_need_repair && is_obsolete
@@ -395,22 +403,22 @@ impl World<'_> {
 
     pub(crate) fn disk_is_faulty(&self, node: usize) -> bool {
         let conditions = &self.nodes[node].conditions;
-        conditions.full_disk > self.now || conditions.broken.is_some()
+        conditions.full_disk_until > self.now || conditions.broken.is_some()
     }
 
     /// Reads a new checkpoint, and has the checker compare it with the history.
-    pub(crate) fn verify_checkpoint(&mut self, end: End, decree: Decree) -> Check {
-        self.note_new_checkpoint(end, decree);
-        let node = end.node;
-        let is_mixed_up = self.is_mixed_up();
-        let Some(process) = self.process(end) else { return Ok(()) };
+    pub(crate) fn verify_checkpoint(&mut self, pid: ProcessId, decree: Decree) -> Check {
+        self.note_new_checkpoint(pid, decree);
+        let node = pid.node;
+        let history_may_fork = self.history_may_fork();
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let mut reader = CheckpointReader::open(
             &**process.files.directory().disk(),
             &process.files.checkpoint_path(decree),
         )
         .map_err(|error| Violation::new("PROTO-24", format!("node {node} {decree}.codex: {error}")))?;
         let digest = match StoredPosition::pointer_in(&mut reader) {
-            Ok(Some(_)) if is_mixed_up => return Ok(()),
+            Ok(Some(_)) if history_may_fork => return Ok(()),
             // This checkpoint only points to a state on disk, so the history supplies the digest.
             Ok(Some(pointer)) => self.checker.history.state_after(pointer.decree),
             _ if reader.header().state_saved => process.machine.digest_of(&mut reader),

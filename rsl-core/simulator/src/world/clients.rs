@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::network::End;
+use super::network::ProcessId;
 use super::service::{Admission, WriteAttempt, with_payload, without_version};
-use super::{Check, Event, Phase, World};
+use super::{Check, Event, Phase, SECOND_SET, World};
 use crate::checks::checker::Violation;
 use crate::faults::belonging::{SECOND_SET_REQUEST, State};
 use crate::plan::member;
@@ -52,14 +52,9 @@ pub(crate) struct ReadFloor {
 
 impl World<'_> {
     /// The primaries that accept requests. A twin and a second set are left out.
-    pub(crate) fn open(&self) -> Vec<End> {
-        let nodes = self.nodes[..self.plan.size()].iter().enumerate();
-        nodes
-            .filter(|(_, node)| {
-                node.process.as_ref().is_some_and(|process| process.state.request_queue.is_open())
-            })
-            .map(|(index, node)| End { node: index, incarnation: node.incarnation })
-            .collect()
+    pub(crate) fn serving_primaries(&self) -> Vec<ProcessId> {
+        let serving = (0..self.plan.size()).filter(|node| self.nodes[*node].admits_requests());
+        serving.filter_map(|node| self.pid_of(node)).collect()
     }
 
     /// One round of the clients: a read, and perhaps some writes. It schedules the next round.
@@ -71,13 +66,18 @@ impl World<'_> {
             return Ok(());
         }
         self.read()?;
-        let pause = self.rng.between(Duration::ZERO, self.plan.load * 2);
-        let pause = if self.is_healed() { pause.max(Duration::from_millis(20)) } else { pause };
+        let min_pause = if self.is_healed() { Duration::from_millis(20) } else { Duration::ZERO };
+        let pause = self.rng.between(Duration::ZERO, self.plan.load * 2).max(min_pause);
         self.after(pause, Event::Client);
         if !self.do_clients_write() {
             return Ok(());
         }
-        if self.load == Load::Paused || (self.load == Load::Light && !self.rng.chance(100)) {
+        let does_load_allow_writes = match self.load {
+            Load::Full => true,
+            Load::Light => self.rng.chance(100),
+            Load::Paused => false,
+        };
+        if !does_load_allow_writes {
             return Ok(());
         }
 
@@ -85,25 +85,25 @@ impl World<'_> {
         let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
         let node = self.rng.index(self.plan.size());
         let wants_forwarding = self.rng.chance(self.plan.service.forwards);
-        if let Some(end) = self.end(node)
+        if let Some(pid) = self.pid_of(node)
             && wants_forwarding
             && self.can_forward(node)
             && self.do_clients_call(node)
         {
-            return self.write_anywhere(end, count);
+            return self.write_anywhere(pid, count);
         }
 
         // Writes that are not forwarded go to a primary, and now and then to any node.
-        let primaries = self.open();
+        let primaries = self.serving_primaries();
         let target = if !self.is_healed() && self.rng.chance(20) {
-            self.end(node)
+            self.pid_of(node)
         } else if primaries.is_empty() {
             None
         } else {
             Some(self.rng.pick(&primaries))
         };
         match target {
-            Some(end) => self.write_directly(end, count),
+            Some(pid) => self.write_directly(pid, count),
             None => Ok(()),
         }
     }
@@ -122,7 +122,7 @@ impl World<'_> {
     fn do_clients_call(&self, node: usize) -> bool {
         if !self.is_healed() {
             true
-        } else if self.is_mixed_up() {
+        } else if self.history_may_fork() {
             self.account.members.contains(member(node))
         } else {
             self.checker.history.members().contains(&member(node))
@@ -130,25 +130,25 @@ impl World<'_> {
     }
 
     /// Submits `count` requests that the replica forwards to its primary.
-    fn write_anywhere(&mut self, end: End, count: u64) -> Check {
+    fn write_anywhere(&mut self, pid: ProcessId, count: u64) -> Check {
         let delay = self.plan.settings.election_delay;
         let timeout = if self.is_healed() { delay * 10 } else { self.rng.any_scale(delay * 100) };
         for _ in 0..count {
-            let Some(request) = self.request(end, Way::Anywhere(timeout))? else { break };
-            self.forward(end, request, timeout);
+            let Some(request) = self.request(pid, Way::Anywhere(timeout))? else { break };
+            self.forward(pid, request, timeout);
         }
         Ok(())
     }
 
     /// Submits `count` requests that only a primary accepts. A third of the bursts use `write_many`.
-    fn write_directly(&mut self, end: End, count: u64) -> Check {
+    fn write_directly(&mut self, pid: ProcessId, count: u64) -> Check {
         if count.is_multiple_of(3) && !self.plan.node.skips_batching {
-            return self.submit_many(end, count);
+            return self.submit_many(pid, count);
         }
         for _ in 0..count {
             let grouping = if self.rng.chance(50) { Grouping::Exclusive } else { Grouping::Batched };
-            let Some(request) = self.request(end, Way::MaybeOnce)? else { break };
-            self.submit(end, request, grouping);
+            let Some(request) = self.request(pid, Way::MaybeOnce)? else { break };
+            self.submit(pid, request, grouping);
         }
         Ok(())
     }
@@ -157,14 +157,14 @@ impl World<'_> {
     /// set.
     fn write_at_strangers(&mut self) -> Check {
         for node in self.plan.size()..self.nodes.len() {
-            let Some(end) = self.end(node) else { continue };
-            if self.process(end).is_some_and(|process| process.state.request_queue.is_open()) {
+            let Some(pid) = self.pid_of(node) else { continue };
+            if self.process(pid).is_some_and(|process| process.state.request_queue.is_open()) {
                 let mut payload = self.payload();
-                if self.network.addresses.set_of(node) > 0 {
+                if self.network.addresses.set_of(node) == SECOND_SET {
                     payload = [SECOND_SET_REQUEST.as_bytes(), &payload].concat();
                 }
-                if let Some(request) = self.envelope(end, payload, Way::Plain)? {
-                    self.submit(end, request, Grouping::Batched);
+                if let Some(request) = self.envelope(pid, payload, Way::Plain)? {
+                    self.submit(pid, request, Grouping::Batched);
                 }
             }
         }
@@ -173,10 +173,10 @@ impl World<'_> {
 
     /// Submits requests to a machine at once, each for a vote of its own.
     pub(crate) fn submit_burst(&mut self, node: usize, count: u64) -> Check {
-        let Some(end) = self.end(node) else { return Ok(()) };
+        let Some(pid) = self.pid_of(node) else { return Ok(()) };
         for _ in 0..count {
-            let Some(request) = self.request(end, Way::Plain)? else { break };
-            self.submit(end, request, Grouping::Exclusive);
+            let Some(request) = self.request(pid, Way::Plain)? else { break };
+            self.submit(pid, request, Grouping::Exclusive);
         }
         Ok(())
     }
@@ -187,11 +187,12 @@ impl World<'_> {
 
     /// The bytes of the next request, whose token is `self.requests`. `None` while the member knows too few
     /// clocks to set its time.
-    pub(crate) fn request(&mut self, end: End, way: Way) -> Result<Option<Bytes>, Violation> {
+    pub(crate) fn request(&mut self, pid: ProcessId, way: Way) -> Result<Option<Bytes>, Violation> {
         let payload = self.payload();
-        self.envelope(end, payload, way)
+        self.envelope(pid, payload, way)
     }
 
+    /// Draws the payload of a new request, and advances `self.requests` to its token.
     fn payload(&mut self) -> Vec<u8> {
         self.requests += 1;
         // Long payloads are more frequent while some link passes only small packets.
@@ -209,153 +210,156 @@ impl World<'_> {
     }
 
     /// Wraps a payload as `Replicated` would. A service with callbacks gets it unchanged.
-    fn envelope(&mut self, end: End, mut payload: Vec<u8>, way: Way) -> Result<Option<Bytes>, Violation> {
-        let Some(process) = &self.nodes[end.node].process else { return Ok(Some(payload.into())) };
+    fn envelope(
+        &mut self,
+        pid: ProcessId,
+        mut payload: Vec<u8>,
+        way: Way,
+    ) -> Result<Option<Bytes>, Violation> {
+        let Some(process) = &self.nodes[pid.node].process else { return Ok(Some(payload.into())) };
         let Some(service) = process.machine.service() else { return Ok(Some(payload.into())) };
         let population = &mut self.checker.population;
         let local = process.clock.shows(self.now);
-        let admission = population.admit(service, (end.node, self.now, local), &mut payload)?;
+        let admission = population.admit(service, (pid.node, self.now, local), &mut payload)?;
         let Admission::Admitted(time) = admission else { return Ok(None) };
         let attempt =
-            WriteAttempt { service, time, now: self.now, member: Some((end.node, local)), payload: &payload };
-        match way {
-            Way::Plain => Ok(population.plain(attempt)),
-            Way::MaybeOnce => population.write(attempt, process.state.is_primary_as_told()),
-            Way::Anywhere(timeout) => population.forward(attempt, self.requests, timeout),
-        }
-        .map(Some)
+            WriteAttempt { service, time, now: self.now, member: Some((pid.node, local)), payload: &payload };
+        let request = match way {
+            Way::Plain => population.plain(attempt),
+            Way::MaybeOnce => population.write(attempt, process.state.is_primary_as_told())?,
+            Way::Anywhere(timeout) => population.forward(attempt, self.requests, timeout)?,
+        };
+        Ok(Some(request))
     }
 
     /// Submits the newest request to a replica. Returns whether the replica accepts it.
-    pub(crate) fn submit(&mut self, end: End, payload: Bytes, grouping: Grouping) -> bool {
+    pub(crate) fn submit(&mut self, pid: ProcessId, payload: Bytes, grouping: Grouping) -> bool {
         let token = self.requests;
         let skips_batching = self.plan.node.skips_batching;
-        let Some(process) = self.process(end) else { return false };
+        let Some(process) = self.process(pid) else { return false };
         if skips_batching {
             let exclusive = grouping != Grouping::Batched;
             let last_decree = grouping == Grouping::LastDecree;
-            self.command(
-                end,
-                Command::Replicate(vec![Request {
-                    payload,
-                    token: RequestToken(token),
-                    exclusive,
-                    last_decree,
-                }]),
-            );
-        } else if process.state.request_queue.submit(payload, Cookie(token), grouping).is_err() {
-            return false;
-        } else if process.state.request_queue.is_due() {
-            self.wake_soon(end);
+            let request = Request { payload, token: RequestToken(token), exclusive, last_decree };
+            self.command(pid, Command::Replicate(vec![request]));
+        } else {
+            let queue = &process.state.request_queue;
+            if queue.submit(payload, Cookie(token), grouping).is_err() {
+                return false;
+            }
+            if queue.is_due() {
+                self.wake_soon(pid);
+            }
         }
-        self.checker.issued(end.node, token);
+        self.checker.issued(pid.node, token);
         true
     }
 
     /// Submits requests as `write_many` does: the replica accepts all of them or none.
-    fn submit_many(&mut self, end: End, count: u64) -> Check {
+    fn submit_many(&mut self, pid: ProcessId, count: u64) -> Check {
         let mut requests = Vec::new();
         for _ in 0..count {
-            let Some(request) = self.request(end, Way::Plain)? else { break };
+            let Some(request) = self.request(pid, Way::Plain)? else { break };
             requests.push((request, Cookie(self.requests)));
         }
         let tokens: Vec<u64> = requests.iter().map(|(_, cookie)| cookie.0).collect();
-        let Some(process) = self.process(end) else { return Ok(()) };
+        let Some(process) = self.process(pid) else { return Ok(()) };
         if process.state.request_queue.submit_all(requests).is_ok() {
             if process.state.request_queue.is_due() {
-                self.wake_soon(end);
+                self.wake_soon(pid);
             }
             for token in tokens {
-                self.checker.issued(end.node, token);
+                self.checker.issued(pid.node, token);
             }
         }
         Ok(())
     }
 
     /// Asks a primary to step down, after the requests that it has accepted.
-    pub(crate) fn relinquish(&mut self, end: End) {
-        if self.process(end).is_some_and(|process| process.state.request_queue.relinquish()) {
-            self.wake_soon(end);
+    pub(crate) fn relinquish(&mut self, pid: ProcessId) {
+        if self.process(pid).is_some_and(|process| process.state.request_queue.relinquish()) {
+            self.wake_soon(pid);
         }
     }
 
     /// Submits the newest request to any member, which forwards it to the primary.
-    pub(crate) fn forward(&mut self, end: End, payload: Bytes, timeout: Duration) {
+    pub(crate) fn forward(&mut self, pid: ProcessId, payload: Bytes, timeout: Duration) {
         let token = self.requests;
         let until = self.now + timeout;
-        let Some(process) = self.process(end) else { return };
+        let Some(process) = self.process(pid) else { return };
         let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
         if process.state.forward(write).is_ok() {
             process.forwarded.insert(token);
             if process.state.request_queue.is_due() {
-                self.wake_soon(end);
+                self.wake_soon(pid);
             }
-            self.checker.issued(end.node, token);
+            self.checker.issued(pid.node, token);
         }
     }
 
     /// Submits a request that begins with `start` and `argument` to a primary. Returns whether one has
     /// accepted it.
     pub(crate) fn submit_special(&mut self, start: &[u8], argument: &[u8]) -> bool {
-        let open = self.open();
-        if open.is_empty() {
+        let primaries = self.serving_primaries();
+        if primaries.is_empty() {
             return false;
         }
-        let end = self.rng.pick(&open);
+        let pid = self.rng.pick(&primaries);
         self.requests += 1;
         let payload = [start, argument, format!(" request {}", self.requests).as_bytes()].concat();
         // A violation about a wrong time is dropped here, because an ordinary request will reveal it too.
-        let request = self.envelope(end, payload, Way::Plain).ok().flatten();
-        request.is_some_and(|request| self.submit(end, request, Grouping::Batched))
+        let request = self.envelope(pid, payload, Way::Plain).ok().flatten();
+        request.is_some_and(|request| self.submit(pid, request, Grouping::Batched))
     }
 
     /// Handles a request that ends without an answer. The core of `Replicated` decides whether it is sent
     /// again.
-    pub(crate) fn aborted(&mut self, end: End, token: u64, why: Refused) -> Check {
+    pub(crate) fn aborted(&mut self, pid: ProcessId, token: u64, why: Refused) -> Check {
         if Cookie(token).is_none() {
             // It was a request of the library itself.
             return Ok(());
         }
         if let Some(timeout) = self.checker.population.failed(token, Failure::of_abort(why), self.now)? {
-            self.after(RETRY_DELAY, Event::Retry(end, token, timeout));
+            self.after(RETRY_DELAY, Event::Retry(pid, token, timeout));
         }
-        self.checker.aborted(end.node, token)
+        self.checker.aborted(pid.node, token)
     }
 
-    pub(crate) fn retry(&mut self, end: End, failed: u64, timeout: Duration) {
+    /// Forwards a failed write again, under a new token.
+    pub(crate) fn retry(&mut self, pid: ProcessId, failed_token: u64, timeout: Duration) {
         let payload = without_version(self.payload());
-        let request = self.checker.population.retry(failed, self.requests, &payload);
-        self.forward(end, request, timeout);
+        let request = self.checker.population.retry(failed_token, self.requests, &payload);
+        self.forward(pid, request, timeout);
     }
 
     /// Wakes the alarm thread if the time of the alarm has changed.
-    pub(crate) fn watch_alarm(&mut self, end: End) {
+    pub(crate) fn watch_alarm(&mut self, pid: ProcessId) {
         let now = self.now;
-        let Some(process) = self.process(end) else { return };
+        let Some(process) = self.process(pid) else { return };
         if process.machine.service().is_some_and(|service| service.alarm_has_changed()) {
             process.alarm_at = now;
-            self.at(now, Event::Alarm(end, now));
+            self.at(now, Event::Alarm(pid, now));
         }
     }
 
     /// Runs the alarm thread, unless a later change of the alarm has superseded the wake-up at `planned`.
-    pub(crate) fn ring_alarm(&mut self, end: End, planned: rsl_core_protocol::types::Instant) {
+    pub(crate) fn ring_alarm(&mut self, pid: ProcessId, planned: rsl_core_protocol::types::Instant) {
         let now = self.now;
-        let wall = self.checker.population.wall_time(end.node, self.now);
-        let Some(process) = self.process(end).filter(|process| process.alarm_at == planned) else { return };
+        let wall = self.checker.population.wall_time(pid.node, self.now);
+        let Some(process) = self.process(pid).filter(|process| process.alarm_at == planned) else { return };
         let Some(service) = process.machine.service() else { return };
         let time = process.state.service.time(wall, process.clock.shows(now));
         let (request, pause) = service.poll_alarm(time, process.state.request_queue.is_open());
         process.alarm_at = now + pause;
-        self.after(pause, Event::Alarm(end, now + pause));
+        self.after(pause, Event::Alarm(pid, now + pause));
         if let Some(request) = request {
             let mut payload = self.payload();
-            if self.network.addresses.set_of(end.node) > 0 {
+            if self.network.addresses.set_of(pid.node) == SECOND_SET {
                 // The beginning of a request tells the checks which set has written it.
                 payload[..SECOND_SET_REQUEST.len()].copy_from_slice(SECOND_SET_REQUEST.as_bytes());
             }
             let request = with_payload(&request, &payload);
-            self.submit(end, request, Grouping::Batched);
+            self.submit(pid, request, Grouping::Batched);
         }
     }
 
@@ -363,20 +367,21 @@ impl World<'_> {
     /// must match the history. The client may also begin a consistent read [PROTO-180] [PROTO-183].
     fn read(&mut self) -> Check {
         let node = self.rng.index(self.nodes.len());
-        let Some(end) = self.end(node) else { return Ok(()) };
+        let Some(pid) = self.pid_of(node) else { return Ok(()) };
         let Some(process) = &self.nodes[node].process else { return Ok(()) };
         let local = process.clock.shows(self.now);
-        if process.state.progress.is_readable(Decree::ZERO, false) && process.state.failure().is_none() {
+        if process.allows_fast_read(Decree::ZERO) && process.state.failure().is_none() {
             let (decree, digest) = process.machine.view().ok_or_else(|| {
                 Violation::new("PROTO-183", format!("node {node} lets a reader see a state that it lacks"))
             })?;
             self.counts.reads += u64::from(self.checker.read(node, decree, digest)?);
         }
+        // A lease holder answers a consistent read at once.
         if process.state.progress.is_current(|| local) {
             self.check_read(node, self.read_floor())?;
         }
         if self.rng.chance(self.plan.reads) && !self.is_legacy(node) {
-            self.begin_read(end);
+            self.begin_read(pid);
         }
         Ok(())
     }
@@ -386,44 +391,52 @@ impl World<'_> {
     }
 
     /// Begins a consistent read, which must see every decree that any replica has executed so far.
-    pub(crate) fn begin_read(&mut self, end: End) {
+    pub(crate) fn begin_read(&mut self, pid: ProcessId) {
         self.consistent_reads += 1;
         let read = ReadToken(self.consistent_reads);
         let floor = self.read_floor();
-        if let Some(process) = self.process(end) {
+        if let Some(process) = self.process(pid) {
             process.reads.insert(read, floor);
         }
-        self.give(end, EngineEvent::Read(read));
+        self.give_event(pid, EngineEvent::Read(read));
     }
 
     /// Checks the read index that a replica has found for its reads up to `last`.
-    pub(crate) fn index_reads(&mut self, end: End, ReadToken(last): ReadToken, decree: Decree) -> Check {
-        let is_mixed_up = self.is_mixed_up();
-        let Some(process) = self.process(end) else { return Ok(()) };
+    pub(crate) fn index_reads(
+        &mut self,
+        pid: ProcessId,
+        ReadToken(last): ReadToken,
+        decree: Decree,
+    ) -> Check {
+        let history_may_fork = self.history_may_fork();
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let later = process.reads.split_off(&ReadToken(last + 1));
-        for floor in std::mem::replace(&mut process.reads, later).into_values() {
-            if decree < floor.decree && !is_mixed_up {
-                let text = format!("node {}: a read at {decree}, when {} was known", end.node, floor.decree);
+        let indexed = std::mem::replace(&mut process.reads, later);
+        for floor in indexed.into_values() {
+            if decree < floor.decree && !history_may_fork {
+                let text = format!("node {}: a read at {decree}, when {} was known", pid.node, floor.decree);
                 return Err(Violation::new("consistent reads", text));
             }
             process.indexed_reads.push_back((decree, floor));
         }
-        self.answer_reads(end)
+        self.answer_reads(pid)
     }
 
     /// Answers the consistent reads whose read index the node reports as executed.
-    pub(crate) fn answer_reads(&mut self, end: End) -> Check {
-        while let Some(process) = self.process(end)
-            && let Some((_, floor)) = process
-                .indexed_reads
-                .pop_front_if(|(index, _)| process.state.progress.is_readable(*index, true))
-        {
+    pub(crate) fn answer_reads(&mut self, pid: ProcessId) -> Check {
+        while let Some(process) = self.process(pid) {
+            let Some(&(index, floor)) = process.indexed_reads.front() else { break };
+            if !process.allows_consistent_read(index) {
+                break;
+            }
+            process.indexed_reads.pop_front();
             self.counts.consistent += 1;
-            self.check_read(end.node, floor)?;
+            self.check_read(pid.node, floor)?;
         }
         Ok(())
     }
 
+    /// Checks that a consistent read, answered now, sees at least `floor`.
     fn check_read(&mut self, node: usize, floor: ReadFloor) -> Check {
         let process = self.nodes[node].process.as_ref();
         let Some(process) = process.filter(|process| process.state.failure().is_none()) else {
@@ -431,7 +444,9 @@ impl World<'_> {
         };
         let executed = floor.decree;
         let checked = match process.machine.view() {
-            Some(view) if self.is_mixed_up() => return self.check_read_after_slip(node, view, floor.state),
+            Some(view) if self.history_may_fork() => {
+                return self.check_read_after_slip(node, view, floor.state);
+            }
             Some((decree, digest)) if decree >= executed => {
                 self.checker.history.is_state_after(decree, digest)
             }

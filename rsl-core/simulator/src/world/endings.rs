@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::disk::Crash;
-use super::network::End;
+use super::network::ProcessId;
 use super::process::Work;
 use super::{Check, Event, World};
 use crate::checks::checker::Violation;
@@ -15,16 +15,16 @@ use rsl_core_protocol::engine::StopReason;
 
 impl World<'_> {
     /// Another thread asks the loop to end the replica.
-    pub(crate) fn ask_to_stop(&mut self, end: End, reason: StopReason) {
-        if let Some(process) = self.process(end) {
+    pub(crate) fn ask_to_stop(&mut self, pid: ProcessId, reason: StopReason) {
+        if let Some(process) = self.process(pid) {
             process.stop.get_or_insert(reason);
-            self.wake_soon(end);
+            self.wake_soon(pid);
         }
     }
 
     /// Stops a replica in an orderly way: finishes its remaining work, and schedules its restart.
-    pub(crate) fn stop(&mut self, end: End, reason: &StopReason) -> Check {
-        let node = end.node;
+    pub(crate) fn stop(&mut self, pid: ProcessId, reason: &StopReason) -> Check {
+        let node = pid.node;
         self.trace.note(self.now, &[13, node as u64], || format!("node {node} stops: {reason:?}"));
         let mut down = self.rng.millis(10, 1_000);
         // Any reason that no injected fault or order explains is a violation.
@@ -41,12 +41,14 @@ impl World<'_> {
             StopReason::CheckpointCopied => self.counts.reloads += 1,
             StopReason::Relinquished => {
                 self.counts.relinquished += 1;
+                // Half of these replicas restart in place, and so know why they have stopped.
                 self.nodes[node].last_stop = self.rng.chance(500).then(|| reason.clone());
             }
             StopReason::Unloaded => self.counts.unloaded += 1,
             // The legacy library fails an assertion when it cannot write its log.
-            StopReason::LogFailed(why) if self.is_legacy(node) => return self.die_of_disk(end, why),
+            StopReason::LogFailed(why) if self.is_legacy(node) => return self.die_of_disk(pid, why),
             StopReason::LogFailed(why) => down = self.expect_disk_failure(node, why)?,
+            // An injected failure of the store explains this.
             StopReason::ApplicationFailed(_) if self.nodes[node].store.has_died() => {}
             StopReason::ApplicationFailed(why) if self.nodes[node].build.may_end_with(why) => {
                 self.note_service_end(node, why)?
@@ -55,65 +57,65 @@ impl World<'_> {
         }
         let now = self.now;
         let mut actions = Vec::new();
-        let Some(process) = self.process(end) else { return Ok(()) };
+        let Some(process) = self.process(pid) else { return Ok(()) };
         // The mailbox may hold requests that have bypassed the batching, and each of them needs an answer.
         for event in std::mem::take(&mut process.mailbox) {
             process.node.handle(process.clock.shows(now), event, &mut actions);
         }
         process.node.end(process.clock.shows(now), reason, &mut actions);
-        self.perform(end, actions)?;
+        self.perform(pid, actions)?;
         // A stop does not wait for a disk that hangs, so some stops leave their writes unfinished.
         if self.rng.chance(700) {
-            while let Some(Ok(_)) = self.end_write(end)? {
-                self.begin_write(end)?;
+            while let Some(Ok(_)) = self.end_write(pid)? {
+                self.begin_write(pid)?;
             }
-            if let Some(process) = self.process(end) {
+            if let Some(process) = self.process(pid) {
                 // If the disk is broken, the next start cleans up the log instead.
                 let _ = process.log.close(process.files.directory());
             }
         }
-        self.make_last_calls(end)?;
+        self.make_last_calls(pid)?;
         self.crash(node, Crash::Kill, down);
         Ok(())
     }
 
     /// Completes what the execution thread has begun.
-    fn finish_work(&mut self, end: End) -> Check {
+    fn finish_work(&mut self, pid: ProcessId) -> Check {
         loop {
-            match self.process(end).and_then(|process| process.work.take()) {
-                Some(Work::Step(step)) => self.perform_step(end, step)?,
-                Some(Work::Digest(held)) => self.end_digest(end, held)?,
+            match self.process(pid).and_then(|process| process.work.take()) {
+                Some(Work::Step(step)) => self.perform_step(pid, step)?,
+                Some(Work::Digest(held)) => self.end_digest(pid, held)?,
                 Some(Work::Copy(_)) | None => return Ok(()),
             }
         }
     }
 
     /// Runs the remaining execution steps, and delivers the last notifications.
-    fn make_last_calls(&mut self, end: End) -> Check {
-        self.finish_work(end)?;
-        let Some(process) = self.process(end) else { return Ok(()) };
+    fn make_last_calls(&mut self, pid: ProcessId) -> Check {
+        self.finish_work(pid)?;
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let state = std::sync::Arc::clone(&process.state);
         state.order.lock().engine_gone(&state);
         state.order.lock().stop(&state);
-        while !self.dies(end) {
+        while !self.crashes_here(pid) {
             let work = state.order.lock().next(&state);
             match work {
                 Due::Step(step) => {
-                    self.perform_step(end, step)?;
-                    self.finish_work(end)?;
+                    self.perform_step(pid, step)?;
+                    self.finish_work(pid)?;
                 }
                 Due::Notifications => {}
                 Due::CopyState | Due::Nothing => {
-                    return Err(Violation::new("PROTO-168", format!("the end of node {} waits", end.node)));
+                    return Err(Violation::new("PROTO-168", format!("the end of node {} waits", pid.node)));
                 }
                 Due::End => {
                     state.close_notes();
                     let last = state.order.lock().take_last(&state);
-                    if let Some(process) = self.process(end) {
+                    if let Some(process) = self.process(pid) {
                         process.machine.executor().deliver(last);
                     }
-                    self.check_calls(end)?;
-                    return self.checker.ended(end.node);
+                    self.check_calls(pid)?;
+                    return self.checker.ended(pid.node);
                 }
             }
         }
@@ -128,7 +130,7 @@ impl World<'_> {
 
     /// Like [`crash`](Self::crash), but the node stays down for all of `down` even after the healing.
     pub(crate) fn keep_down(&mut self, node: usize, crash: Crash, down: Duration) {
-        let Some(end) = self.end(node) else { return };
+        let Some(pid) = self.pid_of(node) else { return };
         self.checker.history.ended(member(node));
         let machine = &mut self.nodes[node];
         let Some(mut process) = machine.process.take() else { return };
@@ -157,11 +159,11 @@ impl World<'_> {
         if crash == Crash::Power {
             machine.written = Written::default();
         }
-        self.network.ended(end);
+        self.network.ended(pid);
         self.end_contacts(node);
         // After a kill, the system closes the connections. A power failure tells the peers nothing.
         if crash == Crash::Kill {
-            for other in (0..self.nodes.len()).filter_map(|other| self.end(other)).collect::<Vec<_>>() {
+            for other in (0..self.nodes.len()).filter_map(|other| self.pid_of(other)).collect::<Vec<_>>() {
                 let pause = self.rng.millis(0, 20);
                 self.after(pause, Event::Closed(other, node));
             }
@@ -179,8 +181,8 @@ impl World<'_> {
         let has_planned_faults = node < self.plan.size() && !self.plan.faults.is_empty();
         if has_planned_faults && self.rng.chance(self.plan.follow_ups) {
             let pause = self.rng.any_scale(down * 2);
-            let fault = self.rng.index(self.plan.faults.len());
-            self.after(pause, Event::Fault(fault, Some(node)));
+            let index = self.rng.index(self.plan.faults.len());
+            self.after(pause, Event::Fault { index, target: Some(node) });
         }
     }
 }

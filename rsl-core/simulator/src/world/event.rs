@@ -1,12 +1,11 @@
 //! The events of the simulated world.
 //!
-//! An `End` is one run of a replica, from its start to its stop. A plain `usize` is a node, unless the
-//! variant says otherwise.
+//! A plain `usize` is a node, unless the variant says otherwise.
 
 use std::time::Duration;
 
 use super::handover::Procedure;
-use super::network::{Delivery, End};
+use super::network::{Delivery, ProcessId};
 use super::perform::FileTask;
 use super::transfer::Piece;
 use crate::plan::Step;
@@ -17,43 +16,46 @@ use rsl_core_protocol::types::Instant;
 #[derive(Debug)]
 pub(crate) enum Event {
     Start(usize),
-    Turn(End),
+    Turn(ProcessId),
     /// A log write reaches the disk.
-    Flushed(End),
+    Flushed(ProcessId),
     Deliver(Delivery),
     /// Some bytes of a long packet have moved between a replica and this node.
-    Traffic(End, usize, Delivery),
+    Traffic(ProcessId, usize, Delivery),
     /// The execution thread has finished its step.
-    Worked(End),
+    Worked(ProcessId),
     /// The callback thread has delivered the notifications up to this number.
-    Notified(End, u64),
+    Notified(ProcessId, u64),
     /// The save from a snapshot is done.
-    SavedAside(End),
-    FileTask(End, FileTask),
+    SavedAside(ProcessId),
+    FileTask(ProcessId, FileTask),
     /// The alarm thread wakes. The instant is the time for which it had planned that.
-    Alarm(End, Instant),
+    Alarm(ProcessId, Instant),
     /// The write with this token is forwarded again, with this timeout.
-    Retry(End, u64, Duration),
+    Retry(ProcessId, u64, Duration),
     /// A replica finds its connection to a node closed.
-    Closed(End, usize),
+    Closed(ProcessId, usize),
     /// A replica has read the last bytes of this closed connection.
-    ConnectionEnded(End, u64),
+    ConnectionEnded(ProcessId, u64),
     /// The application answers a question of the engine.
-    Answer(End, QuestionId, Answer),
+    Answer(ProcessId, QuestionId, Answer),
     /// A learn request reaches its server.
-    Serve(End, FetchId),
+    Serve(ProcessId, FetchId),
     /// A part of the answer to a learn request arrives.
-    Piece(End, FetchId, Piece),
-    TransferFails(End, FetchId),
-    /// Injects the fault of the plan with this index. A node given here replaces the fault's own target.
-    Fault(usize, Option<usize>),
+    Piece(ProcessId, FetchId, Piece),
+    TransferFails(ProcessId, FetchId),
+    /// Injects the fault of the plan with this index. `target` replaces the node that the fault names.
+    Fault {
+        index: usize,
+        target: Option<usize>,
+    },
     /// One of a node's [`Conditions`](super::Conditions) may have ended.
-    Lifted(usize),
+    ConditionExpires(usize),
     Client,
     /// A shutdown or a transfer of the leadership, which has begun at this time, takes its next step.
-    Procedure(End, Instant, Procedure),
+    Procedure(ProcessId, Instant, Procedure),
     /// The operator ends a replica that has taken its last request.
-    Drained(End),
+    KillDrainedPrimary(ProcessId),
     /// The operator gives the first member set to a replica.
     Bootstrap,
     /// The change of members with this index takes its next step.
@@ -67,7 +69,7 @@ pub(crate) enum Event {
     /// The operator puts an old directory back at this node, or undoes a restore there.
     PutBack(usize),
     /// A replica connects to a node that has started, or whose connection has ended.
-    Greet(End, usize),
+    Greet(ProcessId, usize),
     /// The operator takes the next step in the incident of the plan.
     Incident,
     /// The operator repeats a step that had no effect.
@@ -83,5 +85,5 @@ pub(crate) enum Event {
     /// The liveness phase checks whether its goal is reached.
     PollLiveness,
     /// The operator restarts legacy replicas that are stuck.
-    Care,
+    RestartStuckLegacyReplicas,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::network::End;
+use super::network::ProcessId;
 use super::process::Process;
 use super::{Event, World};
 use rsl_core_node::replicated::{LeaderTransfer, Shutdown, ShutdownStep, TransferStep};
@@ -29,59 +29,59 @@ fn leader(process: &Process, own: MemberId) -> Option<MemberId> {
 
 impl World<'_> {
     /// One seed in four uses the procedures. The others make the single calls of the callback interface.
-    fn uses_procedures(&self, end: End) -> bool {
-        self.plan.seed % 4 == 1 && !self.is_legacy(end.node)
+    fn uses_procedures(&self, pid: ProcessId) -> bool {
+        self.plan.seed % 4 == 1 && !self.is_legacy(pid.node)
     }
 
-    pub(crate) fn hand_over(&mut self, end: End, successor: MemberId) {
-        if self.uses_procedures(end) {
-            self.continue_procedure(end, self.now, Procedure::Transfer(LeaderTransfer::new(successor)));
+    pub(crate) fn hand_over(&mut self, pid: ProcessId, successor: MemberId) {
+        if self.uses_procedures(pid) {
+            self.continue_procedure(pid, self.now, Procedure::Transfer(LeaderTransfer::new(successor)));
         } else {
-            self.give(end, EngineEvent::HandOver(successor));
+            self.give_event(pid, EngineEvent::HandOver(successor));
         }
     }
 
-    pub(crate) fn shut_down(&mut self, end: End) {
-        if !self.uses_procedures(end) {
-            return self.unload(end);
+    pub(crate) fn shut_down(&mut self, pid: ProcessId) {
+        if !self.uses_procedures(pid) {
+            return self.unload(pid);
         }
-        let Some(process) = self.process(end) else { return };
+        let Some(process) = self.process(pid) else { return };
         let has_other_voters = process.state.configuration.lock().members.voters().count() > 1;
-        let shutdown = Shutdown::new(self.id_of(end.node), has_other_voters);
-        self.continue_procedure(end, self.now, Procedure::Shutdown(shutdown));
+        let shutdown = Shutdown::new(self.id_of(pid.node), has_other_voters);
+        self.continue_procedure(pid, self.now, Procedure::Shutdown(shutdown));
     }
 
-    fn unload(&mut self, end: End) {
-        if let Some(process) = self.process(end) {
+    fn unload(&mut self, pid: ProcessId) {
+        if let Some(process) = self.process(pid) {
             process.state.service.abandon();
         }
-        self.ask_to_stop(end, StopReason::Unloaded);
+        self.ask_to_stop(pid, StopReason::Unloaded);
     }
 
     /// Takes one step. A procedure belongs to a fault of the plan, so it ends when the faults do.
-    pub(crate) fn continue_procedure(&mut self, end: End, begun: Instant, mut procedure: Procedure) {
-        if self.is_healed() || self.course.is_calm {
+    pub(crate) fn continue_procedure(&mut self, pid: ProcessId, begun: Instant, mut procedure: Procedure) {
+        if self.is_healed() || self.incident_state.is_calm {
             return;
         }
         let elapsed = self.now.since(begun);
-        let own = self.id_of(end.node);
-        let has_open_writes = self.checker.open_requests(end.node).next().is_some();
-        let Some(process) = self.process(end) else { return };
+        let own = self.id_of(pid.node);
+        let has_open_writes = self.checker.open_requests(pid.node).next().is_some();
+        let Some(process) = self.process(pid) else { return };
         let leader = leader(process, own);
         // Like `Replicated::leader`, a member names itself only once its application knows that it leads.
         let shown_leader = leader.filter(|leader| *leader != own || process.state.is_primary_as_told());
         match &mut procedure {
             Procedure::Shutdown(shutdown) => match shutdown.step(elapsed, leader, has_open_writes) {
                 ShutdownStep::Wait => {}
-                ShutdownStep::Relinquish => self.relinquish(end),
-                ShutdownStep::Unload => return self.unload(end),
+                ShutdownStep::Relinquish => self.relinquish(pid),
+                ShutdownStep::Unload => return self.unload(pid),
             },
             Procedure::Transfer(transfer) => match transfer.step(elapsed, leader, shown_leader) {
                 TransferStep::Wait => {}
-                TransferStep::HandOver(successor) => self.give(end, EngineEvent::HandOver(successor)),
+                TransferStep::HandOver(successor) => self.give_event(pid, EngineEvent::HandOver(successor)),
                 TransferStep::Done | TransferStep::TimedOut => return,
             },
         }
-        self.after(POLL_INTERVAL, Event::Procedure(end, begun, procedure));
+        self.after(POLL_INTERVAL, Event::Procedure(pid, begun, procedure));
     }
 }

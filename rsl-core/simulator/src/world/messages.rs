@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::addresses::protocol_address;
-use super::network::{Delivery, End, Network};
+use super::network::{Delivery, Network, ProcessId};
 use super::{Check, Event, World};
 use crate::checks::checker::Violation;
 use rsl_core_node::{Environment, NodeEvent};
@@ -23,7 +23,7 @@ const MIN_REFUSAL_INTERVAL: Duration = Duration::from_secs(1);
 /// What a node reads in one turn.
 pub(crate) struct Sockets<'a> {
     pub(crate) network: &'a Network,
-    pub(crate) end: End,
+    pub(crate) pid: ProcessId,
     pub(crate) arrived: &'a mut Vec<NodeEvent>,
     pub(crate) peers: &'a [Node],
     pub(crate) announced: &'a BTreeSet<MemberId>,
@@ -50,23 +50,23 @@ impl Environment for Sockets<'_> {
     }
 
     fn links(&self) -> Vec<PeerLink> {
-        links(self.network, self.end, self.peers, self.last_send)
+        links(self.network, self.pid, self.peers, self.last_send)
     }
 
     fn has_legacy_peers(&self) -> bool {
         self.peers
             .iter()
-            .any(|peer| !self.announced.contains(&peer.id) && is_connected(self.network, self.end, peer))
+            .any(|peer| !self.announced.contains(&peer.id) && is_connected(self.network, self.pid, peer))
     }
 }
 
-fn is_connected(network: &Network, end: End, peer: &Node) -> bool {
-    network.addresses.find_member(end.node, peer).is_some_and(|node| network.is_connected(end, node))
+fn is_connected(network: &Network, pid: ProcessId, peer: &Node) -> bool {
+    network.addresses.find_member(pid.node, peer).is_some_and(|node| network.is_connected(pid, node))
 }
 
 fn links(
     network: &Network,
-    end: End,
+    pid: ProcessId,
     peers: &[Node],
     last_send: &BTreeMap<MemberId, Instant>,
 ) -> Vec<PeerLink> {
@@ -74,7 +74,7 @@ fn links(
         ip: peer.ip,
         learn_port: peer.effective_learn_port(),
         member: peer.id,
-        connected: is_connected(network, end, peer),
+        connected: is_connected(network, pid, peer),
         unsent: 0,
         last_send: last_send.get(&peer.id).copied(),
     };
@@ -83,92 +83,92 @@ fn links(
 
 impl World<'_> {
     /// The peer that a running replica expects at the address of a machine.
-    pub(crate) fn peer_at(&self, end: End, node: usize) -> Option<MemberId> {
-        let process = self.nodes[end.node].process.as_ref()?;
-        if self.end(end.node) != Some(end) {
+    pub(crate) fn peer_at(&self, pid: ProcessId, node: usize) -> Option<MemberId> {
+        let process = self.nodes[pid.node].process.as_ref()?;
+        if self.pid_of(pid.node) != Some(pid) {
             return None;
         }
-        Some(self.network.addresses.peer_at(end.node, &process.peers, node)?.id)
+        Some(self.network.addresses.peer_at(pid.node, &process.peers, node)?.id)
     }
 
     /// The machine that a replica reaches when it connects to one of its peers.
-    pub(crate) fn machine_of(&self, end: End, peer: MemberId) -> Option<usize> {
-        let peers = &self.nodes[end.node].process.as_ref()?.peers;
-        self.network.addresses.find_member(end.node, peers.iter().find(|other| other.id == peer)?)
+    pub(crate) fn machine_of(&self, pid: ProcessId, peer: MemberId) -> Option<usize> {
+        let peers = &self.nodes[pid.node].process.as_ref()?.peers;
+        self.network.addresses.find_member(pid.node, peers.iter().find(|other| other.id == peer)?)
     }
 
     /// Tells a replica that its connection to a machine is closed.
-    pub(crate) fn report_closed(&mut self, end: End, node: usize) {
-        if let Some(peer) = self.peer_at(end, node) {
-            self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(peer)));
+    pub(crate) fn report_closed(&mut self, pid: ProcessId, node: usize) {
+        if let Some(peer) = self.peer_at(pid, node) {
+            self.arrive(pid, NodeEvent::Engine(EngineEvent::Closed(peer)));
         }
     }
 
     /// Tells a replica that nobody listens at the address of a peer.
-    fn report_refusal(&mut self, end: End, peer: MemberId) {
+    fn report_refusal(&mut self, pid: ProcessId, peer: MemberId) {
         let now = self.now;
-        let Some(process) = self.process(end) else { return };
+        let Some(process) = self.process(pid) else { return };
         if process.refused_at.get(&peer).is_none_or(|at| now.since(*at) >= MIN_REFUSAL_INTERVAL) {
             process.refused_at.insert(peer, now);
-            self.arrive(end, NodeEvent::Engine(EngineEvent::Closed(peer)));
+            self.arrive(pid, NodeEvent::Engine(EngineEvent::Closed(peer)));
         }
-        self.arrive(end, NodeEvent::Reset(peer));
+        self.arrive(pid, NodeEvent::Reset(peer));
     }
 
-    pub(crate) fn links(&self, end: End) -> Vec<PeerLink> {
-        let process = self.nodes[end.node].process.as_ref();
+    pub(crate) fn links(&self, pid: ProcessId) -> Vec<PeerLink> {
+        let process = self.nodes[pid.node].process.as_ref();
         process
-            .map(|process| links(&self.network, end, &process.peers, &process.last_send))
+            .map(|process| links(&self.network, pid, &process.peers, &process.last_send))
             .unwrap_or_default()
     }
 
     /// Delivers an event to the sockets of a replica.
-    pub(crate) fn arrive(&mut self, end: End, event: NodeEvent) {
-        if let Some(process) = self.process(end) {
+    pub(crate) fn arrive(&mut self, pid: ProcessId, event: NodeEvent) {
+        if let Some(process) = self.process(pid) {
             process.sockets.push(event);
-            self.wake_soon(end);
+            self.wake_soon(pid);
         }
     }
 
     /// Checks a message that a replica sends, and hands it to the network.
-    pub(crate) fn transmit(&mut self, end: End, to: Destination, message: &Message) -> Check {
-        self.checker.sent(end.node, message)?;
-        self.check_offer(end, message)?;
-        let Some(message) = &self.misreported(end, message) else { return Ok(()) };
-        let announcement = self.process(end).and_then(|process| Some(process.identity.as_ref()?.0));
+    pub(crate) fn transmit(&mut self, pid: ProcessId, to: Destination, message: &Message) -> Check {
+        self.checker.sent(pid.node, message)?;
+        self.check_offer(pid, message)?;
+        let Some(message) = &self.misreported(pid, message) else { return Ok(()) };
+        let announcement = self.process(pid).and_then(|process| Some(process.identity.as_ref()?.0));
         if let Destination::Connection(connection) = to
-            && self.takes_answer(end, connection, message, announcement)
+            && self.intercept_answer(pid, connection, message, announcement)
         {
             return Ok(());
         }
         let Ok(bytes) = message.encode_announcing(announcement.as_ref()) else {
-            self.trace.note(self.now, &[5], || format!("node {} cannot say {message:?}", end.node));
+            self.trace.note(self.now, &[5], || format!("node {} cannot say {message:?}", pid.node));
             return Ok(());
         };
         let packet = encode_packet(&bytes).map_err(|error| Violation::new("WIRE-45", error.to_string()))?;
         // The packet's checksum stands for its contents in the trace.
         let mut checksum = [0; 8];
         checksum.copy_from_slice(&packet[12..20]);
-        self.trace.note(self.now, &[6, end.node as u64, u64::from_le_bytes(checksum)], || {
+        self.trace.note(self.now, &[6, pid.node as u64, u64::from_le_bytes(checksum)], || {
             let id = message.kind();
             let header = message.header();
             let position = header.position();
-            format!("node {} sends {id:?} {position} v{} to {to:?}", end.node, header.version)
+            format!("node {} sends {id:?} {position} v{} to {to:?}", pid.node, header.version)
         });
         match to {
             Destination::Connection(ConnectionId(connection)) => {
-                if let Some(process) = self.process(end) {
+                if let Some(process) = self.process(pid) {
                     process.unflushed.push(connection);
                 }
-                let sent = self.network.reply(self.now, &mut self.rng, end, connection, packet);
+                let sent = self.network.reply(self.now, &mut self.rng, pid, connection, packet);
                 self.schedule_deliveries(sent);
             }
-            Destination::Peer(peer) => self.send_to(end, peer, packet),
+            Destination::Peer(peer) => self.send_to(pid, peer, packet),
             Destination::AllPeers => {
-                let Some(process) = self.process(end) else { return Ok(()) };
+                let Some(process) = self.process(pid) else { return Ok(()) };
                 let peers: Vec<MemberId> = process.peers.iter().map(|peer| peer.id).collect();
                 for peer in peers {
-                    self.send_to(end, peer, packet.clone());
+                    self.send_to(pid, peer, packet.clone());
                 }
             }
         }
@@ -176,10 +176,10 @@ impl World<'_> {
     }
 
     /// The message as it is really sent: a liar's has a wrong value, or is dropped.
-    fn misreported(&mut self, end: End, message: &Message) -> Option<Message> {
+    fn misreported(&mut self, pid: ProcessId, message: &Message) -> Option<Message> {
         if let Some((liar, misreport)) = self.misreport
-            && liar == end.node
-            && let Some(process) = self.process(end)
+            && liar == pid.node
+            && let Some(process) = self.process(pid)
         {
             return misreport.apply(message, &process.node.status(), process.begins);
         }
@@ -187,41 +187,43 @@ impl World<'_> {
     }
 
     /// Begins a connection with the greeting, as the packet service does. Returns false if the greeting is
-    /// lost, so nothing may follow.
-    pub(crate) fn connect(&mut self, end: End, to: usize) -> bool {
-        let Some(acceptor) = self.end(to).filter(|acceptor| !self.network.is_greeted(end, *acceptor)) else {
+    /// lost, so nothing may follow. No greeting is needed if the peer is down or has one, or if the sender is
+    /// a legacy replica.
+    pub(crate) fn connect(&mut self, pid: ProcessId, to: usize) -> bool {
+        let Some(acceptor) = self.pid_of(to).filter(|acceptor| !self.network.is_greeted(pid, *acceptor))
+        else {
             return true;
         };
-        let Some((announcement, greeting)) = self.process(end).and_then(|process| process.identity.as_ref())
+        let Some((announcement, greeting)) = self.process(pid).and_then(|process| process.identity.as_ref())
         else {
             return true;
         };
         let bytes = greeting.encode_announcing(Some(announcement)).expect("a greeting can be encoded");
         let packet = encode_packet(&bytes).expect("a greeting is short");
-        self.trace.note(self.now, &[6, end.node as u64, to as u64], || {
-            format!("node {} greets node {to}", end.node)
+        self.trace.note(self.now, &[6, pid.node as u64, to as u64], || {
+            format!("node {} greets node {to}", pid.node)
         });
-        let sent = self.network.send(self.now, &mut self.rng, end, to, Some(acceptor), packet);
+        let sent = self.network.send(self.now, &mut self.rng, pid, to, Some(acceptor), packet);
         self.network.note_greeting(&sent);
         self.schedule_deliveries(sent);
-        let is_greeted = self.network.is_greeted(end, acceptor);
+        let is_greeted = self.network.is_greeted(pid, acceptor);
         if is_greeted {
-            self.note_contact(end, acceptor);
+            self.note_contact(pid, acceptor);
         }
         is_greeted
     }
 
-    fn send_to(&mut self, end: End, peer: MemberId, packet: Bytes) {
-        let Some(to) = self.machine_of(end, peer) else { return };
+    fn send_to(&mut self, pid: ProcessId, peer: MemberId, packet: Bytes) {
+        let Some(to) = self.machine_of(pid, peer) else { return };
         let now = self.now;
-        if self.end(to).is_none() && self.plan.slips.is_some_and(|slips| slips.reports_refusals) {
-            self.report_refusal(end, peer);
-        } else if self.connect(end, to) {
-            let acceptor = self.end(to);
-            let sent = self.network.send(now, &mut self.rng, end, to, acceptor, packet);
+        if self.pid_of(to).is_none() && self.plan.slips.is_some_and(|slips| slips.reports_refusals) {
+            self.report_refusal(pid, peer);
+        } else if self.connect(pid, to) {
+            let acceptor = self.pid_of(to);
+            let sent = self.network.send(now, &mut self.rng, pid, to, acceptor, packet);
             self.schedule_deliveries(sent);
         }
-        if let Some(process) = self.process(end) {
+        if let Some(process) = self.process(pid) {
             let local = process.clock.shows(now);
             process.last_send.insert(peer, local);
         }
@@ -249,10 +251,10 @@ impl World<'_> {
     /// Decodes the bytes that arrive, and puts their messages into the receiver's sockets.
     pub(crate) fn deliver(&mut self, delivery: &Delivery) -> Check {
         let nodes = &self.nodes;
-        let run_of = |node: usize| {
-            nodes[node].process.as_ref().map(|_| End { node, incarnation: nodes[node].incarnation })
+        let pid_of = |node: usize| {
+            nodes[node].process.as_ref().map(|_| ProcessId { node, incarnation: nodes[node].incarnation })
         };
-        let arrival = self.network.arrive(delivery, run_of);
+        let arrival = self.network.arrive(delivery, pid_of);
         let Some(arrival) = arrival else { return Ok(()) };
         let direction = if delivery.forward { Direction::Inbound } else { Direction::Outbound };
         let connection = ConnectionId(arrival.connection);

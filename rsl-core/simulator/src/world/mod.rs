@@ -39,4 +39,4 @@ mod wishes;
 mod writing;
 
 pub(crate) use self::event::Event;
-pub(crate) use self::scheduler::{Check, Conditions, MAX_SPINS, Node, Phase, World};
+pub(crate) use self::scheduler::{Check, Conditions, FIRST_SET, MAX_SPINS, Node, Phase, SECOND_SET, World};

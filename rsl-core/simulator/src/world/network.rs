@@ -21,9 +21,10 @@ const MAX_SMALL_PACKET: usize = 1400;
 /// The longest delay of a duplicate that arrives out of order.
 const MAX_ECHO_DELAY: Duration = Duration::from_secs(30);
 
-/// One run of a replica, from its start to its stop. Connections end at runs, not at nodes.
+/// Identifies one process of a node, from its start to its stop. Connections are between processes, not
+/// between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct End {
+pub(crate) struct ProcessId {
     pub(crate) node: usize,
     pub(crate) incarnation: u64,
 }
@@ -41,8 +42,8 @@ pub(crate) struct Delivery {
 
 #[derive(Debug)]
 struct Connection {
-    opener: End,
-    acceptor: End,
+    opener: ProcessId,
+    acceptor: ProcessId,
     /// Nothing is sent any more.
     closed: bool,
     /// Bytes in flight still arrive although the connection is closed.
@@ -60,7 +61,7 @@ struct Connection {
 
 impl Connection {
     /// The sender and the receiver of bytes in this direction.
-    const fn ends(&self, forward: bool) -> (End, End) {
+    const fn ends(&self, forward: bool) -> (ProcessId, ProcessId) {
         if forward { (self.opener, self.acceptor) } else { (self.acceptor, self.opener) }
     }
 }
@@ -85,19 +86,19 @@ pub(crate) struct Network {
     blocks: Vec<Block>,
     connections: BTreeMap<u64, Connection>,
     /// The connection each run opened to each node.
-    outbound: BTreeMap<(End, usize), u64>,
+    outbound: BTreeMap<(ProcessId, usize), u64>,
     /// The runs whose connection to a node has broken, and that have not been told.
-    broken: Vec<(End, usize)>,
+    broken: Vec<(ProcessId, usize)>,
     /// The closed connections, with each of their ends and the time after which nothing more arrives there.
-    closed: Vec<(Instant, End, u64)>,
+    closed: Vec<(Instant, ProcessId, u64)>,
     opened: u64,
     healed: bool,
 }
 
 /// What arrived.
 pub(crate) struct Arrival {
-    pub(crate) from: End,
-    pub(crate) to: End,
+    pub(crate) from: ProcessId,
+    pub(crate) to: ProcessId,
     pub(crate) connection: u64,
     pub(crate) messages: Vec<Bytes>,
 }
@@ -159,7 +160,7 @@ impl Network {
     }
 
     /// Whether packets between a run and a node are sure to arrive soon, in both directions.
-    pub(crate) fn is_reliable(&self, from: End, to: usize, now: Instant) -> bool {
+    pub(crate) fn is_reliable(&self, from: ProcessId, to: usize, now: Instant) -> bool {
         let Weather { lost, damaged, late, .. } = self.weather;
         let has_random_faults = lost + damaged + late > 0 || now < self.storm_until;
         if has_random_faults || !self.long_packet_takes.is_zero() {
@@ -170,13 +171,13 @@ impl Network {
     }
 
     /// The connection that a run has opened to a node, unless it is closed.
-    fn open_connection(&self, from: End, to: usize) -> Option<&Connection> {
+    fn open_connection(&self, from: ProcessId, to: usize) -> Option<&Connection> {
         let id = self.outbound.get(&(from, to))?;
         self.connections.get(id).filter(|connection| !connection.closed)
     }
 
     /// The sender and the receiver, if the packet is a long one.
-    pub(crate) fn ends_of_long(&self, delivery: &Delivery) -> Option<(End, End)> {
+    pub(crate) fn ends_of_long(&self, delivery: &Delivery) -> Option<(ProcessId, ProcessId)> {
         if delivery.is_echo || delivery.bytes.len() < LONG_PACKET {
             return None;
         }
@@ -185,17 +186,18 @@ impl Network {
 
     /// Whether the bytes of a long packet are moving at this time.
     pub(crate) fn carries(&self, delivery: &Delivery, now: Instant) -> bool {
-        let passes = |(from, to): (End, End)| self.blocked(from.node, to.node, now, LONG_PACKET).is_none();
+        let passes =
+            |(from, to): (ProcessId, ProcessId)| self.blocked(from.node, to.node, now, LONG_PACKET).is_none();
         let works = |connection: &Connection| !connection.closed && !connection.mute;
         self.ends_of_long(delivery).is_some_and(passes) && works(&self.connections[&delivery.connection])
     }
 
-    pub(crate) fn is_connected(&self, from: End, to: usize) -> bool {
+    pub(crate) fn is_connected(&self, from: ProcessId, to: usize) -> bool {
         self.open_connection(from, to).is_some()
     }
 
-    /// Whether `from` has an open connection to the run `to`, and has sent its greeting on it.
-    pub(crate) fn is_greeted(&self, from: End, to: End) -> bool {
+    /// Whether `from` has an open connection to the process `to`, and has sent its greeting on it.
+    pub(crate) fn is_greeted(&self, from: ProcessId, to: ProcessId) -> bool {
         let Some(connection) = self.open_connection(from, to.node) else { return false };
         connection.acceptor == to && (connection.is_greeted || connection.mute)
     }
@@ -212,9 +214,9 @@ impl Network {
         &mut self,
         now: Instant,
         rng: &mut Rng,
-        from: End,
+        from: ProcessId,
         to: usize,
-        acceptor: Option<End>,
+        acceptor: Option<ProcessId>,
         bytes: Bytes,
     ) -> Vec<(Instant, Delivery)> {
         let Some(acceptor) = acceptor else { return Vec::new() };
@@ -227,7 +229,7 @@ impl Network {
         self.transmit(now, rng, id, true, bytes)
     }
 
-    fn add(&mut self, opener: End, acceptor: End, now: Instant) -> u64 {
+    fn add(&mut self, opener: ProcessId, acceptor: ProcessId, now: Instant) -> u64 {
         self.opened += 1;
         let decoders = [PacketDecoder::new(PACKET_LIMIT), PacketDecoder::new(PACKET_LIMIT)];
         let connection = Connection {
@@ -245,7 +247,7 @@ impl Network {
         self.opened
     }
 
-    fn open(&mut self, opener: End, acceptor: End, now: Instant) -> u64 {
+    fn open(&mut self, opener: ProcessId, acceptor: ProcessId, now: Instant) -> u64 {
         let id = self.add(opener, acceptor, now);
         if let Some(old) = self.outbound.insert((opener, acceptor.node), id) {
             self.close(old, false);
@@ -258,7 +260,7 @@ impl Network {
         &mut self,
         now: Instant,
         rng: &mut Rng,
-        from: End,
+        from: ProcessId,
         connection: u64,
         bytes: Bytes,
     ) -> Vec<(Instant, Delivery)> {
@@ -335,17 +337,17 @@ impl Network {
     pub(crate) fn arrive(
         &mut self,
         delivery: &Delivery,
-        run_of: impl Fn(usize) -> Option<End>,
+        pid_of: impl Fn(usize) -> Option<ProcessId>,
     ) -> Option<Arrival> {
         if delivery.is_echo {
-            return self.echo(delivery, run_of);
+            return self.echo(delivery, pid_of);
         }
         let connection = self.connections.get_mut(&delivery.connection)?;
         if connection.mute || (connection.closed && !connection.delivers_after_close) {
             return None;
         }
         let (from, to) = connection.ends(delivery.forward);
-        if run_of(to.node) != Some(to) {
+        if pid_of(to.node) != Some(to) {
             self.close(delivery.connection, false);
             return None;
         }
@@ -374,9 +376,9 @@ impl Network {
 
     /// Delivers a duplicate. A duplicate of an answer reaches only the process that opened the connection.
     /// Any other may also reach a later process of the node, on a new connection whose answers nobody reads.
-    fn echo(&mut self, delivery: &Delivery, run_of: impl Fn(usize) -> Option<End>) -> Option<Arrival> {
+    fn echo(&mut self, delivery: &Delivery, pid_of: impl Fn(usize) -> Option<ProcessId>) -> Option<Arrival> {
         let (from, addressee) = self.connections.get(&delivery.connection)?.ends(delivery.forward);
-        let to = run_of(addressee.node).filter(|to| delivery.forward || *to == addressee)?;
+        let to = pid_of(addressee.node).filter(|to| delivery.forward || *to == addressee)?;
         let mut connection = delivery.connection;
         if to != addressee {
             connection = self.add(from, to, Instant(0));
@@ -406,12 +408,12 @@ impl Network {
     }
 
     /// Takes one end of a closed connection, and the time at which it notices that.
-    pub(crate) fn take_closed(&mut self) -> Option<(Instant, End, u64)> {
+    pub(crate) fn take_closed(&mut self) -> Option<(Instant, ProcessId, u64)> {
         self.closed.pop()
     }
 
-    /// Closes a connection that this run has accepted. One that it has opened stays open [HARD-23].
-    pub(crate) fn disconnect(&mut self, acceptor: End, id: u64, delivers_after_close: bool) {
+    /// Closes a connection that this process has accepted. One that it has opened stays open [HARD-23].
+    pub(crate) fn disconnect(&mut self, acceptor: ProcessId, id: u64, delivers_after_close: bool) {
         if self.connections.get(&id).is_some_and(|connection| connection.acceptor == acceptor) {
             self.close(id, delivers_after_close);
         }
@@ -419,19 +421,19 @@ impl Network {
 
     /// Takes one run, and the node to which its connection has broken, from those that have not been told
     /// yet.
-    pub(crate) fn take_broken(&mut self) -> Option<(End, usize)> {
+    pub(crate) fn take_broken(&mut self) -> Option<(ProcessId, usize)> {
         self.broken.pop()
     }
 
     /// Gives up the connection of a run to a node. What is in flight may still arrive.
-    pub(crate) fn hang_up(&mut self, from: End, to: usize, delivers_after_close: bool) {
+    pub(crate) fn hang_up(&mut self, from: ProcessId, to: usize, delivers_after_close: bool) {
         if let Some(id) = self.outbound.get(&(from, to)).copied() {
             self.close(id, delivers_after_close);
         }
     }
 
     /// The open connections whose two ends satisfy `is_pair`, in either order.
-    fn between(&self, is_pair: impl Fn(End, End) -> bool) -> Vec<u64> {
+    fn between(&self, is_pair: impl Fn(ProcessId, ProcessId) -> bool) -> Vec<u64> {
         let has_pair = |connection: &Connection| {
             is_pair(connection.opener, connection.acceptor) || is_pair(connection.acceptor, connection.opener)
         };
@@ -454,9 +456,9 @@ impl Network {
     }
 
     /// Closes the connections of a run that has ended. What it has sent may still arrive.
-    pub(crate) fn ended(&mut self, end: End) {
-        self.addresses.set_listening(end.node, false);
-        for id in self.between(|one, _| one == end) {
+    pub(crate) fn ended(&mut self, pid: ProcessId) {
+        self.addresses.set_listening(pid.node, false);
+        for id in self.between(|one, _| one == pid) {
             self.close(id, true);
         }
     }

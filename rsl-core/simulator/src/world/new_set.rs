@@ -11,7 +11,7 @@ pub(crate) use running::Inheritance;
 use super::process::Process;
 use super::service::Store;
 use super::state_copy::split_answer;
-use super::tools::{NoSet, Tool, Workstation, refused};
+use super::tools::{NoSet, StateHeader, Tool, Workstation, refused};
 use super::{Check, World};
 use crate::checks::checker::Violation;
 use crate::plan::member_set;
@@ -134,7 +134,7 @@ impl World<'_> {
 
     /// Whether damage or lost files give a tool a reason to refuse this node's directory.
     fn may_be_refused(&self, node: usize) -> bool {
-        self.nodes[node].has_suffered || self.nodes[node].disk.is_wounded()
+        self.nodes[node].was_ever_damaged || self.nodes[node].disk.has_findable_damage()
     }
 
     /// Makes a new set from the surviving directories. `None` if none of them has executed a decree.
@@ -197,6 +197,6 @@ impl World<'_> {
         let mut sent = Vec::new();
         process.machine.executor().serve_state(rsl_core_node::Recipient::Backup, &mut sent).ok()?;
         let (Answer::State(decree, number, members), state) = split_answer(sent)? else { return None };
-        Some(station.back_up_state((decree, number, members), &state))
+        Some(station.back_up_state(StateHeader { decree, configuration: number, members }, &state))
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::addresses::learn_address;
 use super::app::SAVE;
-use super::network::End;
+use super::network::ProcessId;
 use super::process::{DIRECTORY, Process};
 use super::{Check, Event, Phase, World};
 use crate::checks::checker::Violation;
@@ -36,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A change of members that the operator has asked a primary for.
 #[derive(Debug)]
 pub(crate) struct Change {
-    primary: End,
+    primary: ProcessId,
     pub(crate) proposal: rsl_core_node::Change,
     /// The added nodes that the primary has asked for their status.
     asked: Vec<usize>,
@@ -62,7 +62,7 @@ pub(crate) struct Change {
 
 #[derive(Debug)]
 struct NewcomerAnswer {
-    from: End,
+    from: ProcessId,
     status: StatusResponse,
     announcement: Option<Announcement>,
 }
@@ -88,14 +88,14 @@ pub(crate) fn invitations(inputs: &[NodeEvent]) -> Vec<(usize, u32)> {
 impl World<'_> {
     /// The operator makes `wanted` the members, or else adds, removes or replaces one.
     pub(crate) fn reconfigure(&mut self, wanted: Option<Vec<usize>>) {
-        let mut open = self.open();
-        if self.is_mixed_up() {
-            open.retain(|end| Some(end.node) == self.primary());
+        let mut primaries = self.serving_primaries();
+        if self.history_may_fork() {
+            primaries.retain(|pid| Some(pid.node) == self.primary());
         }
-        if open.is_empty() {
+        if primaries.is_empty() {
             return;
         }
-        let primary = self.rng.pick(&open);
+        let primary = self.rng.pick(&primaries);
         let Some(process) = self.process(primary) else { return };
         let status = process.node.status();
         let executed = process.state.configuration.lock().clone();
@@ -106,11 +106,13 @@ impl World<'_> {
         }
         let present = nodes_of(&executed.members);
         let members = wanted.unwrap_or_else(|| self.one_step_from(&present));
-        if status.configuration != executed.number || !self.can_follow(&members) {
+        let is_change_under_way = status.configuration != executed.number;
+        if is_change_under_way || !self.can_follow(&members) {
             return;
         }
         self.put_to_use(&members);
         let mut members = self.with_roles(&members);
+        // The present members keep their addresses, even if they have moved.
         for node in &mut members.nodes {
             node.ip = executed.members.get(node.id).map_or(node.ip, |present| present.ip);
         }
@@ -124,7 +126,7 @@ impl World<'_> {
     /// Begins a change in a single step: the primary asks the added members for their status.
     fn begin_change(
         &mut self,
-        primary: End,
+        primary: ProcessId,
         executed: &Configuration,
         members: MemberSet,
         version: ProtocolVersion,
@@ -142,7 +144,7 @@ impl World<'_> {
         let connected = || links.iter().filter(|link| link.connected).map(|link| link.member).collect();
         let asked = proposal.to_ask(member(primary.node), connected).into_iter();
         let asked: Vec<usize> = asked.filter_map(|node| node_of(node.id)).collect();
-        let down = (0..self.nodes.len()).filter(|node| self.end(*node).is_none()).collect();
+        let down = (0..self.nodes.len()).filter(|node| self.pid_of(*node).is_none()).collect();
         let index = self.changes.len();
         for &node in &asked {
             self.ask_member(index, primary, node, Engine::question_for_newcomers(version));
@@ -165,7 +167,7 @@ impl World<'_> {
     }
 
     /// The primary sends a question for the change with this index to the learn port of a node.
-    fn ask_member(&mut self, index: usize, primary: End, node: usize, message: Message) {
+    fn ask_member(&mut self, index: usize, primary: ProcessId, node: usize, message: Message) {
         let connection = ConnectionId(FIRST_QUESTION_CONNECTION + index as u64);
         self.ask_at(connection, primary, learn_address(self.network.addresses.of(node)), message);
     }
@@ -174,18 +176,18 @@ impl World<'_> {
     pub(crate) fn ask_at(
         &mut self,
         connection: ConnectionId,
-        primary: End,
+        primary: ProcessId,
         port: SocketAddrV4,
         message: Message,
     ) {
         let Some(node) = self.network.addresses.find(primary.node, port) else { return };
         let is_asked = !self.is_legacy(primary.node) && self.network.passes(primary.node, node, self.now);
-        if let Some(end) = self.end(node)
+        if let Some(pid) = self.pid_of(node)
             && is_asked
         {
             let address = learn_address(self.network.addresses.of(primary.node));
             let from = Origin { connection, direction: Direction::Learn, address };
-            self.give(end, EngineEvent::Message { from, message });
+            self.give_event(pid, EngineEvent::Message { from, message });
         }
     }
 
@@ -194,13 +196,14 @@ impl World<'_> {
         let mut members = MemberSet::clone(&member_set(nodes.iter().copied()));
         if self.plan.non_voting > 0 {
             let always_voting = self.rng.index(nodes.len());
-            for (place, node) in members.nodes.iter_mut().enumerate() {
-                *node = node.voting(place == always_voting || !self.rng.chance(self.plan.non_voting));
+            for (index, node) in members.nodes.iter_mut().enumerate() {
+                *node = node.voting(index == always_voting || !self.rng.chance(self.plan.non_voting));
             }
         }
         members
     }
 
+    /// Draws members that differ from the present ones by at most one removal and one addition.
     fn one_step_from(&mut self, present: &[usize]) -> Vec<usize> {
         // The members other than the liar must remain a majority.
         let min_members = if self.plan.liar.is_some() { 3 } else { 1 };
@@ -216,9 +219,9 @@ impl World<'_> {
     }
 
     /// Intercepts a message that answers the question to an added member. Returns whether it was one.
-    pub(crate) fn takes_answer(
+    pub(crate) fn intercept_answer(
         &mut self,
-        from: End,
+        from: ProcessId,
         ConnectionId(connection): ConnectionId,
         message: &Message,
         announcement: Option<Announcement>,
@@ -226,7 +229,7 @@ impl World<'_> {
         let Some(index) =
             connection.checked_sub(FIRST_QUESTION_CONNECTION).and_then(|index| usize::try_from(index).ok())
         else {
-            return self.takes_answer_for_wish(from, ConnectionId(connection), message, announcement);
+            return self.intercept_answer_for_wish(from, ConnectionId(connection), message, announcement);
         };
         // The primary cannot tell which machine answers at the address.
         let asked = node_at(learn_address(self.network.addresses.of(from.node)));
@@ -240,7 +243,7 @@ impl World<'_> {
             // Answers after the review are ignored: they may come from a restarted process, which the primary
             // does not know.
             if change.reviewed.is_none() {
-                let from = End { node: asked, ..from };
+                let from = ProcessId { node: asked, ..from };
                 change.answers.push(NewcomerAnswer { from, status: *status, announcement });
             }
         }
@@ -353,9 +356,9 @@ impl World<'_> {
     }
 
     /// Records that a replica has handled these invitations, and so has marked its directory.
-    pub(crate) fn note_invitations(&mut self, to: End, invitations: &[(usize, u32)]) {
+    pub(crate) fn note_invitations(&mut self, to: ProcessId, invitations: &[(usize, u32)]) {
         for &(from, configuration) in invitations {
-            let Some(sender) = self.end(from) else { continue };
+            let Some(sender) = self.pid_of(from) else { continue };
             for change in &mut self.changes {
                 let is_for_change = change.primary == sender && change.configuration == configuration;
                 if is_for_change && change.answers.iter().any(|answer| answer.from == to) {
@@ -391,8 +394,8 @@ impl World<'_> {
         // On a failing disk the operator tries again later.
         if vouch(&self.nodes[node].disk, Path::new(DIRECTORY)).is_ok() {
             self.trace.note(self.now, &[26, node as u64], || format!("the operator vouches for node {node}"));
-            if let Some(end) = self.end(node) {
-                self.wake(end, self.now);
+            if let Some(pid) = self.pid_of(node) {
+                self.wake(pid, self.now);
             }
         }
     }

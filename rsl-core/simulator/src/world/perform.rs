@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::disk::Crash;
 use super::messages::Sockets;
-use super::network::End;
+use super::network::ProcessId;
 use super::operator::invitations;
 use super::process::{CallbackTask, Process};
 use super::{Check, Event, MAX_SPINS, World};
@@ -30,12 +30,12 @@ pub(crate) enum FileTask {
 
 /// Checks that the replica still serves the log entries after its newest checkpoint [XFER-42].
 fn check_served(node: usize, process: &Process) -> Check {
-    let status = process.node.status();
-    let needed = status.log_range.checkpointed_decree.min(status.executed).next();
     if process.node.is_legacy() {
         // The legacy library may drop too many log files [HARD-373].
         return Ok(());
     }
+    let status = process.node.status();
+    let needed = status.log_range.checkpointed_decree.min(status.executed).next();
     let files = process.files.index().files();
     match files.iter().find_map(|file| file.votes).map(|(first, _)| first) {
         Some(first) if first > needed => {
@@ -48,34 +48,35 @@ fn check_served(node: usize, process: &Process) -> Check {
 impl World<'_> {
     /// Counts down to a planned crash (the `fuse`) between two actions. Returns true if the replica dies
     /// here, or is already gone.
-    pub(crate) fn dies(&mut self, end: End) -> bool {
-        let Some(process) = self.process(end) else { return true };
-        if process.fuse != Some(0) {
-            process.fuse = process.fuse.map(|left| left - 1);
+    pub(crate) fn crashes_here(&mut self, pid: ProcessId) -> bool {
+        let Some(process) = self.process(pid) else { return true };
+        let Some(actions_left) = &mut process.fuse else { return false };
+        if *actions_left > 0 {
+            *actions_left -= 1;
             return false;
         }
         let crash = if self.rng.chance(600) { Crash::Power } else { Crash::Kill };
         let down = self.rng.millis(10, 2_000);
-        self.crash(end.node, crash, down);
+        self.crash(pid.node, crash, down);
         true
     }
 
     /// Gives the node an event between two turns.
-    pub(crate) fn handle(&mut self, end: End, event: NodeEvent) -> Check {
+    pub(crate) fn handle(&mut self, pid: ProcessId, event: NodeEvent) -> Check {
         let now = self.now;
         let mut actions = Vec::new();
-        if let Some(process) = self.process(end) {
+        if let Some(process) = self.process(pid) {
             process.node.handle(process.clock.shows(now), event, &mut actions);
         }
-        self.perform(end, actions)
+        self.perform(pid, actions)
     }
 
     /// Runs a turn, unless its wake-up has been superseded. Checks the node's actions, performs them, and
     /// schedules the next turn.
-    pub(crate) fn turn(&mut self, end: End) -> Check {
+    pub(crate) fn turn(&mut self, pid: ProcessId) -> Check {
         let now = self.now;
-        let node = end.node;
-        let Some(process) = self.process(end).filter(|process| process.wake_at == Some(now)) else {
+        let node = pid.node;
+        let Some(process) = self.process(pid).filter(|process| process.wake_at == Some(now)) else {
             return Ok(());
         };
         assert!(now >= process.blocked_until, "no turn while the loop writes");
@@ -83,78 +84,89 @@ impl World<'_> {
         process.spins += 1;
         if process.spins > MAX_SPINS {
             return Err(Violation::new("progress", format!("node {node} spins")));
-        } else if let Some(reason) = process.stop.take() {
-            return self.stop(end, &reason);
         }
+        if let Some(reason) = process.stop.take() {
+            return self.stop(pid, &reason);
+        }
+
+        // The events of the other threads come first.
         let mailbox = std::mem::take(&mut process.mailbox);
         let arrived = process.sockets.len();
-        let count = mailbox.len() + arrived;
+        let event_count = mailbox.len() + arrived;
         // If fetched records are the only input, note what the node must learn from them.
-        let expected_progress = if arrived == 0 { self.expected_progress(end, &mailbox) } else { None };
+        let expected_progress = if arrived == 0 { self.expected_progress(pid, &mailbox) } else { None };
         for event in mailbox {
-            self.handle(end, event)?;
+            self.handle(pid, event)?;
         }
-        let Some(process) = self.process(end).filter(|process| process.node.takes_messages()) else {
+        let Some(process) = self.process(pid).filter(|process| process.node.takes_messages()) else {
             return Ok(());
         };
+
         // The turn consumes its input, so keep what the checks need of it.
         let role_before = process.node.role();
         let invitations = invitations(&process.sockets);
         let placements = placements(&process.sockets);
         let disk_accesses_before = self.nodes[node].disk.uses();
-        let actions = self.run_node(end)?;
+        let actions = self.run_node(pid)?;
         if self.nodes[node].disk.uses() != disk_accesses_before {
             return Err(Violation::new("HARD-399", format!("the loop of node {node} waits for a file")));
         }
-        let role_after = self.process(end).map_or(role_before, |process| process.node.role());
-        self.check_tables(end)?;
+        let role_after = self.process(pid).map_or(role_before, |process| process.node.role());
+
+        self.check_tables(pid)?;
         // These checks assume that no mistake of an operator has forked the history.
-        if !self.is_mixed_up() {
+        if !self.history_may_fork() {
             self.check_leases()?;
             self.check_service(node)?;
-            self.check_forwards(end, placements, &actions)?;
+            self.check_forwards(pid, placements, &actions)?;
         }
         if role_before != role_after {
-            self.interrupt(node);
+            self.maybe_block_after_role_change(node);
         }
         if let Some(expected_progress) = expected_progress {
-            self.check_learned(end, &expected_progress, &actions)?;
+            self.check_learned(pid, &expected_progress, &actions)?;
         }
+
         self.counts.turns += 1;
-        let numbers = [3, node as u64, count as u64, role_after as u64, actions.len() as u64];
+        let numbers = [3, node as u64, event_count as u64, role_after as u64, actions.len() as u64];
         self.trace.note(now, &numbers, || {
             let role = if role_before == role_after {
                 format!("{role_after:?}")
             } else {
                 format!("{role_before:?} -> {role_after:?}")
             };
-            format!("node {node} turn: {count} events, {role}, {} actions", actions.len())
+            format!("node {node} turn: {event_count} events, {role}, {} actions", actions.len())
         });
+
         // As the sole member, a legacy replica can propose a change and leave its configuration in the same
         // turn.
-        self.check_records(node, &actions, role_before == Role::Primary || role_after == Role::Primary)?;
-        self.perform(end, actions)?;
-        if self.process(end).is_some() {
-            self.update_seen(node);
+        let was_primary = role_before == Role::Primary || role_after == Role::Primary;
+        self.check_records(node, &actions, was_primary)?;
+        self.perform(pid, actions)?;
+        if self.process(pid).is_some() {
+            self.update_observations(node);
             self.watch_slips(node)?;
             self.note_soundness(node);
-            self.note_invitations(end, &invitations);
-            self.schedule_next_turn(end);
+            self.note_invitations(pid, &invitations);
+            self.schedule_next_turn(pid);
         }
         Ok(())
     }
 
-    fn run_node(&mut self, end: End) -> Result<Vec<Action>, Violation> {
+    /// Lets the node read its sockets and run one turn. Returns its actions.
+    fn run_node(&mut self, pid: ProcessId) -> Result<Vec<Action>, Violation> {
         let mut actions = Vec::with_capacity(8);
-        let Some(process) = &mut self.nodes[end.node].process else { return Ok(actions) };
+        let Some(process) = &mut self.nodes[pid.node].process else { return Ok(actions) };
         let Process { node, sockets, peers, announced, last_send, clock, .. } = process;
-        let mut now = clock.shows(self.now);
         let read_at = clock.shows(self.now);
+        let mut began_at = read_at;
         if process.frozen_until == self.now {
             // The process froze just before it read its sockets. It then drains them one after the other, in
             // a random order.
+            began_at = clock.shows(process.frozen_at);
+            process.frozen_at = self.now;
+            // Multiplying by a random odd number permutes the numbers of the connections.
             let order = self.rng.bits() | 1;
-            now = clock.shows(std::mem::replace(&mut process.frozen_at, self.now));
             sockets.sort_by_key(|event| match event {
                 NodeEvent::Packet(from, ..) => from.connection.0.wrapping_mul(order),
                 NodeEvent::ConnectionEnded(connection) => connection.0.wrapping_mul(order),
@@ -163,18 +175,26 @@ impl World<'_> {
         }
         let has_messages = !sockets.is_empty();
         let network = &self.network;
-        let date = Duration::from_micros(self.checker.population.clock(end.node, self.now).0);
-        let mut sockets =
-            Sockets { network, end, arrived: sockets, peers, announced, last_send, now, read_at, date };
+        let date = Duration::from_micros(self.checker.population.clock(pid.node, self.now).0);
+        let mut sockets = Sockets {
+            network,
+            pid,
+            arrived: sockets,
+            peers,
+            announced,
+            last_send,
+            now: began_at,
+            read_at,
+            date,
+        };
         // Every second turn also runs the steps that a short turn skips, and panics if they have an effect.
-        // The others are not checked.
-        let now = match self.counts.turns % 2 {
+        let time_of_turn = match self.counts.turns % 2 {
             0 => node.checked_turn(&mut sockets, &mut actions),
             _ => node.turn(&mut sockets, &mut actions),
         };
-        if now < read_at && has_messages {
+        if time_of_turn < read_at && has_messages {
             let text =
-                format!("node {} dates messages before their arrival, so its leases end too early", end.node);
+                format!("node {} dates messages before their arrival, so its leases end too early", pid.node);
             return Err(Violation::new("consistent reads", text));
         }
         Ok(actions)
@@ -214,8 +234,9 @@ impl World<'_> {
         let id = self.id_of(node);
         for action in actions {
             let Action::Write { batch, .. } = action else { continue };
-            let first = batch.through.unwrap_or_default().0 + 1 - batch.records.len() as u64;
-            for (seq, (record, _)) in (first..).zip(&batch.records) {
+            // `through` is the sequence number of the last record.
+            let first_seq = batch.through.unwrap_or_default().0 + 1 - batch.records.len() as u64;
+            for (seq, (record, _)) in (first_seq..).zip(&batch.records) {
                 let mut is_own_proposal = false;
                 if let Record::Vote(vote) = record {
                     let has_own_ballot = vote.ballot().member == id;
@@ -231,28 +252,30 @@ impl World<'_> {
         Ok(())
     }
 
-    pub(crate) fn perform(&mut self, end: End, actions: Vec<Action>) -> Check {
-        self.account_for_configurations(end.node, &actions);
+    /// Performs the actions of a node in order. A planned crash may come between two of them.
+    pub(crate) fn perform(&mut self, pid: ProcessId, actions: Vec<Action>) -> Check {
+        self.account_for_configurations(pid.node, &actions);
         for action in actions {
-            if !matches!(action, Action::Flush | Action::Observe(_)) && self.dies(end) {
+            let is_crash_point = !matches!(action, Action::Flush | Action::Observe(_));
+            if is_crash_point && self.crashes_here(pid) {
                 break;
             }
-            self.perform_one(end, action)?;
+            self.perform_one(pid, action)?;
         }
-        if let Some(process) = self.process(end) {
+        if let Some(process) = self.process(pid) {
             process.unflushed.clear();
         }
         Ok(())
     }
 
-    fn perform_one(&mut self, end: End, action: Action) -> Check {
-        let node = end.node;
+    fn perform_one(&mut self, pid: ProcessId, action: Action) -> Check {
+        let node = pid.node;
         let now = self.now;
-        let id = self.id_of(end.node);
+        let id = self.id_of(pid.node);
         let Some(process) = self.nodes[node].process.as_mut() else { return Ok(()) };
         match action {
-            Action::CheckDirectory => self.begin_file_task(end, FileTask::CheckDirectory),
-            Action::StoreIdentity => self.begin_file_task(end, FileTask::StoreIdentity),
+            Action::CheckDirectory => self.begin_file_task(pid, FileTask::CheckDirectory),
+            Action::StoreIdentity => self.begin_file_task(pid, FileTask::StoreIdentity),
             Action::Announce(identity) => {
                 let settled = identity.0.claim.settled;
                 process.identity = Some(*identity);
@@ -268,87 +291,94 @@ impl World<'_> {
                     self.checker.entered(node, configuration.number, configuration.members.nodes.len())?;
                 }
             }
-            Action::Send(to, message) => self.transmit(end, to, &message)?,
+            Action::Send(to, message) => self.transmit(pid, to, &message)?,
             Action::Disconnect(ConnectionId(connection)) => {
                 // What the replica has not flushed is dropped.
-                self.network.disconnect(end, connection, !process.unflushed.contains(&connection));
+                let is_flushed = !process.unflushed.contains(&connection);
+                self.network.disconnect(pid, connection, is_flushed);
             }
             Action::Redial(peer) => {
                 let is_late = self.rng.chance(500);
-                if let Some(peer) = self.machine_of(end, peer) {
-                    self.network.hang_up(end, peer, is_late);
+                if let Some(peer) = self.machine_of(pid, peer) {
+                    self.network.hang_up(pid, peer, is_late);
                 }
             }
             Action::Flush => process.unflushed.clear(),
-            // All addresses are numbers.
+            // The simulated members have no host names to resolve.
             Action::Resolve => {}
             Action::Apply(work) => {
-                let last = process.state.order.lock().submit(&process.state, process.clock.shows(now), work);
-                process.callbacks.extend(last.map(CallbackTask::Notify));
-                self.work(end)?;
+                let last_notification =
+                    process.state.order.lock().submit(&process.state, process.clock.shows(now), work);
+                if let Some(last) = last_notification {
+                    process.callbacks.push_back(CallbackTask::Notify(last));
+                }
+                self.start_due_work(pid)?;
             }
             Action::GiveBack(writes) => {
                 self.checker.returned(&writes);
                 if process.machine.service().is_some() {
                     // `Replicated` handles these aborts at once, without the callback thread.
                     for (write, fate) in writes {
-                        self.aborted(end, write.token.0, fate.into())?;
+                        self.aborted(pid, write.token.0, fate.into())?;
                     }
                     return Ok(());
                 }
-                let last = process.state.order.lock().give_back(writes);
-                process.callbacks.extend(last.map(CallbackTask::Notify));
-                self.work(end)?;
+                let last_notification = process.state.order.lock().give_back(writes);
+                if let Some(last) = last_notification {
+                    process.callbacks.push_back(CallbackTask::Notify(last));
+                }
+                self.start_due_work(pid)?;
             }
             Action::Ask(question, ask) => {
                 process.callbacks.push_back(CallbackTask::Ask(question, ask));
-                self.work(end)?;
+                self.start_due_work(pid)?;
             }
-            Action::ReadIndex(last, decree) => self.index_reads(end, last, decree)?,
+            Action::ReadIndex(last, decree) => self.index_reads(pid, last, decree)?,
             Action::BootstrapEnded(_, result) => {
                 self.trace
                     .note(now, &[15, node as u64], || format!("node {node}: bootstrap ends with {result:?}"));
             }
-            Action::Fetch(fetch, from, request, kind) => self.fetch(end, fetch, from, &request, kind)?,
+            Action::Fetch(fetch, from, request, kind) => self.fetch(pid, fetch, from, &request, kind)?,
             Action::CancelFetch(fetch) => drop(process.transfers.remove(&fetch)),
             Action::CleanUp => {
                 check_served(node, process)?;
-                self.begin_file_task(end, FileTask::CleanUp);
+                self.begin_file_task(pid, FileTask::CleanUp);
             }
-            Action::Scrub => self.begin_file_task(end, FileTask::Scrub),
-            Action::Write { batch, is_urgent } => self.write(end, batch, is_urgent)?,
+            Action::Scrub => self.begin_file_task(pid, FileTask::Scrub),
+            Action::Write { batch, is_urgent } => self.write(pid, batch, is_urgent)?,
             Action::Observe(observation) => self.observe(node, &observation)?,
-            Action::Stop(reason) => self.stop(end, &reason)?,
+            Action::Stop(reason) => self.stop(pid, &reason)?,
         }
         Ok(())
     }
 
-    fn begin_file_task(&mut self, end: End, task: FileTask) {
+    fn begin_file_task(&mut self, pid: ProcessId, task: FileTask) {
         let takes = self.rng.any_scale(Duration::from_millis(100));
-        self.after(takes, Event::FileTask(end, task));
+        self.after(takes, Event::FileTask(pid, task));
     }
 
-    pub(crate) fn run_file_task(&mut self, end: End, task: FileTask) -> Check {
-        let Some(process) = self.process(end) else { return Ok(()) };
+    pub(crate) fn run_file_task(&mut self, pid: ProcessId, task: FileTask) -> Check {
+        let Some(process) = self.process(pid) else { return Ok(()) };
         match task {
-            FileTask::StoreIdentity => self.store_identity(end),
+            FileTask::StoreIdentity => self.store_identity(pid),
             FileTask::CheckDirectory => {
                 let check = check_directory(&process.files, &process.state);
-                self.decay.note_directory_check(end);
-                self.handle(end, NodeEvent::DirectoryChecked(Some(check)))?;
-                self.schedule_next_turn(end);
+                self.decay.note_directory_check(pid);
+                self.handle(pid, NodeEvent::DirectoryChecked(Some(check)))?;
+                self.schedule_next_turn(pid);
             }
             FileTask::CleanUp => process.files.clean_up(),
-            FileTask::Scrub if process.files.scrub(&|| true) => {
-                if !self.nodes[end.node].has_suffered && !self.nodes[end.node].disk.has_been_harmed() {
-                    return Err(Violation::new(
-                        "scrub",
-                        format!("node {} finds damage in sound files", end.node),
-                    ));
+            FileTask::Scrub => {
+                let has_found_damage = process.files.scrub(&|| true);
+                if has_found_damage {
+                    let machine = &self.nodes[pid.node];
+                    if !machine.was_ever_damaged && !machine.disk.has_been_harmed() {
+                        let text = format!("node {} finds damage in sound files", pid.node);
+                        return Err(Violation::new("scrub", text));
+                    }
+                    self.give_event(pid, EngineEvent::FilesDamaged);
                 }
-                self.give(end, EngineEvent::FilesDamaged);
             }
-            FileTask::Scrub => {}
         }
         Ok(())
     }
@@ -373,7 +403,7 @@ impl World<'_> {
 
     /// Whether an operator's mistake may have put a node and a member into different sets.
     fn may_be_strangers(&self, node: usize, member: MemberId) -> bool {
-        let has_had_slip = self.is_mixed_up() && self.plan.slips.is_some();
+        let has_had_slip = self.history_may_fork() && self.plan.slips.is_some();
         let was_member_restored = node_of(member).is_some_and(|other| self.was_restored(other));
         has_had_slip || self.is_restored(node) || was_member_restored
     }
@@ -382,7 +412,7 @@ impl World<'_> {
     /// majorities are expected.
     fn report(&mut self, node: usize, report: &Report) -> Check {
         self.trace.note(self.now, &[4, node as u64], || format!("node {node} reports {report:?}"));
-        if self.is_mixed_up() {
+        if self.history_may_fork() {
             return Ok(());
         }
         let rule = match report {
@@ -411,18 +441,19 @@ impl World<'_> {
         self.forgive(Violation::new(rule, format!("node {node} reports {report:?}")), excuse.as_slice())
     }
 
-    /// Schedules the next turn.
-    pub(crate) fn schedule_next_turn(&mut self, end: End) {
+    /// Schedules a turn for the node's next deadline.
+    pub(crate) fn schedule_next_turn(&mut self, pid: ProcessId) {
         let now = self.now;
-        let Some(process) = self.process(end) else { return };
+        let Some(process) = self.process(pid) else { return };
         let local = process.clock.shows(now);
         let next = process.node.deadline().map(|at| if at <= local { now } else { process.clock.when(at) });
+        // A replica that waits for a deadline or for a write is in no busy loop.
         let waits = next.is_none_or(|next| next > now);
         if waits || process.blocked_until > now {
             process.spins = 0;
         }
         if let Some(next) = next {
-            self.wake(end, next.max(now + Duration::from_micros(10)));
+            self.wake(pid, next.max(now + Duration::from_micros(10)));
         }
     }
 }

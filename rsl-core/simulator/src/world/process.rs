@@ -1,4 +1,4 @@
-//! One run of a simulated replica: what a process holds, and its clock.
+//! The process of a simulated replica: what it holds, and its clock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -211,6 +211,16 @@ impl Process {
     /// Whether the replica reports itself ready at the true time `now`.
     pub(crate) fn is_ready(&self, now: Instant) -> bool {
         self.node.unready(self.clock.shows(now)).is_none()
+    }
+
+    /// Whether the state is usable, and the execution of this decree has begun.
+    pub(crate) fn allows_fast_read(&self, decree: Decree) -> bool {
+        self.state.progress.is_readable(decree, false)
+    }
+
+    /// Whether the state is usable, and includes all of this decree.
+    pub(crate) fn allows_consistent_read(&self, decree: Decree) -> bool {
+        self.state.progress.is_readable(decree, true)
     }
 
     /// Whether the replica has stopped, because its state differs from the others' or contradicts the log.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::clients::Load;
 use super::disk::SimDisk;
 use super::event::Event;
-use super::network::{End, Network};
+use super::network::{Network, ProcessId};
 use super::operator::Change;
 use super::process::{DIRECTORY, Process};
 use super::service::{Build, Store};
@@ -23,9 +23,9 @@ use crate::checks::soundness::Soundness;
 use crate::checks::witnesses::Witnesses;
 use crate::checks::written::Written;
 use crate::counts::Counts;
-use crate::faults::belonging::{Account, REVIEW_INTERVAL, Recovery, Seen};
+use crate::faults::belonging::{Account, Observations, REVIEW_INTERVAL, Recovery};
 use crate::faults::flawed_states::FlawedStates;
-use crate::faults::incidents::Course;
+use crate::faults::incidents::IncidentState;
 use crate::faults::misreport::Misreport;
 use crate::faults::releases::Release;
 use crate::faults::slips::Slips;
@@ -43,19 +43,24 @@ pub(crate) type Check = Result<(), Violation>;
 /// A replica that runs more turns than this without any time passing is in a busy loop.
 pub(crate) const MAX_SPINS: u32 = 1000;
 
+/// The number of the set that the plan describes.
+pub(crate) const FIRST_SET: usize = 0;
+/// The number of an unrelated set that reuses addresses of the first.
+pub(crate) const SECOND_SET: usize = 1;
+
 /// The temporary faults of a node. Each lasts until its instant.
 #[derive(Debug, Default)]
 pub(crate) struct Conditions {
-    pub(crate) slow_disk: Instant,
-    pub(crate) full_disk: Instant,
-    pub(crate) slow_execution: Instant,
-    pub(crate) hung_disk: Instant,
-    pub(crate) hung_execution: Instant,
-    pub(crate) hung_save: Instant,
-    pub(crate) refuses_saves: Instant,
-    pub(crate) unelectable: Instant,
+    pub(crate) slow_disk_until: Instant,
+    pub(crate) full_disk_until: Instant,
+    pub(crate) slow_execution_until: Instant,
+    pub(crate) hung_disk_until: Instant,
+    pub(crate) hung_execution_until: Instant,
+    pub(crate) hung_save_until: Instant,
+    pub(crate) refuses_saves_until: Instant,
+    pub(crate) unelectable_until: Instant,
     /// The application declines the messages of other members.
-    pub(crate) gate_closed: Instant,
+    pub(crate) gate_closed_until: Instant,
     /// The next sync fails, and the replica then stays down for this long.
     pub(crate) broken: Option<Duration>,
 }
@@ -90,12 +95,12 @@ pub(crate) struct Node {
     /// The name of the newest log file when the last write ended.
     pub(crate) durable_log: Option<rsl_core_protocol::types::Decree>,
     /// The directory has been damaged or has lost files at some time.
-    pub(crate) has_suffered: bool,
-    /// It has suffered or has been full after a newer build had run on it, so it may lack the files that were
+    pub(crate) was_ever_damaged: bool,
+    /// The disk was damaged or full after a newer build had run on it, so it may lack the files that were
     /// kept for the earlier build.
     pub(crate) has_lost_way_back: bool,
     /// The application refused checkpoints at the last start.
-    pub(crate) has_refused: bool,
+    pub(crate) has_refused_checkpoint: bool,
     /// Only `progress.dat` shows that the directory has lost data, and no start has read that file yet.
     pub(crate) needs_progress: bool,
     /// The replica cannot start with its remaining files, and must not be wiped: they may be the last trace
@@ -109,8 +114,10 @@ pub(crate) struct Node {
     pub(crate) swapped_in: u64,
     /// The operator's mistakes with this directory.
     pub(crate) slips: Slips,
+    /// Which members could know that this directory has lost data.
     pub(crate) witnesses: Witnesses,
-    pub(crate) seen: Seen,
+    /// The node's progress and losses, for the checks of a run with slips.
+    pub(crate) observed: Observations,
 }
 
 /// The phase of the run. All phases after `Safety` check liveness.
@@ -141,7 +148,7 @@ pub(crate) enum Phase {
     Quiet(Quiet),
     /// The faults exceed the fault model, so the set need not serve. The run continues for a while, and the
     /// safety rules still hold.
-    Beyond {
+    BeyondFaultModel {
         until: Instant,
     },
     /// The liveness phase of a run with slips.
@@ -157,6 +164,7 @@ pub(crate) struct World<'a> {
     /// The events by time, and then in the order of scheduling. Boxed, because the map moves its values at
     /// every change.
     events: BTreeMap<(Instant, u64), Box<Event>>,
+    /// Counts the scheduled events.
     serial: u64,
     pub(crate) network: Network,
     pub(crate) nodes: Vec<Node>,
@@ -167,7 +175,7 @@ pub(crate) struct World<'a> {
     /// Members that must not start yet, although the cluster is healed.
     pub(crate) absent: Vec<usize>,
     /// The members that stay broken in the outage.
-    pub(crate) outside: Vec<usize>,
+    pub(crate) broken_members: Vec<usize>,
     /// The sources that were silent in a transfer since the healing, each with the longest timeout of those
     /// who waited for it.
     pub(crate) silent_sources: BTreeMap<usize, Duration>,
@@ -178,7 +186,9 @@ pub(crate) struct World<'a> {
     /// A member of another set. It answers transfers at the address of a node that is down.
     pub(crate) other_set: Option<super::machine::Machine>,
     pub(crate) flawed_states: FlawedStates,
+    /// The changes of the members that an operator makes step by step.
     pub(crate) changes: Vec<Change>,
+    /// The operators who state the members that they want, and leave the steps to the set.
     pub(crate) operators: super::wishes::Operators,
     pub(crate) decay: crate::faults::decay::Decay,
     /// Counts the requests. The count is also the token of the newest one.
@@ -192,7 +202,7 @@ pub(crate) struct World<'a> {
     /// examination asks for them.
     pub(crate) elected: u64,
     /// How far the operator has got with repairing a mistake of the service.
-    pub(crate) course: Course,
+    pub(crate) incident_state: IncidentState,
     pub(crate) release: Release,
     /// What the operator's mistakes have cost each directory, and who could know that.
     pub(crate) account: Account,
@@ -206,7 +216,6 @@ impl<'a> World<'a> {
     pub(crate) fn empty(plan: &Plan, trace: Trace<'a>) -> World<'a> {
         let configuration =
             Configuration { number: 1, initial_decree: Decree::ZERO, members: plan.members() };
-        let course = Course::default();
         World {
             plan: plan.clone(),
             rng: Rng::new(plan.seed, 2),
@@ -220,7 +229,7 @@ impl<'a> World<'a> {
             counts: Counts::default(),
             phase: Phase::Safety,
             absent: Vec::new(),
-            outside: Vec::new(),
+            broken_members: Vec::new(),
             silent_sources: BTreeMap::new(),
             set_identity: None,
             identity_is_lost: false,
@@ -234,7 +243,7 @@ impl<'a> World<'a> {
             misreport: None,
             deposed: 0,
             elected: 0,
-            course,
+            incident_state: IncidentState::default(),
             release: Release::default(),
             account: Account::new(plan),
             quiet_until: Instant(0),
@@ -246,11 +255,8 @@ impl<'a> World<'a> {
     pub(crate) fn new(plan: &Plan, trace: Trace<'a>) -> World<'a> {
         let mut world = World::empty(plan, trace);
         for node in 0..plan.size() {
-            world.add_machine(
-                plan::node(node),
-                0,
-                (node < plan.initial && !plan.bootstrap).then(|| plan.members()),
-            );
+            let gets_list = node < plan.initial && !plan.bootstrap;
+            world.add_machine(plan::node(node), FIRST_SET, gets_list.then(|| plan.members()));
             world.nodes[node].is_used = plan.slips.is_none_or(|slips| node < slips.first_spare);
         }
         if plan.slips.is_some() {
@@ -258,15 +264,15 @@ impl<'a> World<'a> {
         }
         world.plan_incident();
         for node in 0..world.nodes.len() {
-            let after = world.rng.millis(0, 2_000);
-            world.after(after, Event::Start(node));
+            let delay = world.rng.millis(0, 2_000);
+            world.after(delay, Event::Start(node));
         }
-        for (index, (at, _)) in plan.faults.iter().enumerate() {
-            world.after(*at, Event::Fault(index, None));
+        for (index, (delay, _)) in plan.faults.iter().enumerate() {
+            world.after(*delay, Event::Fault { index, target: None });
         }
         if plan.bootstrap {
-            let after = world.rng.millis(500, 4_000);
-            world.after(after, Event::Bootstrap);
+            let delay = world.rng.millis(500, 4_000);
+            world.after(delay, Event::Bootstrap);
         }
         world.after(Duration::ZERO, Event::Client);
         world.after(plan.safety, Event::Heal);
@@ -285,10 +291,10 @@ impl<'a> World<'a> {
             list,
             is_used: true,
             is_stopped: false,
-            seen: Seen::new(),
+            observed: Observations::new(),
             disk: SimDisk::with_directory(Path::new(DIRECTORY)),
             store: Store::default(),
-            build: Build::first(&self.plan, &self.course.mended),
+            build: Build::first(&self.plan, &self.incident_state.mended),
             has_lost_store: false,
             last_stop: None,
             version: self.plan.versions.get(node).copied().unwrap_or(ProtocolVersion::V6),
@@ -299,9 +305,9 @@ impl<'a> World<'a> {
             soundness: Soundness::New,
             written: Written::default(),
             durable_log: None,
-            has_suffered: false,
+            was_ever_damaged: false,
             has_lost_way_back: false,
-            has_refused: false,
+            has_refused_checkpoint: false,
             needs_progress: false,
             is_stranded: false,
             would_found_alone: false,
@@ -309,7 +315,8 @@ impl<'a> World<'a> {
             witnesses: Witnesses::default(),
             swapped_in: 0,
         });
-        self.checker.add_machine(self.plan.models.get(node) == Some(&true));
+        let is_legacy = self.plan.begins_as_legacy.get(node) == Some(&true);
+        self.checker.add_machine(is_legacy);
         self.network.addresses.add(member, set);
         node
     }
@@ -366,28 +373,31 @@ impl<'a> World<'a> {
             return Err(Violation::new("progress", "nothing is left to happen"));
         };
         self.now = at;
-        self.happen(*event)?;
+        self.dispatch(*event)?;
         // Tell the replicas about the connections that the event has closed.
-        while let Some((at, end, connection)) = self.network.take_closed() {
-            self.at(at, Event::ConnectionEnded(end, connection));
+        while let Some((at, pid, connection)) = self.network.take_closed() {
+            self.at(at, Event::ConnectionEnded(pid, connection));
         }
-        while let Some((end, node)) = self.network.take_broken() {
-            let Some(peer) = self.peer_at(end, node) else { continue };
-            self.arrive(end, NodeEvent::Reset(peer));
-            if self.process(end).is_some_and(|process| process.announced.contains(&peer)) {
-                self.after(REDIAL_INTERVAL, Event::Greet(end, node));
+        // After a broken connection, a replica dials again if the peer has announced itself.
+        while let Some((pid, node)) = self.network.take_broken() {
+            let Some(peer) = self.peer_at(pid, node) else { continue };
+            self.arrive(pid, NodeEvent::Reset(peer));
+            if self.process(pid).is_some_and(|process| process.announced.contains(&peer)) {
+                self.after(REDIAL_INTERVAL, Event::Greet(pid, node));
             }
         }
         Ok(())
     }
 
+    /// Schedules an event. A time in the past means now.
     pub(crate) fn at(&mut self, at: Instant, event: Event) {
         self.serial += 1;
         self.events.insert((at.max(self.now), self.serial), Box::new(event));
     }
 
-    pub(crate) fn after(&mut self, time: Duration, event: Event) {
-        self.at(self.now + time, event);
+    /// Schedules an event after a delay.
+    pub(crate) fn after(&mut self, delay: Duration, event: Event) {
+        self.at(self.now + delay, event);
     }
 
     /// Whether the faults have ended.
@@ -395,10 +405,10 @@ impl<'a> World<'a> {
         self.phase != Phase::Safety
     }
 
-    /// The present run of a node: its process from one start to the next stop. `None` while the node is down.
-    pub(crate) fn end(&self, node: usize) -> Option<End> {
+    /// The id of the node's present process. `None` while the node is down.
+    pub(crate) fn pid_of(&self, node: usize) -> Option<ProcessId> {
         let machine = &self.nodes[node];
-        machine.process.is_some().then_some(End { node, incarnation: machine.incarnation })
+        machine.process.is_some().then_some(ProcessId { node, incarnation: machine.incarnation })
     }
 
     /// The running replicas.
@@ -411,22 +421,23 @@ impl<'a> World<'a> {
         self.nodes[node].process.as_ref()
     }
 
-    /// The process of a run, or `None` if that run has ended.
-    pub(crate) fn process(&mut self, end: End) -> Option<&mut Process> {
-        let node = &mut self.nodes[end.node];
-        if node.incarnation == end.incarnation { node.process.as_mut() } else { None }
+    /// The process with this id, or `None` if it has ended.
+    pub(crate) fn process(&mut self, pid: ProcessId) -> Option<&mut Process> {
+        let node = &mut self.nodes[pid.node];
+        if node.incarnation == pid.incarnation { node.process.as_mut() } else { None }
     }
 
     /// The time at which the selected nodes have finished their pending work, and all packets in flight have
     /// arrived.
-    pub(crate) fn calm_at(&self, is_selected: impl Fn(usize) -> bool) -> Instant {
+    pub(crate) fn pending_work_ends_at(&self, is_selected: impl Fn(usize) -> bool) -> Instant {
         let is_pending = |event: &Event| match event {
-            Event::Flushed(end)
-            | Event::Worked(end)
-            | Event::Notified(end, _)
-            | Event::Answer(end, ..)
-            | Event::SavedAside(end)
-            | Event::Piece(end, ..) => is_selected(end.node) && self.end(end.node) == Some(*end),
+            Event::Flushed(pid)
+            | Event::Worked(pid)
+            | Event::Notified(pid, _)
+            | Event::Answer(pid, ..)
+            | Event::SavedAside(pid)
+            | Event::Piece(pid, ..) => is_selected(pid.node) && self.pid_of(pid.node) == Some(*pid),
+            // An echo only duplicates another packet.
             Event::Deliver(delivery) => !delivery.is_echo,
             _ => false,
         };
@@ -443,79 +454,83 @@ impl<'a> World<'a> {
     }
 
     /// Ends a freeze or a hang: the node's events that were postponed beyond `horizon` happen at once.
-    pub(crate) fn thaw(&mut self, node: usize, horizon: Instant) {
-        let Some(end) = self.end(node) else { return };
+    pub(crate) fn end_freeze(&mut self, node: usize, horizon: Instant) {
+        let Some(pid) = self.pid_of(node) else { return };
         let now = self.now;
         for (key, event) in self.events.split_off(&(horizon, 0)) {
             match *event {
-                Event::Worked(of)
-                | Event::Flushed(of)
-                | Event::SavedAside(of)
-                | Event::FileTask(of, _)
-                | Event::Alarm(of, _)
-                | Event::Piece(of, ..)
-                | Event::Greet(of, _)
-                    if of == end =>
+                Event::Worked(owner)
+                | Event::Flushed(owner)
+                | Event::SavedAside(owner)
+                | Event::FileTask(owner, _)
+                | Event::Alarm(owner, _)
+                | Event::Piece(owner, ..)
+                | Event::Greet(owner, _)
+                    if owner == pid =>
                 {
                     self.at(now, *event)
                 }
-                _ => drop(self.events.insert(key, event)),
+                _ => {
+                    // Any other event keeps its place in the queue.
+                    self.events.insert(key, event);
+                }
             }
         }
-        if let Some(process) = self.process(end).filter(|process| process.frozen_until > horizon) {
+        if let Some(process) = self.process(pid).filter(|process| process.frozen_until > horizon) {
             process.frozen_until = now;
             process.blocked_until = now;
             process.wake_at = None;
-            self.wake(end, now);
+            self.wake(pid, now);
         }
     }
 
     /// The time until which a frozen process, a hung disk or a hung application postpones this event.
     fn held_until(&mut self, event: &Event) -> Option<Instant> {
-        let (end, hangs_until) = match *event {
-            Event::Worked(end) => (end, self.nodes[end.node].conditions.hung_execution),
-            Event::Flushed(end) | Event::SavedAside(end) | Event::FileTask(end, _) => {
-                (end, self.nodes[end.node].conditions.hung_disk)
+        let (pid, hangs_until) = match *event {
+            Event::Worked(pid) => (pid, self.nodes[pid.node].conditions.hung_execution_until),
+            Event::Flushed(pid) | Event::SavedAside(pid) | Event::FileTask(pid, _) => {
+                (pid, self.nodes[pid.node].conditions.hung_disk_until)
             }
-            Event::Alarm(end, _)
-            | Event::Piece(end, ..)
-            | Event::Greet(end, _)
-            | Event::Procedure(end, ..) => (end, Instant(0)),
+            // Only a freeze postpones these.
+            Event::Alarm(pid, _)
+            | Event::Piece(pid, ..)
+            | Event::Greet(pid, _)
+            | Event::Procedure(pid, ..) => (pid, Instant(0)),
             _ => return None,
         };
-        Some(self.process(end)?.frozen_until.max(hangs_until))
+        Some(self.process(pid)?.frozen_until.max(hangs_until))
     }
 
     /// Gives an event to a running replica, and schedules a turn.
-    pub(crate) fn give(&mut self, end: End, event: EngineEvent) {
-        if let Some(process) = self.process(end) {
+    pub(crate) fn give_event(&mut self, pid: ProcessId, event: EngineEvent) {
+        if let Some(process) = self.process(pid) {
             process.mailbox.push(NodeEvent::Engine(event));
-            self.wake_soon(end);
+            self.wake_soon(pid);
         }
     }
 
     /// Schedules a turn after a short random wake-up latency.
-    pub(crate) fn wake_soon(&mut self, end: End) {
+    pub(crate) fn wake_soon(&mut self, pid: ProcessId) {
         let pause = if self.rng.chance(20) && !self.is_healed() {
             self.rng.between(Duration::ZERO, Duration::from_millis(10))
         } else {
             self.rng.between(Duration::from_micros(10), Duration::from_micros(200))
         };
-        self.wake(end, self.now + pause);
+        self.wake(pid, self.now + pause);
     }
 
-    pub(crate) fn command(&mut self, end: End, command: Command) {
-        self.give(end, EngineEvent::Command(command));
+    pub(crate) fn command(&mut self, pid: ProcessId, command: Command) {
+        self.give_event(pid, EngineEvent::Command(command));
     }
 
     /// Schedules a turn, unless an earlier one is scheduled.
-    pub(crate) fn wake(&mut self, end: End, at: Instant) {
-        let at = at.max(self.now);
-        let Some(process) = self.process(end) else { return };
-        let at = at.max(process.blocked_until);
+    pub(crate) fn wake(&mut self, pid: ProcessId, wanted_at: Instant) {
+        let now = self.now;
+        let Some(process) = self.process(pid) else { return };
+        let at = wanted_at.max(now).max(process.blocked_until);
         if process.wake_at.is_none_or(|scheduled| at < scheduled) {
             process.wake_at = Some(at);
-            self.at(at, Event::Turn(end));
+            self.at(at, Event::Turn(pid));
         }
     }
 }

@@ -77,15 +77,15 @@ pub(crate) struct Start<'a> {
     pub(crate) build: &'a Build,
     pub(crate) has_lost_store: bool,
     pub(crate) last_stop: Option<StopReason>,
-    /// The disk may fail, so a failed start is no violation.
-    pub(crate) faulty: bool,
+    /// The disk is full, so a failed start is no violation.
+    pub(crate) is_disk_full: bool,
     pub(crate) refuses_saves: bool,
     /// The application refuses to load this many checkpoints.
     pub(crate) refused_loads: u32,
     /// The list of members that the replica is given.
     pub(crate) list: Option<&'a MemberSet>,
     /// The directory has been damaged or has lost files at some time.
-    pub(crate) has_suffered: bool,
+    pub(crate) was_ever_damaged: bool,
     /// This is a second process with a member's id. A checkpoint that the first one has saved truly shows
     /// entries that this directory lacks.
     pub(crate) is_twin: bool,
@@ -98,11 +98,12 @@ pub(crate) struct Start<'a> {
 impl Start<'_> {
     /// Restores the replica, and compares what it has found with what was durable before.
     pub(crate) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
-        let found = if self.is_legacy { self.as_legacy(rng, checker)? } else { None };
-        let found = match found {
+        let found_by_legacy = if self.is_legacy { self.try_legacy_restore(rng, checker)? } else { None };
+        let found = match found_by_legacy {
             Some(found) => Ok(found),
             None => self.attempt(None, rng, checker)?,
         };
+        // A power failure during the start outweighs its result.
         if self.disk.is_off() {
             return Err(NoStart::Disk);
         }
@@ -134,7 +135,7 @@ impl Start<'_> {
 
     /// Finds the injected fault or the mistake that explains a failed start. Without one it is a violation.
     fn explain_error(&self, error: StartError, checker: &Checker) -> NoStart {
-        let may_lack_data = self.has_suffered || self.soundness != Soundness::Sound;
+        let may_lack_data = self.was_ever_damaged || self.soundness != Soundness::Sound;
         match error {
             StartError::Mismatch(_) if may_lack_data => return NoStart::Store,
             StartError::Mismatch(mismatch) => {
@@ -155,13 +156,13 @@ impl Start<'_> {
                 return NoStart::NoWayBack;
             }
         }
-        if self.faulty || self.store.has_died() {
+        if self.is_disk_full || self.store.has_died() {
             return NoStart::Disk;
         }
 
         let text = format!("node {} does not start: {error}", self.node);
         let has_bad_files = self.soundness == Soundness::Lost || self.has_unrepairable_damage(checker);
-        if has_bad_files || self.refused_loads > 0 || checker.is_mixed_up() {
+        if has_bad_files || self.refused_loads > 0 || checker.history_may_fork() {
             return NoStart::Refused(text);
         }
         Violation::new("XFER-44", text).into()
@@ -177,18 +178,21 @@ impl Start<'_> {
             .configurations()
             .any(|(number, _, members)| number >= last_voted_in && nodes_of(members) == [self.node]);
         let is_repairable = self.disk.has_only_holes() && self.plan.repairs && !may_be_alone;
-        self.disk.is_wounded() && !is_repairable
+        self.disk.has_findable_damage() && !is_repairable
     }
 
     fn settings(&self, rng: &mut Rng) -> NodeSettings {
         let plan = self.plan;
-        let is_ours = !self.is_legacy;
-        let other = plan.defaults_of_start(self.node, rng);
-        let settings =
-            other.map_or_else(|| plan.settings.clone(), |other| other.with_sizes_of(&plan.settings));
+        // Some starts use shipped defaults instead of the plan's settings.
+        let defaults = plan.defaults_of_start(self.node, rng);
+        let settings = match defaults {
+            Some(defaults) => defaults.with_sizes_of(&plan.settings),
+            None => plan.settings.clone(),
+        };
+        // Shipped defaults also decide several switches below: on for a new service, off for a ported one.
+        let default_switch = defaults.map(|defaults| defaults == Defaults::New);
+
         let mut engine = Parameters::from(settings);
-        // `Some` if this start uses shipped defaults, which then decide the switches below.
-        let is_new = other.map(|other| other == Defaults::New);
         engine.member = self.member.id;
         engine.version = self.version;
         engine.learn_port = self.member.effective_learn_port();
@@ -197,18 +201,19 @@ impl Start<'_> {
         engine.prefers_to_lead = plan.preferred == Some(self.node);
         engine.spreads_primaries = plan.node.spreads_primaries;
         engine.spare_logs = if plan.copy_takes.is_zero() { 0 } else { u64::MAX };
-        engine.fast_failover = is_new.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
-        engine.watches_execution = is_new.unwrap_or_else(|| rng.chance(plan.service.watches_execution));
-        engine.saves_in_turn = is_new.unwrap_or(plan.service.saves_in_turn);
-        engine.spaces_checkpoints = is_new.unwrap_or(plan.service.spaces_checkpoints);
+        engine.fast_failover = default_switch.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
+        engine.watches_execution =
+            default_switch.unwrap_or_else(|| rng.chance(plan.service.watches_execution));
+        engine.saves_in_turn = default_switch.unwrap_or(plan.service.saves_in_turn);
+        engine.spaces_checkpoints = default_switch.unwrap_or(plan.service.spaces_checkpoints);
         engine.waits_for_all_founders = plan.node.waits_for_all_founders;
         engine.limits = plan.node.limits;
         engine.read_lease = plan.service.lease;
         NodeSettings {
             pipelining: plan.node.pipelining,
             found_with_pipelining: plan.node.found_with_pipelining,
-            accept_all_messages: is_new.unwrap_or(plan.node.accept_all_messages) && is_ours,
-            scrub_interval: if is_ours { plan.node.scrub_interval } else { None },
+            accept_all_messages: default_switch.unwrap_or(plan.node.accept_all_messages) && !self.is_legacy,
+            scrub_interval: if self.is_legacy { None } else { plan.node.scrub_interval },
             last_stop: self.last_stop.clone(),
             client_address: None,
             stop_if_answers_differ: plan.service.stops_for_answers,
@@ -217,10 +222,10 @@ impl Start<'_> {
     }
 
     /// Runs one start and checks what it has found. The inner error says that the replica did not start, and
-    /// the outer one is a violation.
+    /// the outer one is a violation. `legacy_restore` replaces this library's procedure.
     fn attempt(
         &self,
-        restore: Option<OtherRestore<'_>>,
+        legacy_restore: Option<OtherRestore<'_>>,
         rng: &mut Rng,
         checker: &mut Checker,
     ) -> Result<Result<Found, StartError>, Violation> {
@@ -240,23 +245,26 @@ impl Start<'_> {
             repair_damage: plan.repairs,
             zeroes_ahead: plan.zeroes_ahead,
             has_identity: !self.is_legacy,
-            restore,
+            restore: legacy_restore,
             is_restart: false,
             files: file_settings(plan, self.member.id),
             timer: Arc::new(StoppedTimer),
         };
+
         let clock = Clock::new(rng, self.now);
-        let id = rng.bits();
+        let journal_id = rng.bits();
         let machine = Machine::new(plan, self.store, self.build, clock.shows(self.now));
         checker.histories.begin(self.node, machine.view());
         machine.refuses_saves.set(self.refuses_saves);
         machine.refused_loads.set(self.refused_loads);
         machine.start_digest.set(Some(rng.most_of(plan.durations.digest)));
-        let must_keep_files = self.refused_loads > 0 && !self.has_suffered;
+
+        let must_keep_files = self.refused_loads > 0 && !self.was_ever_damaged;
         let needed_files = must_keep_files.then(|| self.needed_files());
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
         let started =
-            start.run(|path| SimJournal::open(&disk, path, plan, id), &mut target, &mut || rng.bits());
+            start
+                .run(|path| SimJournal::open(&disk, path, plan, journal_id), &mut target, &mut || rng.bits());
         let has_refused_load = machine.refused_loads.get() < self.refused_loads;
         if let Some(needed_files) = needed_files
             && has_refused_load
@@ -264,8 +272,11 @@ impl Start<'_> {
         {
             self.check_untouched(&needed_files)?;
         }
+
+        // These two hold only during the start.
         machine.refused_loads.set(0);
         machine.start_digest.set(None);
+
         // Check the calls that the application got during the start, and keep its events for the first turn.
         let mut mailbox = Vec::new();
         for call in machine.take_calls() {
@@ -285,16 +296,16 @@ impl Start<'_> {
     /// Restarts with the legacy library's procedure. Returns `None` if that fails in a way that a HARD clause
     /// describes, or forgets a promise or a vote, which no set is sure to survive. The disk is then reset,
     /// except that an operator cuts off torn records, and this library's procedure does the restart instead.
-    fn as_legacy(&self, rng: &mut Rng, checker: &mut Checker) -> Result<Option<Found>, Violation> {
+    fn try_legacy_restore(&self, rng: &mut Rng, checker: &mut Checker) -> Result<Option<Found>, Violation> {
         // The legacy library writes through, so all its writes are durable.
         self.disk.settle();
         let before = self.disk.keep();
-        let died = Cell::new(false);
+        let has_failed_assertion = Cell::new(false);
         let restore: OtherRestore<'_> = &|directory, settings, target| {
             legacy_model::restore(directory, settings, target).map_err(|no_start| match no_start {
                 legacy_model::NoStart::Failed(error) => error,
                 legacy_model::NoStart::Died(text) => {
-                    died.set(true);
+                    has_failed_assertion.set(true);
                     RestoreError {
                         path: directory.path().to_owned(),
                         offset: None,
@@ -308,13 +319,15 @@ impl Start<'_> {
             self.disk.settle();
             return Ok(Some(found));
         }
+
         self.disk.put_back(before);
         match outcome {
-            Ok(Err(_)) if self.disk.cut_remains() => {
+            // The guard has an effect: it cuts off the torn records that have made the start fail.
+            Ok(Err(_)) if self.disk.cut_torn_records() => {
                 checker.repaired += 1;
                 checker.excuses.add(Excuse::LegacyBug, "HARD-375");
             }
-            Ok(Err(_)) if died.get() => {
+            Ok(Err(_)) if has_failed_assertion.get() => {
                 checker.forgotten += 1;
                 checker.excuses.add(Excuse::LegacyBug, "HARD-375");
             }
@@ -322,12 +335,13 @@ impl Start<'_> {
                 checker.forgotten += 1;
                 checker.excuses.add(Excuse::LegacyBug, rule);
             }
-            Ok(Err(error)) if !self.faulty => {
+            Ok(Err(error)) if !self.is_disk_full => {
                 return Err(Violation::new(
                     "HARD-375",
                     format!("node {} does not start: {error}", self.node),
                 ));
             }
+            // A full disk explains the failure.
             Ok(_) => {}
             Err(violation) => return Err(violation),
         }
@@ -359,14 +373,14 @@ impl Start<'_> {
         let mut checkpoints: Vec<u64> =
             paths().filter(|path| is_checkpoint(path)).filter_map(decree_in_name).collect();
         checkpoints.sort_unstable();
-        let [.., first_checkpoint, _] = checkpoints[..] else { return files };
+        let [.., oldest_kept, _newest] = checkpoints[..] else { return files };
 
         // If a log begins right after that checkpoint, the checkpoint covers all earlier logs.
-        let next = first_checkpoint + 1;
+        let next = oldest_kept + 1;
         let has_next_log = paths().any(|path| is_log(path) && decree_in_name(path) == Some(next));
-        let first_log = if has_next_log { next } else { first_checkpoint };
+        let first_log = if has_next_log { next } else { oldest_kept };
         files.retain(|(path, _)| {
-            let first = if is_log(path) { first_log } else { first_checkpoint };
+            let first = if is_log(path) { first_log } else { oldest_kept };
             decree_in_name(path).is_some_and(|decree| decree >= first)
         });
         files
@@ -414,12 +428,12 @@ impl Start<'_> {
             let text = format!("node {} restores {}, {executed} executed", self.node, recovered.executed);
             return Err(Violation::new("PROTO-25", text));
         }
-        if is_gap(recovered.relearn) && !self.has_suffered {
+        if is_gap(recovered.relearn) && !self.was_ever_damaged {
             let text = format!("node {}: history is missing on an undamaged disk", self.node);
             return Err(Violation::new("HARD-374", text));
         }
         let notices_loss = |note: &&Note| matches!(note, Note::LogsMissing { .. } | Note::Shortfall { .. });
-        let has_lost_nothing = self.soundness == Soundness::Sound && !self.has_suffered && !self.is_twin;
+        let has_lost_nothing = self.soundness == Soundness::Sound && !self.was_ever_damaged && !self.is_twin;
         if has_lost_nothing && let Some(note) = started.notes.iter().find(notices_loss) {
             return Err(Violation::new("HARD-398", format!("node {} has lost nothing: {note}", self.node)));
         }
@@ -446,7 +460,7 @@ fn decree_in_name(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
 
-/// Whether a part of the history is missing, but not all of it.
+/// Whether a part of the history is missing. `relearn` is then a real position, and not a data-loss marker.
 fn is_gap(relearn: Option<Position>) -> bool {
     relearn.is_some_and(|relearn| Promise::lost_in(relearn).is_none())
 }

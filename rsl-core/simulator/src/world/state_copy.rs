@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::network::End;
+use super::network::ProcessId;
 use super::process::Work;
 use super::service::Store;
 use super::transfer::STALLS_PER_MILLE;
@@ -36,8 +36,8 @@ pub(crate) struct StateCopy {
 struct Connection {
     source: usize,
     watch: Arc<Watch>,
-    /// The run of the source that has accepted the connection.
-    server: Option<End>,
+    /// The process of the source that has accepted the connection.
+    server: Option<ProcessId>,
     /// The bytes that the source sends, and the remaining time of their transmission.
     sending: Option<(Vec<u8>, Duration)>,
     /// The fault of this connection, and the time at which it begins.
@@ -61,23 +61,23 @@ enum LoadAttempt {
 impl World<'_> {
     /// Advances a copy by one poll. The copy receives a state, waits until the log has caught up with it,
     /// lets the time of a load pass, and then loads it.
-    pub(crate) fn continue_copy(&mut self, end: End, mut copy: StateCopy) -> Check {
+    pub(crate) fn continue_copy(&mut self, pid: ProcessId, mut copy: StateCopy) -> Check {
         if copy.received.is_none() {
-            self.poll_attempts(end, &mut copy);
+            self.poll_attempts(pid, &mut copy);
             copy.has_waited_for_load = false;
         }
-        self.prepare_call(end.node);
-        match self.try_to_load(end.node, &mut copy) {
+        self.prepare_call(pid.node);
+        match self.try_to_load(pid.node, &mut copy) {
             LoadAttempt::ProcessGone => Ok(()),
             LoadAttempt::Loaded => {
                 self.counts.copied += 1;
-                self.check_calls(end)
+                self.check_calls(pid)
             }
             LoadAttempt::RetryAfter(pause) => {
-                if let Some(process) = self.process(end) {
+                if let Some(process) = self.process(pid) {
                     process.work = Some(Work::Copy(copy));
                 }
-                self.after(pause, Event::Worked(end));
+                self.after(pause, Event::Worked(pid));
                 Ok(())
             }
         }
@@ -132,22 +132,22 @@ impl World<'_> {
 
     /// Lets the sources send until one has finished its answer. If none has, the node may begin another
     /// attempt.
-    fn poll_attempts(&mut self, end: End, copy: &mut StateCopy) {
+    fn poll_attempts(&mut self, pid: ProcessId, copy: &mut StateCopy) {
         copy.connections.retain(|connection| !connection.watch.has_ended());
         for connection in &mut copy.connections {
-            copy.received = self.let_source_send(end, connection);
+            copy.received = self.let_source_send(pid, connection);
             if copy.received.is_some() {
                 connection.watch.end();
                 return;
             }
         }
 
-        let links = self.links(end);
+        let links = self.links(pid);
         let now = self.now;
-        let Some(process) = self.nodes[end.node].process.as_mut() else {
+        let Some(process) = self.nodes[pid.node].process.as_mut() else {
             return;
         };
-        let machine_at = |address| self.network.addresses.find(end.node, address);
+        let machine_at = |address| self.network.addresses.find(pid.node, address);
         let attempts = copy.attempts.get_or_insert_with(|| Attempts::new(process.node.receive_timeout()));
         let sources = || process.node.state_sources(links).into_iter().filter_map(machine_at).collect();
         let Some((source, watch)) = attempts.poll(process.clock.shows(now), sources) else { return };
@@ -156,37 +156,39 @@ impl World<'_> {
             let delay = self.rng.pick(&[Duration::ZERO, POLL_INTERVAL * 2, POLL_INTERVAL * 5]);
             fault = Some((self.rng.pick(&[Fault::Silence, Fault::Hang]), now + delay));
         }
-        self.trace.note(now, &[42, end.node as u64, source as u64], || {
-            format!("node {} asks {source} for its state, with the fault {fault:?}", end.node)
+        self.trace.note(now, &[42, pid.node as u64, source as u64], || {
+            format!("node {} asks {source} for its state, with the fault {fault:?}", pid.node)
         });
         copy.connections.push(Connection { source, watch, server: None, sending: None, fault });
     }
 
     /// Advances one connection. When it closes, returns all that the source has sent.
-    fn let_source_send(&mut self, end: End, connection: &mut Connection) -> Option<Vec<u8>> {
+    fn let_source_send(&mut self, pid: ProcessId, connection: &mut Connection) -> Option<Vec<u8>> {
         let Connection { source, watch, server, sending, fault } = connection;
         let source = *source;
         let fault = fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault);
-        let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, end.node);
+        let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, pid.node);
         // A hang ends with the safety phase, unless the source stays broken. A repair has only one source,
         // and the healing waits for it.
         let have_faults_ended = self.is_healed() || self.is_healing_overdue();
-        let is_source_repaired = have_faults_ended && !self.outside.contains(&source);
+        let is_source_repaired = have_faults_ended && !self.broken_members.contains(&source);
         let snapshot_hangs = fault == Some(Fault::Hang) && !is_source_repaired;
-        let hangs = snapshot_hangs || self.nodes[source].conditions.hung_execution > self.now;
+        let hangs = snapshot_hangs || self.nodes[source].conditions.hung_execution_until > self.now;
         if is_silent || hangs {
-            let timeout = self.process(end)?.node.receive_timeout();
+            let timeout = self.process(pid)?.node.receive_timeout();
             self.note_silence(source, timeout);
         }
         if is_silent {
             return None;
         }
-        *server = server.or(self.end(source));
+        if server.is_none() {
+            *server = self.pid_of(source);
+        }
         if server.is_none() && self.other_set.is_some() {
-            return self.state_of(None, end, watch);
+            return self.state_of(None, pid, watch);
         }
         // The source is down or has restarted, so the connection closes without an answer.
-        if server.is_none() || *server != self.end(source) {
+        if server.is_none() || *server != self.pid_of(source) {
             return Some(Vec::new());
         }
         watch.count(KEEP_ALIVE.len());
@@ -196,7 +198,7 @@ impl World<'_> {
         }
         // A refusal arrives at once, and a state takes some time.
         let Some((_, time_left)) = sending else {
-            let bytes = self.state_of(Some(source), end, watch)?;
+            let bytes = self.state_of(Some(source), pid, watch)?;
             match split_answer(bytes.clone()) {
                 Some((Answer::State(..) | Answer::RolledBackState(..), _)) => {}
                 Some((Answer::Failed(why), _)) if why.starts_with("it is primary") => {
@@ -211,13 +213,16 @@ impl World<'_> {
         };
         watch.count(BYTES_PER_POLL);
         *time_left = time_left.saturating_sub(POLL_INTERVAL);
-        sending.take_if(|(_, time_left)| time_left.is_zero()).map(|(bytes, _)| bytes)
+        if !time_left.is_zero() {
+            return None;
+        }
+        sending.take().map(|(bytes, _)| bytes)
     }
 
-    /// The answer of `source` to the request of `end`. With `None`, a member of another set answers at the
+    /// The answer of `source` to the request of `pid`. With `None`, a member of another set answers at the
     /// source's address.
-    fn state_of(&mut self, source: Option<usize>, end: End, watch: &Watch) -> Option<Vec<u8>> {
-        let process = self.process(end)?;
+    fn state_of(&mut self, source: Option<usize>, pid: ProcessId, watch: &Watch) -> Option<Vec<u8>> {
+        let process = self.process(pid)?;
         let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);
         let has_identity = process.state.set_identity.lock().is_some();
         let recipient = Recipient::member(&request).expect("a state is asked for");

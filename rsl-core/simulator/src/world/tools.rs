@@ -59,13 +59,35 @@ fn is_usable(state: &mut CheckpointReader) -> bool {
     state.verify_rest().is_ok()
 }
 
+/// Whether a replica that is given a list of members would start on this directory.
+fn would_start(disk: &Arc<dyn Disk>, dir: &Path) -> bool {
+    let any_members = Some(Arc::default());
+    let zeroes_ahead = 0;
+    tools::plan_start(disk, dir, any_members, zeroes_ahead, &mut is_usable).outcome.is_ok()
+}
+
+/// The bytes of a random identity, which must not be zero.
+fn nonzero_id(rng: &mut Rng) -> [u8; 16] {
+    (u128::from(rng.bits()) + 1).to_le_bytes()
+}
+
 pub(crate) fn directory_of(node: &Node) -> PathBuf {
     Path::new(NEW_SET_DIRECTORY).join(node.id.to_string())
 }
 
+/// What a backup records about a state besides its bytes.
+pub(crate) struct StateHeader {
+    /// The last decree that the state includes.
+    pub(crate) decree: Decree,
+    pub(crate) configuration: u32,
+    pub(crate) members: MemberSet,
+}
+
 /// The operator's machine.
 pub(crate) struct Workstation {
+    /// The disk, as the simulator inspects it and injects faults.
     pub(crate) files: SimDisk,
+    /// The same disk, as the tools use it.
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) rng: Rng,
 }
@@ -77,30 +99,38 @@ impl Workstation {
     }
 
     /// Runs a tool. After a success, the disk may be reset and the tool run again, with a power failure at a
-    /// random write. Repeating the tool must then succeed. Its result must survive another power failure.
+    /// random write. The result must survive another power failure.
     fn run<T>(&mut self, tool: impl Fn(&mut Workstation) -> Result<T, NoSet>) -> Result<T, NoSet> {
-        let before = self.files.keep();
-        let changes = self.files.changes();
+        let disk_before = self.files.keep();
+        let changes_before = self.files.changes();
         let mut result = tool(self)?;
         if self.rng.chance(600) {
-            let calls = self.rng.below(self.files.changes() - changes);
-            self.files.put_back(before);
-            self.files.arm(calls);
-            result = match tool(self) {
-                Err(NoSet::Refused(_)) => {
-                    self.files.crash(Crash::Power, &mut self.rng);
-                    tool(self).map_err(|error| match error {
-                        NoSet::Refused(why) => {
-                            violated(format_args!("a tool cannot be repeated after a power failure: {why}"))
-                        }
-                        violation @ NoSet::Violation(_) => violation,
-                    })?
-                }
-                ended => ended?,
-            };
+            // The undisturbed run has shown how many changes the tool makes.
+            let changes_until_failure = self.rng.below(self.files.changes() - changes_before);
+            self.files.put_back(disk_before);
+            self.files.arm(changes_until_failure);
+            result = self.run_with_power_failure(&tool)?;
         }
         self.files.crash(Crash::Power, &mut self.rng);
         Ok(result)
+    }
+
+    /// Runs a tool on a disk that is about to fail. If that stops the tool, a second run must succeed.
+    fn run_with_power_failure<T>(
+        &mut self,
+        tool: &impl Fn(&mut Workstation) -> Result<T, NoSet>,
+    ) -> Result<T, NoSet> {
+        let first_run = tool(self);
+        if !matches!(first_run, Err(NoSet::Refused(_))) {
+            return first_run;
+        }
+        self.files.crash(Crash::Power, &mut self.rng);
+        match tool(self) {
+            Err(NoSet::Refused(why)) => {
+                Err(violated(format_args!("a tool cannot be repeated after a power failure: {why}")))
+            }
+            second_run => second_run,
+        }
     }
 
     /// Where the copy of the disk of a node is.
@@ -117,21 +147,23 @@ impl Workstation {
         if tools::without_history(&*self.disk, &path).is_some() {
             return Ok(None);
         }
-        tools::examine_survivor(&self.disk, &path, &mut is_usable)
-            .map_err(refused)?
-            .map(Some)
-            .map_err(refused)
+        let verdict = tools::examine_survivor(&self.disk, &path, &mut is_usable).map_err(refused)?;
+        let survivor = verdict.map_err(refused)?;
+        Ok(Some(survivor))
     }
 
+    /// Runs `rsl convert` on a directory. With `None`, the directory keeps its members.
     fn run_conversion(&mut self, path: &Path, members: Option<&[Node]>) -> Result<(), NoSet> {
         self.run(|station| {
             let mut conversion = Conversion::new(&station.disk, path);
             conversion.members = members.map(<[Node]>::to_vec);
-            let problems = tools::convert(&conversion, false, &mut is_usable).map_err(refused)?.problems;
+            let is_dry_run = false;
+            let problems = tools::convert(&conversion, is_dry_run, &mut is_usable).map_err(refused)?.problems;
             if problems.is_empty() { Ok(()) } else { Err(refused(problems.join("; "))) }
         })
     }
 
+    /// Converts a surviving directory to the new members, and gives each of them a copy.
     pub(crate) fn convert(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
         self.run_conversion(from.path(), Some(nodes))?;
         for node in nodes {
@@ -140,22 +172,24 @@ impl Workstation {
         Ok(())
     }
 
+    /// Runs `rsl recover`, which makes the directories of all new members from a surviving one.
     pub(crate) fn recover(&mut self, from: &Survivor, nodes: &[Node]) -> Result<(), NoSet> {
         self.run(|Workstation { disk, rng, .. }| {
-            let made: Vec<_> =
+            // An interrupted run may have left some of the directories, or all.
+            let existing: Vec<_> =
                 nodes.iter().map(directory_of).filter(|path| disk.list(path).is_ok()).collect();
-            if made.len() == nodes.len() {
+            if existing.len() == nodes.len() {
                 return Ok(());
             }
             // All directories must come from one run of the tool, because each run draws a new identity for
             // the set.
-            for path in made {
+            for path in existing {
                 disk.rename(&path, &path.with_extension("discarded")).map_err(refused)?;
             }
             let into = Path::new(NEW_SET_DIRECTORY);
             let stage = &into.join(format!("recover-{}", rng.bits()));
             tools::create_directories(&**disk, stage).map_err(refused)?;
-            let mut random = || Ok((u128::from(rng.bits()) + 1).to_le_bytes());
+            let mut random = || Ok(nonzero_id(rng));
             NewSet { nodes, into, stage, now: 0 }.make(disk, from, &mut random).map(drop).map_err(refused)
         })
     }
@@ -167,28 +201,22 @@ impl Workstation {
         })
     }
 
-    /// Replaces an earlier backup with a state on disk. The tuple is the member's answer, and `sent` is the
+    /// Replaces an earlier backup with a state on disk. `header` is the member's answer, and `sent` is the
     /// state that followed it.
-    pub(crate) fn back_up_state(
-        &mut self,
-        (decree, number, members): (Decree, u32, MemberSet),
-        sent: &[u8],
-    ) -> Result<Decree, NoSet> {
+    pub(crate) fn back_up_state(&mut self, header: StateHeader, sent: &[u8]) -> Result<Decree, NoSet> {
+        let StateHeader { decree, configuration, members } = header;
         self.back_up(sent, |file, mut stream| {
-            file.write_state(decree, number, members.clone(), |into| receive_state(&mut stream, into))
+            file.write_state(decree, configuration, members.clone(), |into| receive_state(&mut stream, into))
         })
     }
 
     /// Makes a backup from a state and a constructed header, as for a state on disk. No fault is injected.
-    pub(crate) fn put_state(
-        &mut self,
-        (decree, number, members): (Decree, u32, MemberSet),
-        state: &[u8],
-    ) -> Result<Decree, NoSet> {
+    pub(crate) fn put_state(&mut self, header: StateHeader, state: &[u8]) -> Result<Decree, NoSet> {
         let path = Path::new(BACKUP_PATH);
         tools::create_directories(&*self.disk, &path.with_file_name("")).map_err(violated)?;
         let file = BackupFile { disk: &self.disk, path, random: 0, protect: &|_, _| Ok(()) };
-        file.write_state(decree, number, members, |into| into.write_all(state)).map_err(violated)
+        let StateHeader { decree, configuration, members } = header;
+        file.write_state(decree, configuration, members, |into| into.write_all(state)).map_err(violated)
     }
 
     /// Replaces an earlier backup with what a member has sent. The connection breaks at the first attempt.
@@ -199,16 +227,17 @@ impl Workstation {
     ) -> Result<Decree, NoSet> {
         let path = Path::new(BACKUP_PATH);
         let attempt = |station: &mut Workstation, stream: &[u8]| {
-            write(
-                BackupFile { disk: &station.disk, path, random: station.rng.bits(), protect: &|_, _| Ok(()) },
-                stream,
-            )
-            .map_err(refused)
+            let random = station.rng.bits();
+            let file = BackupFile { disk: &station.disk, path, random, protect: &|_, _| Ok(()) };
+            write(file, stream).map_err(refused)
         };
         self.disk.create_dir(&path.with_file_name("")).map_err(violated)?;
+
         // An undisturbed run shows what a complete backup looks like.
         attempt(self, sent)?;
         let complete_backup = self.files.get(path);
+
+        // Start again from an earlier backup, with a connection that breaks.
         self.files.put(path, EARLIER_BACKUP);
         self.files.settle();
         let truncated = &sent[..self.rng.index(sent.len())];
@@ -216,6 +245,8 @@ impl Workstation {
         if attempt(self, truncated).is_ok() && self.files.get(path) != complete_backup {
             return Err(violated("a part of a state is taken for a backup"));
         }
+
+        // Whichever attempt has failed, the file must be one of the two backups.
         let decree = self.run(|station| {
             let found = station.files.get(path);
             if found != complete_backup && found.as_deref() != Some(EARLIER_BACKUP) {
@@ -230,6 +261,7 @@ impl Workstation {
         }
     }
 
+    /// Restores the backup, with a separate run of the tool for each member.
     pub(crate) fn restore(&mut self, nodes: &[Node]) -> Result<(), NoSet> {
         let backup = Path::new(BACKUP_PATH);
         let header = CheckpointReader::open(&*self.disk, backup).map_err(violated)?.header().clone();
@@ -260,22 +292,19 @@ impl Workstation {
             self.run(|Workstation { files, disk, rng }| {
                 let point = RestorePoint::find(disk, Path::new(BACKUP_PATH), dir, until, timekeeping)
                     .map_err(refused)?;
-                if files
-                    .get(&member_dir.join(FileName::Checkpoint(point.backup_decree()).to_string()))
-                    .is_some()
-                {
+                let checkpoint = member_dir.join(FileName::Checkpoint(point.backup_decree()).to_string());
+                // As in `restore`, a directory that has its checkpoint counts as complete.
+                if files.get(&checkpoint).is_some() {
                     return Ok(());
                 }
+
+                // An interrupted run may have left an incomplete directory.
                 let has_identity = read_lineage(&**disk, member_dir).is_ok_and(|lineage| lineage.is_some());
-                if has_identity
-                    && tools::plan_start(disk, member_dir, Some(Arc::default()), 0, &mut is_usable)
-                        .outcome
-                        .is_ok()
-                {
+                if has_identity && would_start(disk, member_dir) {
                     return Err(violated("an interrupted restore starts under the identity of the new set"));
                 }
-                let directory = DirectoryId::from_bytes((u128::from(rng.bits()) + 1).to_le_bytes())
-                    .expect("it is not zero");
+
+                let directory = DirectoryId::from_bytes(nonzero_id(rng)).expect("it is not zero");
                 let members = &point.members(nodes.to_vec());
                 point
                     .make(member_dir, NewMember { id: node.id, members, token: "", directory, now: 0 })

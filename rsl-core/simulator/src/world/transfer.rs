@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::network::End;
+use super::network::ProcessId;
 use super::process::Process;
 use super::{Check, Event, World};
 use crate::checks::checker::Violation;
@@ -22,6 +22,8 @@ use rsl_core_storage::PublishError;
 
 /// The id of a transfer that the application has asked for. The engine's own ids never get that high.
 const APPLICATION_FETCH: FetchId = FetchId(u64::MAX);
+/// A resumed transfer of a checkpoint begins with this, and not with the first byte of the file.
+const RESUME_MARKER: &[u8] = b"RSLRESUM";
 /// Longest record of a stream.
 pub(crate) const RECORD_LIMIT: u64 = 100 << 20;
 /// How often a transfer checks whether a silent source answers again.
@@ -39,8 +41,8 @@ pub(crate) struct Transfer {
     pub(crate) source: usize,
     /// The receiver knew the identity of its set when it asked.
     had_identity: bool,
-    /// The run of the source that serves the transfer.
-    pub(crate) server: Option<End>,
+    /// The process of the source that serves the transfer.
+    pub(crate) server: Option<ProcessId>,
     /// Received and not yet taken.
     pub(crate) received: Vec<u8>,
     /// Records received.
@@ -85,6 +87,7 @@ impl Transfer {
         let taken = usize::try_from(stream.offset()).unwrap_or(usize::MAX);
         self.received.drain(..taken);
         self.records += records.len() as u64;
+        // The good records before an error are delivered first. The next call meets the error again.
         if records.is_empty() {
             outcome?;
         }
@@ -102,9 +105,10 @@ pub(crate) fn answer(state: &NodeState, files: &Files, request: &Message) -> Vec
 }
 
 impl World<'_> {
+    /// Begins a transfer from the learn port at the address `from`.
     pub(crate) fn fetch(
         &mut self,
-        end: End,
+        pid: ProcessId,
         fetch: FetchId,
         from: SocketAddrV4,
         request: &Message,
@@ -112,12 +116,13 @@ impl World<'_> {
     ) -> Check {
         let request = request.encode().map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
         // The machine may have moved since its last answer. Nobody listens at its old address then.
-        let found = self.network.addresses.find(end.node, from);
-        let source = found.unwrap_or(end.node);
-        self.trace.note(self.now, &[11, end.node as u64, source as u64], || {
-            format!("node {} fetches {kind:?} from {source}", end.node)
+        let found = self.network.addresses.find(pid.node, from);
+        // Such a transfer only fails, and names the receiver as a placeholder for the source.
+        let source = found.unwrap_or(pid.node);
+        self.trace.note(self.now, &[11, pid.node as u64, source as u64], || {
+            format!("node {} fetches {kind:?} from {source}", pid.node)
         });
-        let Some(process) = self.process(end) else { return Ok(()) };
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let transfer = Transfer {
             kind,
             request,
@@ -138,20 +143,20 @@ impl World<'_> {
         let pause = self.rng.millis(0, 30);
         self.after(
             pause,
-            if found.is_some() { Event::Serve(end, fetch) } else { Event::TransferFails(end, fetch) },
+            if found.is_some() { Event::Serve(pid, fetch) } else { Event::TransferFails(pid, fetch) },
         );
         Ok(())
     }
 
     /// What a learner must learn from the inputs of a turn, if they consist only of fetched records.
-    pub(crate) fn expected_progress(&self, end: End, events: &[NodeEvent]) -> Option<ExpectedProgress> {
+    pub(crate) fn expected_progress(&self, pid: ProcessId, events: &[NodeEvent]) -> Option<ExpectedProgress> {
         let [NodeEvent::Engine(EngineEvent::Fetched { fetch, records }), later_events @ ..] = events else {
             return None;
         };
         if !matches!(later_events, [] | [NodeEvent::Engine(EngineEvent::FetchEnded { .. })]) {
             return None;
         }
-        let process = self.nodes[end.node].process.as_ref()?;
+        let process = self.nodes[pid.node].process.as_ref()?;
         let status = process.node.status();
         let chosen = records.iter().filter_map(|record| match record {
             Record::Vote(vote) if vote.is_linked() && vote.header().configuration == status.configuration => {
@@ -163,7 +168,7 @@ impl World<'_> {
 
         // A source that lies, may have forked, or is damaged proves nothing.
         let source = &self.nodes[process.last_source];
-        if self.plan.liar.is_some() || self.is_mixed_up() || source.disk.is_wounded() {
+        if self.plan.liar.is_some() || self.history_may_fork() || source.disk.has_findable_damage() {
             return None;
         }
         // Up to the checkpoint of the source, a learner may need that checkpoint in place of the log [V7-18].
@@ -188,21 +193,21 @@ impl World<'_> {
     /// may be left [V7-18].
     pub(crate) fn check_learned(
         &mut self,
-        end: End,
+        pid: ProcessId,
         expected: &ExpectedProgress,
         actions: &[Action],
     ) -> Check {
         let gives_up = actions
             .iter()
             .any(|action| matches!(action, Action::CancelFetch(fetch) if *fetch == expected.fetch));
-        let Some(process) = self.process(end) else { return Ok(()) };
+        let Some(process) = self.process(pid) else { return Ok(()) };
         if !gives_up {
             return Ok(());
         }
         let ExpectedProgress { chosen, accepted, .. } = expected;
         let source = process.last_source;
         if process.node.status().accepted == *accepted && accepted.decree < *chosen {
-            let text = format!("node {} at {accepted} cannot learn {chosen} from node {source}", end.node);
+            let text = format!("node {} at {accepted} cannot learn {chosen} from node {source}", pid.node);
             return Err(Violation::new("V7-18", text));
         }
         Ok(())
@@ -211,29 +216,29 @@ impl World<'_> {
     /// Copies the checkpoint of `source` for the application of `node`, unless `node` has one that is as
     /// new [XFER-26].
     pub(crate) fn copy_state(&mut self, node: usize, source: usize) -> Check {
-        let Some(end) = self.end(node) else { return Ok(()) };
+        let Some(pid) = self.pid_of(node) else { return Ok(()) };
         if source == node {
             return Ok(());
         }
-        let Some(server) = self.end(source) else { return Ok(()) };
-        let links = self.links(end);
+        let Some(server) = self.pid_of(source) else { return Ok(()) };
+        let links = self.links(pid);
         let range = self.process(server).map(|process| process.node.status().log_range);
-        let (Some(process), Some(offered)) = (self.process(end), range) else { return Ok(()) };
+        let (Some(process), Some(offered)) = (self.process(pid), range) else { return Ok(()) };
         let sources = process.node.checkpoint_sources(links);
         let may_ask =
             sources.peers.contains(&address(source)) && !process.transfers.contains_key(&APPLICATION_FETCH);
         match sources.judge(&offered, &process.files) {
             Offer::Copy(request, CheckpointInfo { decree, size }) if may_ask => {
                 let kind = FetchKind::Checkpoint { decree, size, promised: sources.promised };
-                self.fetch(end, APPLICATION_FETCH, address(source), &request, kind)
+                self.fetch(pid, APPLICATION_FETCH, address(source), &request, kind)
             }
             Offer::Copy(..) | Offer::Same(_) | Offer::TooOld => Ok(()),
         }
     }
 
     /// A learn request reaches its server, which sends what it has in pieces.
-    pub(crate) fn serve(&mut self, end: End, fetch: FetchId) -> Check {
-        let Some(process) = self.process(end) else { return Ok(()) };
+    pub(crate) fn serve(&mut self, pid: ProcessId, fetch: FetchId) -> Check {
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let Some(transfer) = process.transfers.get(&fetch) else { return Ok(()) };
         let source = transfer.source;
         let bytes = transfer.request.clone();
@@ -241,48 +246,56 @@ impl World<'_> {
         let request =
             Message::decode(&bytes).map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
         let is_silent =
-            self.is_silent(source, end.node) || self.nodes[source].conditions.hung_disk > self.now;
-        if self.waits_for_source(end, fetch, is_silent, Event::Serve(end, fetch)) {
+            self.is_silent(source, pid.node) || self.nodes[source].conditions.hung_disk_until > self.now;
+        if self.waits_for_source(pid, fetch, is_silent, Event::Serve(pid, fetch)) {
             return Ok(());
         }
-        let Some(server) = self.end(source) else {
-            if self.other_set.as_ref().is_some_and(|other| other.state.serves(request.header()))
-                && had_identity
-            {
-                return Err(Violation::new("V7-45", format!("node {} fetches from another set", end.node)));
+        let Some(server) = self.pid_of(source) else {
+            // The source is down. A member of another set at its address must refuse a receiver that knows
+            // its own set.
+            let other_set_serves =
+                self.other_set.as_ref().is_some_and(|other| other.state.serves(request.header()));
+            if other_set_serves && had_identity {
+                return Err(Violation::new("V7-45", format!("node {} fetches from another set", pid.node)));
             }
             let refusal = self.rng.millis(0, 30);
-            self.after(refusal, Event::TransferFails(end, fetch));
+            self.after(refusal, Event::TransferFails(pid, fetch));
             return Ok(());
         };
-        self.rot_before_transfer(server, &request);
-        let Some(serving) = self.process(server) else { return Ok(()) };
-        let bytes = Bytes::from(answer(&serving.state, &serving.files, &request));
-        // A resumed transfer begins with `RSLRESUM`, and not with the first byte of the file.
+        self.damage_before_transfer(server, &request);
+        let Some(server_process) = self.process(server) else { return Ok(()) };
+        let bytes = Bytes::from(answer(&server_process.state, &server_process.files, &request));
         if let Message::FetchCheckpoint(header) = &request
             && !bytes.is_empty()
-            && !bytes.starts_with(b"RSLRESUM")
+            && !bytes.starts_with(RESUME_MARKER)
         {
             self.note_sent_checkpoint(server, header.decree);
         }
-        self.send_in_pieces(end, fetch, server, &request, &bytes);
+        self.send_in_pieces(pid, fetch, server, &request, &bytes);
         Ok(())
     }
 
     /// Schedules the pieces of an answer. Before the healing, the stream may end early or stall at one piece.
-    fn send_in_pieces(&mut self, end: End, fetch: FetchId, server: End, request: &Message, bytes: &Bytes) {
+    fn send_in_pieces(
+        &mut self,
+        pid: ProcessId,
+        fetch: FetchId,
+        server: ProcessId,
+        request: &Message,
+        bytes: &Bytes,
+    ) {
         let breaks = !self.is_healed() && self.rng.chance(100);
         let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
         if let Message::FetchCheckpoint(header) = request
-            && let Some(serving) = self.process(server)
+            && let Some(server_process) = self.process(server)
             && sent < bytes.len()
         {
-            serving.files.note_sending(header.decree, Sending::Broken);
+            server_process.files.note_sending(header.decree, Sending::Broken);
         }
         let pieces = 1 + self.rng.index(4);
         let lost_piece =
             (!self.is_healed() && self.rng.chance(STALLS_PER_MILLE)).then(|| self.rng.index(pieces));
-        if let Some(transfer) = self.process(end).and_then(|process| process.transfers.get_mut(&fetch)) {
+        if let Some(transfer) = self.process(pid).and_then(|process| process.transfers.get_mut(&fetch)) {
             transfer.server = Some(server);
             transfer.lost_piece = lost_piece;
         }
@@ -296,7 +309,7 @@ impl World<'_> {
             let to = if last { sent } else { from + self.rng.index(sent - from + 1) };
             let piece = Piece { bytes: bytes.slice(from..to), last, index };
             from = to;
-            self.at(at, Event::Piece(end, fetch, piece));
+            self.at(at, Event::Piece(pid, fetch, piece));
         }
     }
 
@@ -317,9 +330,9 @@ impl World<'_> {
 
     /// While the source is silent, schedules `retry`, and returns true. The receive timeout ends the
     /// transfer [XFER-53].
-    fn waits_for_source(&mut self, end: End, fetch: FetchId, is_silent: bool, retry: Event) -> bool {
+    fn waits_for_source(&mut self, pid: ProcessId, fetch: FetchId, is_silent: bool, retry: Event) -> bool {
         let now = self.now;
-        let Some(process) = self.process(end) else { return true };
+        let Some(process) = self.process(pid) else { return true };
         let local_time = process.clock.shows(now);
         let timeout = process.node.receive_timeout();
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return true };
@@ -333,20 +346,20 @@ impl World<'_> {
         if local_time.since(since) < timeout {
             self.after(POLL_INTERVAL, retry);
         } else {
-            self.trace.note(now, &[41, end.node as u64], || {
-                format!("node {} hears nothing from {source}", end.node)
+            self.trace.note(now, &[41, pid.node as u64], || {
+                format!("node {} hears nothing from {source}", pid.node)
             });
-            self.give(end, EngineEvent::SourceSilent(fetch));
-            self.transfer_fails(end, fetch);
+            self.give_event(pid, EngineEvent::SourceSilent(fetch));
+            self.transfer_fails(pid, fetch);
         }
         true
     }
 
     /// Receives a piece. Votes go to the engine as they arrive, and a checkpoint is stored at its end.
-    pub(crate) fn piece(&mut self, end: End, fetch: FetchId, piece: &Piece) -> Check {
-        let Some(process) = self.process(end) else { return Ok(()) };
+    pub(crate) fn receive_piece(&mut self, pid: ProcessId, fetch: FetchId, piece: &Piece) -> Check {
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
-        let retry = Event::Piece(end, fetch, piece.clone());
+        let retry = Event::Piece(pid, fetch, piece.clone());
         if piece.index > transfer.pieces {
             // An earlier piece was postponed, and a stream keeps its order.
             self.after(POLL_INTERVAL, retry);
@@ -355,15 +368,18 @@ impl World<'_> {
         let source = transfer.source;
         let server = transfer.server;
         let is_lost = transfer.lost_piece == Some(piece.index);
-        let is_silent =
-            is_lost || self.is_silent(source, end.node) || self.nodes[source].conditions.hung_disk > self.now;
-        if self.waits_for_source(end, fetch, is_silent, retry) {
-            return Ok(());
-        } else if self.end(source) != server {
-            self.transfer_fails(end, fetch);
+        let is_silent = is_lost
+            || self.is_silent(source, pid.node)
+            || self.nodes[source].conditions.hung_disk_until > self.now;
+        if self.waits_for_source(pid, fetch, is_silent, retry) {
             return Ok(());
         }
-        let Some(process) = self.process(end) else { return Ok(()) };
+        let has_server_ended = self.pid_of(source) != server;
+        if has_server_ended {
+            self.transfer_fails(pid, fetch);
+            return Ok(());
+        }
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
         transfer.pieces += 1;
         transfer.received.extend_from_slice(&piece.bytes);
@@ -382,61 +398,63 @@ impl World<'_> {
                     self.counts.learned += u64::from(!empty);
                 }
                 if !records.is_empty() {
-                    self.give(end, EngineEvent::Fetched { fetch, records });
+                    self.give_event(pid, EngineEvent::Fetched { fetch, records });
                 }
                 if piece.last {
                     let outcome = FetchOutcome::VotesEnded { empty };
-                    self.give(end, EngineEvent::FetchEnded { fetch, outcome });
+                    self.give_event(pid, EngineEvent::FetchEnded { fetch, outcome });
                 }
                 Ok(())
             }
-            FetchKind::Checkpoint { .. } if piece.last => self.store_checkpoint(end, fetch),
+            FetchKind::Checkpoint { .. } if piece.last => self.store_checkpoint(pid, fetch),
             FetchKind::Checkpoint { .. } => Ok(()),
         }
     }
 
     /// Stores a copied checkpoint after its last piece has arrived. The bytes may be incomplete.
-    fn store_checkpoint(&mut self, end: End, fetch: FetchId) -> Check {
-        let faulty = self.disk_is_faulty(end.node);
-        self.nodes[end.node].disk.set_now(self.now.since(Instant(0)));
-        let Some(process) = self.process(end) else { return Ok(()) };
+    fn store_checkpoint(&mut self, pid: ProcessId, fetch: FetchId) -> Check {
+        let is_disk_faulty = self.disk_is_faulty(pid.node);
+        self.nodes[pid.node].disk.set_now(self.now.since(Instant(0)));
+        let Some(process) = self.process(pid) else { return Ok(()) };
         let Some(transfer) = process.transfers.remove(&fetch) else { return Ok(()) };
         let outcome = match write_checkpoint(process, fetch, &transfer) {
             Ok(CheckpointInfo { decree, size }) => {
                 self.counts.copied += 1;
-                self.verify_checkpoint(end, decree)?;
+                self.verify_checkpoint(pid, decree)?;
                 FetchOutcome::CheckpointCopied { decree, size }
             }
-            Err(PublishError::Io(error)) if !faulty && !transfer.received.starts_with(b"RSLRESUM") => {
-                return Err(Violation::new("XFER-23", format!("node {} copies: {error}", end.node)));
+            Err(PublishError::Io(error))
+                if !is_disk_faulty && !transfer.received.starts_with(RESUME_MARKER) =>
+            {
+                return Err(Violation::new("XFER-23", format!("node {} copies: {error}", pid.node)));
             }
             Err(_) => FetchOutcome::CheckpointFailed,
         };
         self.trace
-            .note(self.now, &[12, end.node as u64], || format!("node {} copies: {outcome:?}", end.node));
-        self.end_fetch(end, fetch, outcome);
+            .note(self.now, &[12, pid.node as u64], || format!("node {} copies: {outcome:?}", pid.node));
+        self.end_fetch(pid, fetch, outcome);
         Ok(())
     }
 
     /// Reports the outcome to the engine. A copy for the application instead installs its checkpoint, if it
     /// succeeded [XFER-27].
-    fn end_fetch(&mut self, end: End, fetch: FetchId, outcome: FetchOutcome) {
+    fn end_fetch(&mut self, pid: ProcessId, fetch: FetchId, outcome: FetchOutcome) {
         if fetch != APPLICATION_FETCH {
-            self.give(end, EngineEvent::FetchEnded { fetch, outcome });
+            self.give_event(pid, EngineEvent::FetchEnded { fetch, outcome });
         } else if let FetchOutcome::CheckpointCopied { decree, size } = outcome {
             self.counts.installed += 1;
-            self.command(end, Command::InstallCheckpoint(CheckpointInfo { decree, size }));
+            self.command(pid, Command::InstallCheckpoint(CheckpointInfo { decree, size }));
         }
     }
 
-    pub(crate) fn transfer_fails(&mut self, end: End, fetch: FetchId) {
-        let Some(process) = self.process(end) else { return };
+    pub(crate) fn transfer_fails(&mut self, pid: ProcessId, fetch: FetchId) {
+        let Some(process) = self.process(pid) else { return };
         let Some(transfer) = process.transfers.remove(&fetch) else { return };
         let outcome = match transfer.kind {
             FetchKind::Votes => FetchOutcome::VotesEnded { empty: false },
             FetchKind::Checkpoint { .. } => FetchOutcome::CheckpointFailed,
         };
-        self.end_fetch(end, fetch, outcome);
+        self.end_fetch(pid, fetch, outcome);
     }
 }
 

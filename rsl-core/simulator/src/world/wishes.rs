@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::addresses::learn_address;
 use super::disk::Crash;
-use super::network::End;
+use super::network::ProcessId;
 use super::{Check, Event, World};
 use crate::checks::checker::Violation;
 use crate::checks::soundness::voters_of;
@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// One attempt of an operator at one member.
 #[derive(Debug)]
 struct Call {
-    contacted: End,
+    contacted: ProcessId,
     edit: Edit,
     is_repeated: bool,
     /// The oldest configuration on which a success may rest: the newest one when the first attempt began.
@@ -129,14 +129,14 @@ impl World<'_> {
     /// If the primary is to leave, some of the wanted voters decline to lead or are busy for a while.
     fn hinder_successors(&mut self, wanted: &MemberSet) {
         let voters = voters_of(wanted);
-        if self.is_healed() || self.open().iter().any(|primary| voters.contains(&primary.node)) {
+        if self.is_healed() || self.serving_primaries().iter().any(|primary| voters.contains(&primary.node)) {
             return;
         }
         for node in voters {
             let until = self.now + self.rng.millis(200, 12_000);
             match self.rng.below(4) {
-                0 => self.nodes[node].conditions.unelectable = until,
-                1 => self.nodes[node].conditions.slow_execution = until,
+                0 => self.nodes[node].conditions.unelectable_until = until,
+                1 => self.nodes[node].conditions.slow_execution_until = until,
                 _ => {}
             }
         }
@@ -144,15 +144,15 @@ impl World<'_> {
 
     /// Begins a call at any running member. `repeats`: the index of the attempt that has had no result.
     pub(crate) fn state_wish(&mut self, edit: Edit, repeats: Option<usize>) {
-        let is_member = |end: &End| {
-            let process = self.nodes[end.node].process.as_ref();
-            !self.is_legacy(end.node)
+        let is_member = |pid: &ProcessId| {
+            let process = self.nodes[pid.node].process.as_ref();
+            !self.is_legacy(pid.node)
                 && process.is_some_and(|process| {
-                    process.state.configuration.lock().members.contains(member(end.node))
+                    process.state.configuration.lock().members.contains(member(pid.node))
                 })
         };
-        let running: Vec<End> =
-            (0..self.plan.size()).filter_map(|node| self.end(node)).filter(is_member).collect();
+        let running: Vec<ProcessId> =
+            (0..self.plan.size()).filter_map(|node| self.pid_of(node)).filter(is_member).collect();
         if running.is_empty() || self.is_healed() {
             return;
         }
@@ -191,9 +191,9 @@ impl World<'_> {
     }
 
     /// Intercepts a message that answers a question of a call. Returns whether it was one.
-    pub(crate) fn takes_answer_for_wish(
+    pub(crate) fn intercept_answer_for_wish(
         &mut self,
-        from: End,
+        from: ProcessId,
         ConnectionId(connection): ConnectionId,
         message: &Message,
         announcement: Option<Announcement>,
@@ -376,7 +376,7 @@ impl World<'_> {
 
     /// Kills the primary, perhaps between two steps of a wish.
     pub(crate) fn interrupt_wish(&mut self) {
-        if let Some(primary) = self.open().last()
+        if let Some(primary) = self.serving_primaries().last()
             && !self.is_healed()
         {
             let pause = self.rng.any_scale(Duration::from_secs(3));
@@ -385,7 +385,7 @@ impl World<'_> {
     }
 
     /// Whether a wish is still open although all its members could work.
-    pub(crate) fn owes_wish(&self, primary: usize) -> bool {
+    pub(crate) fn has_unfinished_wish(&self, primary: usize) -> bool {
         let Some(process) = &self.nodes[primary].process else { return false };
         let can_work = |node: &Node| {
             node_of(node.id).is_some_and(|node| !self.nodes[node].is_stranded && Some(node) != self.plan.liar)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::disk::Crash;
-use super::network::End;
+use super::network::ProcessId;
 use super::process::Process;
 use super::{Check, Event, World};
 use crate::checks::checker::Violation;
@@ -47,39 +47,39 @@ fn count_new_logs(process: &Process, batches: &mut [Batch]) -> u64 {
 impl World<'_> {
     /// Queues the batch of a turn, and begins a write if none is under way. That write blocks the member's
     /// loop, unless the plan or an urgent turn gives it to the second thread.
-    pub(crate) fn write(&mut self, end: End, batch: Batch, is_urgent: bool) -> Check {
+    pub(crate) fn write(&mut self, pid: ProcessId, batch: Batch, is_urgent: bool) -> Check {
         let now = self.now;
-        let is_aside = self.plan.writes_aside || is_urgent;
-        let Some(process) = self.process(end) else { return Ok(()) };
-        if batch.through.is_some() {
+        let uses_second_thread = self.plan.writes_aside || is_urgent;
+        let Some(process) = self.process(pid) else { return Ok(()) };
+        let has_records = batch.through.is_some();
+        if has_records {
             process.last_turn = process.chosen_as_voter().map(|chosen| (now, chosen));
         }
         process.batches.push(batch);
-        if let Some(duration) = self.begin_write(end)?
-            && !is_aside
-            && let Some(process) = self.process(end)
-        {
+        let Some(duration) = self.begin_write(pid)? else { return Ok(()) };
+        if !uses_second_thread && let Some(process) = self.process(pid) {
             // The legacy library waits for its disk however long that takes. This library lets another thread
             // continue the turns.
             process.blocked_until =
                 now + if process.node.is_legacy() { duration } else { duration.min(MAX_LOOP_STALL) };
+            // A turn that is already scheduled has to wait too.
             if let Some(planned) = process.wake_at.take() {
-                self.wake(end, planned);
+                self.wake(pid, planned);
             }
         }
         Ok(())
     }
 
     /// Begins to write the waiting batches, unless a write is under way. Returns how long it will take.
-    pub(crate) fn begin_write(&mut self, end: End) -> Result<Option<Duration>, Violation> {
-        let node = end.node;
+    pub(crate) fn begin_write(&mut self, pid: ProcessId) -> Result<Option<Duration>, Violation> {
+        let node = pid.node;
         let now = self.now;
-        let slow_for = self.nodes[node].conditions.slow_disk.since(now);
-        let Some(process) =
-            self.process(end).filter(|process| process.write.is_none() && !process.batches.is_empty())
-        else {
+        let slow_for = self.nodes[node].conditions.slow_disk_until.since(now);
+        let Some(process) = self.process(pid) else { return Ok(None) };
+        if process.write.is_some() || process.batches.is_empty() {
             return Ok(None);
-        };
+        }
+
         let mut batches = std::mem::take(&mut process.batches);
         let new_logs = count_new_logs(process, &mut batches);
         let bytes = batches.iter().map(Batch::bytes).sum();
@@ -88,14 +88,19 @@ impl World<'_> {
         let has_metadata = batches.iter().any(|batch| !batch.metadata_writes.is_empty());
         let batches = match Appended::new(&process.files, process.log.writer(), batches) {
             Ok(batches) => batches,
-            Err(error) if has_metadata => return self.die_of_disk(end, &error).map(|()| None),
+            // Records are only buffered here, so only a write of metadata can meet a failing disk.
+            Err(error) if has_metadata => {
+                self.die_of_disk(pid, &error)?;
+                return Ok(None);
+            }
             Err(error) => return Err(Violation::new("STOR-12", format!("node {node}: {error}"))),
         };
         process.write = Some(Write { batches, begun: now, progress, turn: process.last_turn.take() });
         if let Some(event) = low_space_event {
-            self.give(end, event);
+            self.give_event(pid, event);
         }
         self.counts.logs += new_logs;
+
         let duration = if slow_for.is_zero() {
             let usual = self.plan.sync_of(node);
             self.rng.between(usual / 2, usual * 2) + Duration::from_micros(10)
@@ -105,30 +110,30 @@ impl World<'_> {
         } else {
             self.rng.millis(50, 1_500)
         };
-        self.after(duration, Event::Flushed(end));
+        self.after(duration, Event::Flushed(pid));
         Ok(Some(duration))
     }
 
     /// The write reaches the disk, and the node is told.
-    pub(crate) fn flushed(&mut self, end: End) -> Check {
-        if self.dies(end) {
+    pub(crate) fn flushed(&mut self, pid: ProcessId) -> Check {
+        if self.crashes_here(pid) {
             return Ok(());
         }
-        if let Some(result) = self.end_write(end)? {
-            self.handle(end, NodeEvent::Written(result))?;
-            self.begin_write(end)?;
-            self.schedule_next_turn(end);
+        if let Some(result) = self.end_write(pid)? {
+            self.handle(pid, NodeEvent::Written(result))?;
+            self.begin_write(pid)?;
+            self.schedule_next_turn(pid);
         }
         Ok(())
     }
 
-    /// Makes the write under way durable, if there is one.
+    /// Makes the write under way durable. Returns its result for the node, or `None` if there is no write.
     pub(crate) fn end_write(
         &mut self,
-        end: End,
+        pid: ProcessId,
     ) -> Result<Option<Result<Written, LogWriteError>>, Violation> {
-        let is_faulty = self.disk_is_faulty(end.node);
-        let machine = &mut self.nodes[end.node];
+        let is_faulty = self.disk_is_faulty(pid.node);
+        let machine = &mut self.nodes[pid.node];
         machine.disk.set_now(self.now.since(Instant(0)));
         let Some(process) = &mut machine.process else { return Ok(None) };
         let Some(Write { batches, begun, progress, turn }) = process.write.take() else { return Ok(None) };
@@ -153,15 +158,15 @@ impl World<'_> {
             machine.written.push(turn);
         }
         if let Some(through) = through {
-            self.checker.flushed(end.node, through)?;
+            self.checker.flushed(pid.node, through)?;
         }
         Ok(Some(Ok(written)))
     }
 
     /// Ends the process at once, because its disk has failed.
-    pub(crate) fn die_of_disk(&mut self, end: End, why: &dyn std::fmt::Debug) -> Check {
-        let down = self.expect_disk_failure(end.node, why)?;
-        self.crash(end.node, Crash::Kill, down);
+    pub(crate) fn die_of_disk(&mut self, pid: ProcessId, why: &dyn std::fmt::Debug) -> Check {
+        let down = self.expect_disk_failure(pid.node, why)?;
+        self.crash(pid.node, Crash::Kill, down);
         Ok(())
     }
 

@@ -11,7 +11,7 @@ impl Checker {
     /// Checks a message that a replica sends.
     pub(crate) fn sent(&mut self, node: usize, message: &Message) -> Check {
         // After an operator's mistake the history may have forked, so only the local rules apply.
-        if self.is_mixed_up {
+        if self.history_may_fork {
             return self.sent_by_acceptor(node, message);
         }
         match Named::from(message.clone()) {

@@ -119,8 +119,8 @@ impl Checker {
         while let Some(&(decree, ballot)) = facts.unreplaced.last() {
             let is_of_earlier_configuration =
                 facts.linked.get(&(decree, ballot)).is_some_and(|number| *number < configuration);
-            let may_be_void =
-                self.history.is_void(decree, ballot) || (self.is_mixed_up && is_of_earlier_configuration);
+            let may_be_void = self.history.is_void(decree, ballot)
+                || (self.history_may_fork && is_of_earlier_configuration);
             if !may_be_void {
                 break;
             }

@@ -14,7 +14,7 @@ use super::snapshots::Snapshot;
 use crate::checks::excuses::Excuse;
 use crate::faults::slips::record_of;
 use crate::plan::Plan;
-use crate::world::{Node, World};
+use crate::world::{FIRST_SET, Node, World};
 use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, SetId};
 use rsl_core_protocol::wire::Vote;
@@ -67,7 +67,7 @@ impl Loss {
 }
 
 /// What the account knows of one machine.
-pub(crate) struct Seen {
+pub(crate) struct Observations {
     /// The state and the last executed decree of the machine's latest process, and the last decree in its
     /// log.
     pub(super) state: State,
@@ -82,7 +82,7 @@ pub(crate) struct Seen {
     /// and is ready.
     catch_up_target: Option<State>,
     /// When the member first participated in an election since its last loss.
-    pub(super) worked_at: Option<Instant>,
+    pub(super) first_election_at: Option<Instant>,
     pub(super) started_at: Instant,
     /// The machines with which the directory has been in touch since its last loss.
     met: BTreeSet<usize>,
@@ -90,9 +90,9 @@ pub(crate) struct Seen {
     pub(super) has_answered: bool,
 }
 
-impl Seen {
-    pub(crate) fn new() -> Seen {
-        Seen {
+impl Observations {
+    pub(crate) fn new() -> Observations {
+        Observations {
             state: State::default(),
             executed: Decree::ZERO,
             accepted: Decree::ZERO,
@@ -100,7 +100,7 @@ impl Seen {
             loss: Some((Loss::EMPTY, Instant(0))),
             is_damaged: false,
             catch_up_target: None,
-            worked_at: None,
+            first_election_at: None,
             started_at: Instant(0),
             met: BTreeSet::new(),
             has_answered: false,
@@ -112,6 +112,16 @@ impl Seen {
         matches!(self.loss, Some((Loss::Empty { .. }, _)))
     }
 
+    /// Whether the directory is a snapshot, and has not caught up since.
+    pub(super) const fn has_old_directory(&self) -> bool {
+        matches!(self.loss, Some((Loss::Old { .. }, _)))
+    }
+
+    /// Whether the directory has suffered its present loss after `time`.
+    pub(super) fn has_lost_after(&self, time: Instant) -> bool {
+        self.loss.as_ref().is_some_and(|(_, lost_at)| *lost_at > time)
+    }
+
     pub(super) const fn position(&self) -> (State, Decree) {
         (self.state, self.executed)
     }
@@ -120,7 +130,7 @@ impl Seen {
 impl Node {
     /// Whether something other than a slip may keep the directory from starting.
     pub(super) fn has_damaged_directory(&self) -> bool {
-        self.seen.is_damaged || self.disk.has_been_harmed() || self.slips.has_deleted_files()
+        self.observed.is_damaged || self.disk.has_been_harmed() || self.slips.has_deleted_files()
     }
 }
 
@@ -145,10 +155,10 @@ pub(crate) struct Account {
     pub(super) branches: Vec<Branch>,
     /// The newest configuration in which that history has grown: its members, number and first decree.
     pub(crate) members: Arc<MemberSet>,
-    pub(super) number: u32,
-    pub(super) begins: Decree,
+    pub(super) configuration_number: u32,
+    pub(super) first_decree: Decree,
     /// The hosts that had an entry of that configuration when the set last acknowledged a request.
-    pub(super) voters: Vec<usize>,
+    pub(super) hosts_with_entry: Vec<usize>,
     /// The configurations that primaries have proposed, with their numbers.
     pub(super) proposed: Vec<(u32, Arc<MemberSet>)>,
     /// The configurations that members have entered since the first slip, with their numbers.
@@ -165,7 +175,7 @@ pub(crate) struct Account {
     restored_at: Instant,
     /// The hosts that became primary with the help of an old directory, although they lacked acknowledged
     /// requests.
-    pub(super) misled: BTreeSet<usize>,
+    pub(super) misled_primaries: BTreeSet<usize>,
     /// The fault that has let a member serve another history.
     pub(super) cause_of_fork: Option<Excuse>,
     /// Empty members, or an only voter without its identity, have founded another set, and could not know
@@ -178,7 +188,7 @@ pub(crate) struct Account {
     /// A wiped member has founded a set, and could not know better.
     has_blind_founder: bool,
     /// For each pair of hosts whose states have forked, since when they have been in contact.
-    pub(super) forked: BTreeMap<(usize, usize), Instant>,
+    pub(super) forked_since: BTreeMap<(usize, usize), Instant>,
 }
 
 impl Account {
@@ -200,9 +210,9 @@ impl Account {
             has_loss: false,
             branches: Vec::new(),
             members: plan.members(),
-            number: 0,
-            begins: Decree::ZERO,
-            voters: Vec::new(),
+            configuration_number: 0,
+            first_decree: Decree::ZERO,
+            hosts_with_entry: Vec::new(),
             proposed: Vec::new(),
             entered: Vec::new(),
             identities: Default::default(),
@@ -210,13 +220,13 @@ impl Account {
             died_with_list: Vec::new(),
             is_restored: false,
             restored_at: Instant(0),
-            misled: BTreeSet::new(),
+            misled_primaries: BTreeSet::new(),
             cause_of_fork: None,
             is_refounded: false,
             has_short_fork: false,
             unnoticed: BTreeSet::new(),
             has_blind_founder: false,
-            forked: BTreeMap::new(),
+            forked_since: BTreeMap::new(),
         }
     }
 }
@@ -228,20 +238,21 @@ impl World<'_> {
     }
 
     /// Reads how far the process of a machine has come.
-    pub(crate) fn update_seen(&mut self, host: usize) {
-        let Node { process: Some(process), seen, .. } = &mut self.nodes[host] else { return };
+    pub(crate) fn update_observations(&mut self, host: usize) {
+        let Node { process: Some(process), observed, .. } = &mut self.nodes[host] else { return };
+        // Only the checks of slips read this.
         if self.plan.slips.is_some() {
-            seen.state = self.checker.histories.state_of(host);
-            seen.executed = process.state.progress.executed();
-            seen.accepted = process.node.accepted();
-            seen.configuration = Some(process.state.configuration.lock().clone());
+            observed.state = self.checker.histories.state_of(host);
+            observed.executed = process.state.progress.executed();
+            observed.accepted = process.node.accepted();
+            observed.configuration = Some(process.state.configuration.lock().clone());
         }
     }
 
     /// Records a vote that a member has appended, if it changes the members of the first set.
     pub(crate) fn account_for_vote(&mut self, host: usize, vote: &Vote) {
         if let Some(members) = vote.reconfiguration()
-            && self.network.addresses.set_of(host) == 0
+            && self.network.addresses.set_of(host) == FIRST_SET
         {
             let proposal = (vote.header().configuration + 1, Arc::clone(members));
             if !self.account.proposed.contains(&proposal) {
@@ -258,12 +269,12 @@ impl World<'_> {
     /// Whether a host has every acknowledged request of the set, and knows its members.
     pub(super) fn is_current(&self, host: usize) -> bool {
         let Some(main) = self.account.branches.first() else { return false };
-        self.knows_members(host) && self.checker.histories.contains(self.nodes[host].seen.state, main.tip)
+        self.knows_members(host) && self.checker.histories.contains(self.nodes[host].observed.state, main.tip)
     }
 
     fn knows_members(&self, host: usize) -> bool {
-        let Account { number, members, .. } = &self.account;
-        let Some(own) = &self.nodes[host].seen.configuration else { return false };
+        let Account { configuration_number: number, members, .. } = &self.account;
+        let Some(own) = &self.nodes[host].observed.configuration else { return false };
         let is_same = own.number == *number && own.members == *members;
         is_same || own.number > *number
     }
@@ -271,23 +282,23 @@ impl World<'_> {
     /// Whether the state of a host is in the history of the set, however far behind.
     pub(super) fn follows_set(&self, host: usize) -> bool {
         let Some(main) = self.account.branches.first() else { return true };
-        self.checker.histories.fit(self.nodes[host].seen.state, main.tip)
+        self.checker.histories.are_one_history(self.nodes[host].observed.state, main.tip)
     }
 
     /// The witnesses of every snapshot, whether it is still stored or a machine already runs on it.
     fn witnesses_of_all_snapshots(&mut self) -> impl Iterator<Item = &mut Witnesses> {
-        let in_use = self.nodes.iter_mut().filter_map(|host| match &mut host.seen.loss {
+        let in_use = self.nodes.iter_mut().filter_map(|host| match &mut host.observed.loss {
             Some((Loss::Old { witnesses, .. }, _)) => Some(witnesses),
             Some((Loss::Empty { .. } | Loss::Copy | Loss::Identity, _)) | None => None,
         });
         self.account.snapshots.values_mut().map(|snapshot| &mut snapshot.witnesses).chain(in_use)
     }
 
-    /// A restarted host is a witness only of what it had stored. While it was down that did not matter, as it
-    /// was in no majority.
+    /// Records a start. The host stays a witness only of what it had stored. While it was down that did not
+    /// matter, as it was in no majority.
     pub(crate) fn account_for_start(&mut self, host: usize) {
-        self.update_seen(host);
-        self.nodes[host].seen.started_at = self.now;
+        self.update_observations(host);
+        self.nodes[host].observed.started_at = self.now;
         if self.has_other_list(host) {
             self.account_for_list(host);
         }
@@ -297,21 +308,21 @@ impl World<'_> {
     }
 
     pub(crate) fn account_for_wipe(&mut self, host: usize) {
-        self.nodes[host].seen.is_damaged = false;
+        self.nodes[host].observed.is_damaged = false;
         self.account_for_loss(host, Loss::EMPTY);
     }
 
     /// Records a loss of files that the rest of the directory shows.
     pub(crate) fn account_for_damage(&mut self, host: usize) {
-        self.nodes[host].seen.is_damaged = true;
+        self.nodes[host].observed.is_damaged = true;
         self.account.has_loss = true;
     }
 
     /// Records a loss that the directory does not show, and of which no other member is sure to know.
     pub(crate) fn account_for_hidden_loss(&mut self, host: usize) {
-        let seen = &self.nodes[host].seen;
-        if let Some(own) = seen.configuration.as_ref()
-            && !seen.has_empty_directory()
+        let observed = &self.nodes[host].observed;
+        if let Some(own) = observed.configuration.as_ref()
+            && !observed.has_empty_directory()
         {
             let members = Arc::clone(&own.members);
             self.account_for_loss(host, Loss::Old { members, witnesses: Witnesses::default() });
@@ -332,40 +343,41 @@ impl World<'_> {
         for witnesses in self.witnesses_of_all_snapshots() {
             witnesses.known.retain(|witness, _| *witness != host);
         }
-        let seen = &mut self.nodes[host].seen;
-        seen.catch_up_target = None;
-        seen.worked_at = None;
-        seen.met.clear();
+        let observed = &mut self.nodes[host].observed;
+        observed.catch_up_target = None;
+        observed.first_election_at = None;
+        observed.met.clear();
         if !matches!(loss, Loss::Identity) {
-            seen.state = State::default();
-            seen.executed = Decree::ZERO;
-            seen.accepted = Decree::ZERO;
-            seen.configuration = None;
-            seen.loss = Some((loss, self.now));
+            observed.state = State::default();
+            observed.executed = Decree::ZERO;
+            observed.accepted = Decree::ZERO;
+            observed.configuration = None;
+            observed.loss = Some((loss, self.now));
             return;
         }
 
         // The only voter has nobody to learn the identity from, so it draws a new one. Older copies of its
         // directory are then another set.
         let is_only_voter =
-            seen.configuration.as_ref().is_some_and(|own| own.members.has_majority(|voter| voter == id));
+            observed.configuration.as_ref().is_some_and(|own| own.members.has_majority(|voter| voter == id));
         self.account.is_refounded |= is_only_voter;
 
         // A lost identity file leaves the state as it is, and only worsens an empty or old directory.
-        match &mut seen.loss {
+        match &mut observed.loss {
             Some((Loss::Empty { has_met_history }, _)) => *has_met_history = false,
             // Without its identity file, the directory cannot be compared with what the others remember.
             Some((Loss::Old { witnesses, .. }, _)) => witnesses.known.clear(),
-            Some((Loss::Copy | Loss::Identity, _)) | None => seen.loss = Some((loss, self.now)),
+            Some((Loss::Copy | Loss::Identity, _)) | None => observed.loss = Some((loss, self.now)),
         }
     }
 
     /// Records that a host participates in an election. If it founded a set to do so, it counts as sound in
     /// any set that it meets later.
     pub(crate) fn account_for_election(&mut self, host: usize) {
-        if self.nodes[host].seen.worked_at.is_none() {
-            self.nodes[host].seen.worked_at = Some(self.now);
-            let has_lost = matches!(self.nodes[host].seen.loss, Some((_, since)) if since > Instant(0));
+        if self.nodes[host].observed.first_election_at.is_none() {
+            self.nodes[host].observed.first_election_at = Some(self.now);
+            // Every directory begins as empty at time 0, which is no mistake.
+            let has_lost = self.nodes[host].observed.has_lost_after(Instant(0));
             self.account.has_blind_founder |= has_lost && self.could_found(host);
         }
     }
@@ -373,8 +385,8 @@ impl World<'_> {
     /// Records a start with a wrong list of members. The host's earlier contacts then no longer count.
     fn account_for_list(&mut self, host: usize) {
         self.account.relisted.push(host);
-        self.nodes[host].seen.met.clear();
-        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].seen.loss {
+        self.nodes[host].observed.met.clear();
+        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].observed.loss {
             *has_met_history = false;
         }
     }
@@ -384,8 +396,8 @@ impl World<'_> {
     pub(super) fn account_for_restore(&mut self) {
         let account = &mut self.account;
         account.is_restored = true;
-        account.number = 0;
-        account.begins = Decree::ZERO;
+        account.configuration_number = 0;
+        account.first_decree = Decree::ZERO;
         account.branches.clear();
         account.restored_at = self.now;
         self.operators.note_restore();
@@ -436,8 +448,8 @@ impl World<'_> {
             return;
         }
         for other in 0..self.plan.size() {
-            let has_report = self.contact(snapshot.host, other) >= TIME_TO_REPORT;
-            if has_report && self.nodes[other].seen.loss.is_none() {
+            let has_report = self.contact_time(snapshot.host, other) >= TIME_TO_REPORT;
+            if has_report && self.nodes[other].observed.loss.is_none() {
                 snapshot.witnesses.known.entry(other).or_insert(Witness { knows_since: now, ran_until: now });
             }
         }
@@ -446,10 +458,10 @@ impl World<'_> {
     /// Whether the host of a snapshot has lost nothing, and has executed two entries that the snapshot lacks.
     fn has_outgrown(&self, snapshot: &Snapshot) -> bool {
         let machine = &self.nodes[snapshot.host];
-        if machine.seen.loss.is_some() {
+        if machine.observed.loss.is_some() {
             return false;
         }
-        let is_two_beyond = |decree: Decree| machine.seen.executed.0 >= decree.0 + 2;
+        let is_two_beyond = |decree: Decree| machine.observed.executed.0 >= decree.0 + 2;
         // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long that
         // is.
         let has_replaced_tail = match (snapshot.tail, machine.newest_ballot()) {
@@ -468,7 +480,7 @@ impl World<'_> {
         let is_primary = self.process_at(host).is_some_and(|process| process.node.role() == Role::Primary);
         let is_outdated_primary = is_primary && !self.is_current(host);
         if !self.account.unnoticed.is_empty() && is_outdated_primary {
-            self.account.misled.insert(host);
+            self.account.misled_primaries.insert(host);
         }
     }
 
@@ -478,8 +490,10 @@ impl World<'_> {
             return;
         }
         for other in 0..self.plan.initial {
-            if self.contact(host, other) >= TIME_TO_MEET_HISTORY && !self.account.relisted.contains(&other) {
-                self.nodes[host].seen.met.insert(other);
+            if self.contact_time(host, other) >= TIME_TO_MEET_HISTORY
+                && !self.account.relisted.contains(&other)
+            {
+                self.nodes[host].observed.met.insert(other);
             }
         }
     }
@@ -487,17 +501,17 @@ impl World<'_> {
     /// Ends a host's loss once it is ready and has a request that was acknowledged after the loss. Until
     /// then, records whether an empty host has met a member with a history.
     fn review_loss(&mut self, host: usize) {
-        let Some((_, lost_at)) = self.nodes[host].seen.loss else { return };
+        let Some((_, lost_at)) = self.nodes[host].observed.loss else { return };
         // The host must reach one fixed state, not the newest, because a secondary may always lag by one
         // decree.
         if let Some(main) = self.account.branches.first()
             && main.acknowledged_at > lost_at
         {
-            self.nodes[host].seen.catch_up_target.get_or_insert(main.tip);
+            self.nodes[host].observed.catch_up_target.get_or_insert(main.tip);
         }
 
         if self.has_caught_up(host) && self.nodes[host].is_ready(self.now) {
-            self.nodes[host].seen.loss = None;
+            self.nodes[host].observed.loss = None;
             self.trace.note(self.now, &[50, host as u64], || {
                 format!("node {host} has all that was acknowledged, and is ready")
             });
@@ -505,16 +519,16 @@ impl World<'_> {
         }
 
         let meets_history = self.first_set().any(|other| self.meets_history_at(host, other));
-        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].seen.loss {
+        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].observed.loss {
             *has_met_history |= meets_history;
         }
     }
 
     /// Whether a host is a member, and has reached its `catch_up_target` in the history of the set.
     fn has_caught_up(&self, host: usize) -> bool {
-        let seen = &self.nodes[host].seen;
-        let Some(target) = seen.catch_up_target else { return false };
-        let has_reached_target = self.checker.histories.contains(seen.state, target);
+        let observed = &self.nodes[host].observed;
+        let Some(target) = observed.catch_up_target else { return false };
+        let has_reached_target = self.checker.histories.contains(observed.state, target);
         let is_member = !self.account.is_twin(host) && self.account.members.contains(self.id_of(host));
         let agrees_with_set = self.knows_members(host) && self.follows_set(host);
         has_reached_target && is_member && agrees_with_set
@@ -522,9 +536,9 @@ impl World<'_> {
 
     /// Whether an empty host must have learned from `other` that the set has a history.
     fn meets_history_at(&self, host: usize, other: usize) -> bool {
-        let own = &self.nodes[host].seen;
-        let theirs = &self.nodes[other].seen;
-        let contact = self.contact(host, other);
+        let own = &self.nodes[host].observed;
+        let theirs = &self.nodes[other].observed;
+        let contact = self.contact_time(host, other);
         if contact < TIME_TO_MEET_HISTORY {
             return false;
         }
@@ -533,7 +547,8 @@ impl World<'_> {
         }
         // The contact comes too late if the host has already founded a set. An earlier election shows that,
         // and so do log entries that did not come from the other's history.
-        let precedes_election = own.worked_at.is_none_or(|worked_at| self.now.since(worked_at) < contact);
+        let precedes_election =
+            own.first_election_at.is_none_or(|first_election_at| self.now.since(first_election_at) < contact);
         let has_empty_log = own.accepted == Decree::ZERO;
         let has_their_entries =
             own.state != State::default() && self.checker.histories.contains(theirs.state, own.state);
@@ -551,22 +566,24 @@ impl World<'_> {
                 continue;
             }
             let (ahead, behind) =
-                if one.seen.executed > other.seen.executed { (one, other) } else { (other, one) };
-            let fork = self.checker.histories.fork(ahead.seen.position(), behind.seen.position());
+                if one.observed.executed > other.observed.executed { (one, other) } else { (other, one) };
+            let fork =
+                self.checker.histories.fork_decree(ahead.observed.position(), behind.observed.position());
             let Some(fork) = fork else { continue };
             let checkpoint = ahead.process.as_ref().and_then(|process| process.files.current_checkpoint());
-            let compares_sparsely = checkpoint.unwrap_or_default() > behind.seen.executed;
-            let long_branch = ahead.seen.executed.0 - fork.0;
-            let short_branch = behind.seen.executed.0 - fork.0;
+            let compares_sparsely = checkpoint.unwrap_or_default() > behind.observed.executed;
+            let long_branch = ahead.observed.executed.0 - fork.0;
+            let short_branch = behind.observed.executed.0 - fork.0;
             self.account.has_short_fork |= compares_sparsely && short_branch * 4 <= long_branch;
         }
     }
 
-    fn has_host(&self, id: MemberId, is_meant: impl Fn(&Node) -> bool) -> bool {
-        self.first_set().any(|host| self.id_of(host) == id && is_meant(&self.nodes[host]))
+    /// Whether the member with this id, or its twin, is selected.
+    fn has_host(&self, id: MemberId, is_selected: impl Fn(&Node) -> bool) -> bool {
+        self.first_set().any(|host| self.id_of(host) == id && is_selected(&self.nodes[host]))
     }
 
     pub(super) fn are_of_first_set(&self, one: usize, other: usize) -> bool {
-        self.network.addresses.set_of(one) == 0 && self.network.addresses.set_of(other) == 0
+        self.network.addresses.set_of(one) == FIRST_SET && self.network.addresses.set_of(other) == FIRST_SET
     }
 }

@@ -9,8 +9,8 @@ use super::histories::State;
 use crate::checks::checker::Violation;
 use crate::checks::excuses::Excuse;
 use crate::world::machine::{Call, StateAt};
-use crate::world::network::End;
-use crate::world::{Check, Event, World};
+use crate::world::network::ProcessId;
+use crate::world::{Check, Event, FIRST_SET, World};
 use rsl_core_protocol::types::{Configuration, Decree, Instant};
 
 /// The index of the set's own history in `Account::branches`.
@@ -23,12 +23,12 @@ pub(super) const FORK_DETECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl World<'_> {
     /// Checks a call of a running process to its application, which the tree of states has followed.
-    pub(crate) fn watch_call(&mut self, End { node: host, .. }: End, call: &Call) -> Check {
+    pub(crate) fn watch_call(&mut self, ProcessId { node: host, .. }: ProcessId, call: &Call) -> Check {
         if self.plan.slips.is_none() {
             return Ok(());
         }
-        self.update_seen(host);
-        let has_answered = &mut self.nodes[host].seen.has_answered;
+        self.update_observations(host);
+        let has_answered = &mut self.nodes[host].observed.has_answered;
         match call {
             Call::Answered(_, cookies, _) => *has_answered = cookies.iter().any(|cookie| !cookie.is_none()),
             Call::Finished(vote, state) => {
@@ -45,7 +45,7 @@ impl World<'_> {
     /// Checks and records that a host has answered requests of its clients in its present state.
     fn check_acknowledgement(&mut self, host: usize, decree: Decree) -> Check {
         let set = self.network.addresses.set_of(host);
-        let state = self.nodes[host].seen.state;
+        let state = self.nodes[host].observed.state;
         let now = self.now;
         self.trace
             .note(now, &[51, host as u64], || format!("node {host} acknowledges {state:?} at {decree}"));
@@ -54,20 +54,21 @@ impl World<'_> {
         {
             self.account.identities[set].push(identity);
         }
-        let Some(configuration) = self.nodes[host].seen.configuration.clone() else {
+        let Some(configuration) = self.nodes[host].observed.configuration.clone() else {
             return Ok(());
         };
-        if set != 0 {
+        if set != FIRST_SET {
             return Ok(());
         }
 
         // Find or begin the branch of the history that has this state.
-        let fits = |branch: &Branch| self.checker.histories.fit(state, branch.tip);
+        let fits = |branch: &Branch| self.checker.histories.are_one_history(state, branch.tip);
         let index = match self.account.branches.iter().position(fits) {
             Some(index) => index,
             None => self.begin_branch(host, decree)?,
         };
         let branch = &mut self.account.branches[index];
+        // A host that lags acknowledges an earlier state, which leaves the tip where it is.
         if self.checker.histories.contains(state, branch.tip) {
             *branch = Branch { tip: state, acknowledged_at: now };
         }
@@ -83,13 +84,13 @@ impl World<'_> {
         let has_wrong_list = configuration.number <= 1
             && configuration.members != self.account.members
             && !self.account.is_restored;
-        if configuration.number > self.account.number && !has_wrong_list {
+        if configuration.number > self.account.configuration_number && !has_wrong_list {
             self.account.is_refounded |= self.account.is_restored && self.could_found(host);
             self.enter_configuration(configuration);
         }
 
-        let has_voted = |host: &usize| self.nodes[*host].seen.accepted > self.account.begins;
-        self.account.voters = self.first_set().filter(has_voted).collect();
+        let has_voted = |host: &usize| self.nodes[*host].observed.accepted > self.account.first_decree;
+        self.account.hosts_with_entry = self.first_set().filter(has_voted).collect();
 
         if self.account.is_twin(host) || configuration.members != self.account.members {
             // A twin or a host with another list has acknowledged first, so the fork will show at a member
@@ -104,9 +105,9 @@ impl World<'_> {
     /// Records that the set serves with a new configuration. The operator stops most of the removed members.
     fn enter_configuration(&mut self, configuration: &Configuration) {
         let earlier = std::mem::replace(&mut self.account.members, Arc::clone(&configuration.members));
-        self.account.number = configuration.number;
-        self.account.begins = configuration.initial_decree;
-        if self.account.is_restored || !self.is_mixed_up() {
+        self.account.configuration_number = configuration.number;
+        self.account.first_decree = configuration.initial_decree;
+        if self.account.is_restored || !self.history_may_fork() {
             return;
         }
         for host in 0..self.plan.size() {
@@ -135,14 +136,16 @@ impl World<'_> {
             self.account.is_refounded |= self.could_found(host);
             self.account.cause_of_fork = excuse;
         }
-        self.account.branches.push(Branch { tip: self.nodes[host].seen.state, acknowledged_at: self.now });
+        self.account
+            .branches
+            .push(Branch { tip: self.nodes[host].observed.state, acknowledged_at: self.now });
         Ok(self.account.branches.len() - 1)
     }
 
     /// Checks that a consistent read sees `floor`, which the first set had acknowledged when the read began.
     pub(crate) fn check_read_after_slip(&mut self, host: usize, view: StateAt, floor: State) -> Check {
         let state = self.checker.histories.state_with(host, view)?;
-        if self.network.addresses.set_of(host) > 0 || self.checker.histories.contains(state, floor) {
+        if self.network.addresses.set_of(host) != FIRST_SET || self.checker.histories.contains(state, floor) {
             return Ok(());
         }
         let text = format!("a read at node {host} sees {state:?}, when {floor:?} was acknowledged");
@@ -173,13 +176,13 @@ impl World<'_> {
     /// Whether a host admits requests, and has all acknowledged requests of this branch.
     fn serves(&self, host: usize, branch: &Branch) -> bool {
         let machine = &self.nodes[host];
-        machine.admits_requests() && self.checker.histories.contains(machine.seen.state, branch.tip)
+        machine.admits_requests() && self.checker.histories.contains(machine.observed.state, branch.tip)
     }
 
     /// Whether `other` has been connected to `host`, and their states have differed, for `FORK_STOP_TIMEOUT`.
     fn must_know_of_fork(&self, host: usize, other: usize) -> bool {
         let connected_at = self.account.contacts.get(&(other, host));
-        let forked_at = self.account.forked.get(&(host.min(other), host.max(other)));
+        let forked_at = self.account.forked_since.get(&(host.min(other), host.max(other)));
         let is_long_ago = |time: &Instant| self.now.since(*time) >= FORK_STOP_TIMEOUT;
         connected_at.is_some_and(is_long_ago) && forked_at.is_some_and(is_long_ago)
     }
@@ -196,12 +199,15 @@ impl World<'_> {
     /// Checks that two members with forked states are not both ready after `FORK_DETECTION_TIMEOUT` of
     /// contact.
     pub(super) fn compare_members(&mut self) -> Check {
-        let forked_before = std::mem::take(&mut self.account.forked);
+        let forked_before = std::mem::take(&mut self.account.forked_since);
         for &(from, to) in self.account.contacts.keys() {
             let one = from.min(to);
             let other = from.max(to);
             let hosts = [&self.nodes[one], &self.nodes[other]];
-            let fork = self.checker.histories.fork(hosts[0].seen.position(), hosts[1].seen.position());
+            let fork = self
+                .checker
+                .histories
+                .fork_decree(hosts[0].observed.position(), hosts[1].observed.position());
             let Some(decree) = fork else { continue };
             if !self.are_of_first_set(one, other) {
                 continue;
@@ -214,7 +220,7 @@ impl World<'_> {
                 continue;
             }
             let since = forked_before.get(&(one, other)).copied().unwrap_or(self.now);
-            self.account.forked.insert((one, other), since);
+            self.account.forked_since.insert((one, other), since);
             if self.now.since(since) >= FORK_DETECTION_TIMEOUT && are_ready() {
                 if !self.account.has_short_fork {
                     let text =

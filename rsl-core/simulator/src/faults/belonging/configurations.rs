@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use crate::checks::checker::Violation;
-use crate::world::{Check, World};
+use crate::world::{Check, FIRST_SET, World};
 use rsl_core_node::Action;
 use rsl_core_protocol::engine::Apply;
 use rsl_core_protocol::types::MemberSet;
@@ -17,8 +17,8 @@ impl World<'_> {
     /// Records the configurations that a host commits or enters. A commit counts by itself, because
     /// `Action::Peers` may wait for a write of the identity file.
     pub(crate) fn account_for_configurations(&mut self, host: usize, actions: &[Action]) {
-        // A run is *mixed up* from its first slip on. The hosts of an unrelated second set do not count.
-        if !self.is_mixed_up() || self.network.addresses.set_of(host) > 0 {
+        // Until the first slip the checker records them. The hosts of an unrelated second set do not count.
+        if !self.history_may_fork() || self.network.addresses.set_of(host) != FIRST_SET {
             return;
         }
         for action in actions {
@@ -55,8 +55,8 @@ impl World<'_> {
     /// The oldest configuration on which a call that begins now may base its answer. After a slip, that is
     /// the newest one in which the set has acknowledged a request.
     pub(crate) fn configuration_floor(&self) -> u32 {
-        if self.is_mixed_up() {
-            self.account.number
+        if self.history_may_fork() {
+            self.account.configuration_number
         } else {
             self.checker.history.configurations().next_back().map_or(0, |(number, ..)| number)
         }
@@ -64,7 +64,7 @@ impl World<'_> {
 
     /// Judges an answer from an outdated configuration as a stale read: only an undetectable fork excuses it.
     pub(crate) fn judge_outdated_answer(&mut self, host: usize, violation: Violation) -> Check {
-        let excuse = if self.is_mixed_up() { self.excuse_for_fork(host) } else { None };
+        let excuse = if self.history_may_fork() { self.excuse_for_fork(host) } else { None };
         self.forgive(violation, excuse.as_slice())
     }
 }

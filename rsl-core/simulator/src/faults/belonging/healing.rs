@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use super::account::Loss;
 use super::checks::FORK_DETECTION_TIMEOUT;
+use super::steps::ListAfterWipe;
 use crate::checks::checker::Violation;
 use crate::checks::excuses::Excuse;
 use crate::checks::soundness::Soundness;
@@ -37,8 +37,11 @@ enum Stage {
 
 impl World<'_> {
     fn begin_stage(&mut self, stage: Stage) {
-        self.phase =
-            Phase::Recovery(Recovery { stage, since: self.calm_at(|_| true), copied: self.counts.copied });
+        self.phase = Phase::Recovery(Recovery {
+            stage,
+            since: self.pending_work_ends_at(|_| true),
+            copied: self.counts.copied,
+        });
     }
 
     /// Begins the next stage once this one has reached its goal, or has used up its time.
@@ -54,15 +57,16 @@ impl World<'_> {
         match stage {
             Stage::Healed if has_served => self.begin_stage(Stage::Settling),
             Stage::Healed if lasted > limit => {
-                self.demand_service("no service", "when the slips have ended")?;
+                self.judge_outage("no service", "when the slips have ended")?;
                 self.begin_stage(Stage::Settling);
             }
             Stage::Settling if lasted > FORK_DETECTION_TIMEOUT + Duration::from_secs(2) => {
-                self.settle(lasted > FORK_DETECTION_TIMEOUT + limit)?;
+                let is_overdue = lasted > FORK_DETECTION_TIMEOUT + limit;
+                self.settle(is_overdue)?;
             }
             Stage::FailOver if has_served => self.phase = Phase::Done,
             Stage::FailOver if lasted > limit => {
-                self.demand_service("no fail-over", "after the death of the primary")?;
+                self.judge_outage("no fail-over", "after the death of the primary")?;
                 self.phase = Phase::Done;
             }
             Stage::Healed | Stage::Settling | Stage::FailOver => {}
@@ -77,9 +81,11 @@ impl World<'_> {
         for host in self.account.relisted.clone() {
             let process = self.nodes[host].process.as_ref();
             let why = process.and_then(|process| process.node.unready(process.clock.shows(self.now)));
-            if self.account.number <= 1 && why.is_some_and(|why| why.contains("that the given list lacks")) {
+            let refuses_list = why.is_some_and(|why| why.contains("that the given list lacks"));
+            let is_first_configuration = self.account.configuration_number <= 1;
+            if refuses_list && is_first_configuration {
                 self.excuse(Excuse::WrongList, "liveness");
-                self.wipe_machine(host, false);
+                self.wipe_machine(host, ListAfterWipe::OnlyIfContested);
                 self.start_machine(host)?;
             }
         }
@@ -98,8 +104,9 @@ impl World<'_> {
             return Ok(());
         }
         for host in self.plan.initial..self.plan.size() {
-            let known = &self.nodes[host];
-            if known.is_used && known.list.is_some() && known.seen.accepted == Decree::ZERO {
+            let machine = &self.nodes[host];
+            let is_listed_newcomer = machine.list.is_some() && machine.observed.accepted == Decree::ZERO;
+            if machine.is_used && is_listed_newcomer {
                 self.excuse(Excuse::WrongList, "liveness");
                 self.stop_machine(host);
                 self.wipe(host);
@@ -112,13 +119,13 @@ impl World<'_> {
 
     /// Stops the twin (a second process with a member's id), corrects the lists, and starts all members.
     pub(crate) fn end_slips(&mut self) -> Check {
-        self.mix_up();
+        self.allow_forks();
         self.retire_twin();
         self.settle_second_set();
         for host in 0..self.plan.size() {
             // The operator replaces a build that has refused a checkpoint, and restarts a replica whose files
             // are deleted.
-            if self.nodes[host].has_refused {
+            if self.nodes[host].has_refused_checkpoint {
                 self.excuse(Excuse::RefusedCheckpoint, "no service");
                 self.stop_machine(host);
             } else if self.nodes[host].slips.has_deleted_files() {
@@ -132,33 +139,34 @@ impl World<'_> {
         Ok(())
     }
 
-    fn has_whole_majority(&self) -> bool {
+    /// Whether the set has no excuse for an outage.
+    fn must_serve_after_slips(&self) -> bool {
         self.excuse_for_outage().is_none()
     }
 
     /// Whether a host has lost nothing and has not forked, so that it counts for the majority that must serve.
     fn has_lost_nothing(&self, host: usize) -> bool {
         let account = &self.account;
-        let known = &self.nodes[host];
+        let machine = &self.nodes[host];
+        if !machine.is_used || machine.is_stranded || !self.is_intact(host) || self.is_exposed_late(host) {
+            return false;
+        }
+
         // A checkpoint may have made a wrong list permanent.
         let keeps_wrong_list = account.relisted.contains(&host)
-            && known.seen.configuration.as_ref().is_none_or(|own| own.members != account.members);
+            && machine.observed.configuration.as_ref().is_none_or(|own| own.members != account.members);
         // Before the first request the founders have had nothing to lose. They cannot know that once a
         // directory shows a loss.
         let shows_loss = account.has_loss || self.nodes.iter().any(|node| node.soundness == Soundness::Lost);
-        let is_founder = account.branches.is_empty() && !shows_loss && host < self.plan.initial;
-        // An unnoticed old directory may have committed empty decrees in place of the decrees that this member
-        // has.
-        let is_outvoted = (account.misled.contains(&host) && !self.is_current(host))
-            || (!account.unnoticed.is_empty() && known.has_stopped());
-        known.is_used
-            && !known.is_stranded
-            && self.is_intact(host)
-            && !self.is_exposed_late(host)
-            && !is_outvoted
-            && (known.seen.loss.is_none() || is_founder)
-            && !keeps_wrong_list
-            && self.follows_set(host)
+        let is_new_founder = account.branches.is_empty() && !shows_loss && host < self.plan.initial;
+        let has_all_data = machine.observed.loss.is_none() || is_new_founder;
+        // An unnoticed old directory may have committed empty decrees in place of the decrees that this
+        // member has.
+        let is_misled_primary = account.misled_primaries.contains(&host) && !self.is_current(host);
+        let is_contradicted = !account.unnoticed.is_empty() && machine.has_stopped();
+        let is_outvoted = is_misled_primary || is_contradicted;
+
+        has_all_data && !is_outvoted && !keeps_wrong_list && self.follows_set(host)
     }
 
     /// Whether a host has served from an old directory, and has given up its vote because a member that
@@ -172,34 +180,38 @@ impl World<'_> {
     /// proposed configuration.
     fn excuse_for_outage(&self) -> Option<Excuse> {
         let account = &self.account;
-        // A member counts only if it runs at its listed address.
-        let has_majority = |members: &MemberSet| {
-            members.has_majority(|id| {
-                members.get(id).is_some_and(|entry| self.is_at(entry))
-                    && (0..self.plan.size()).any(|host| self.id_of(host) == id && self.has_lost_nothing(host))
-            })
-        };
-        let mut undecided = account.proposed.iter().filter(|(number, _)| *number > account.number);
         // After a restore every member has lost something, and a late one may truthfully tell the others so.
-        let is_old = |host: &Node| host.is_used && matches!(host.seen.loss, Some((Loss::Old { .. }, _)));
+        let is_old = |machine: &Node| machine.is_used && machine.observed.has_old_directory();
         let has_forked = self.first_set().any(|host| !self.follows_set(host));
-        let is_restoring = account.is_restored && (has_forked || self.nodes.iter().any(is_old));
-        if is_restoring {
-            Some(Excuse::UnevenSnapshots)
-        } else if account.has_short_fork {
-            Some(Excuse::ShortFork)
-        } else if has_majority(&account.members) && undecided.all(|(_, members)| has_majority(members)) {
-            None
-        } else if !account.misled.is_empty()
-            || account.unnoticed.iter().any(|host| self.is_exposed_late(*host))
-        {
-            Some(Excuse::MisledElection)
-        } else {
-            Some(Excuse::NoMajority)
+        if account.is_restored && (has_forked || self.nodes.iter().any(is_old)) {
+            return Some(Excuse::UnevenSnapshots);
         }
+        if account.has_short_fork {
+            return Some(Excuse::ShortFork);
+        }
+
+        let mut undecided =
+            account.proposed.iter().filter(|(number, _)| *number > account.configuration_number);
+        if self.has_lossless_majority(&account.members)
+            && undecided.all(|(_, members)| self.has_lossless_majority(members))
+        {
+            return None;
+        }
+        let has_exposed_host = account.unnoticed.iter().any(|host| self.is_exposed_late(*host));
+        let has_misled_election = !account.misled_primaries.is_empty() || has_exposed_host;
+        Some(if has_misled_election { Excuse::MisledElection } else { Excuse::NoMajority })
     }
 
-    fn demand_service(&mut self, rule: &'static str, when: &str) -> Check {
+    /// Whether a majority of these members runs at its listed addresses, and has lost nothing.
+    fn has_lossless_majority(&self, members: &MemberSet) -> bool {
+        members.has_majority(|id| {
+            members.get(id).is_some_and(|entry| self.is_at_listed_address(entry))
+                && (0..self.plan.size()).any(|host| self.id_of(host) == id && self.has_lost_nothing(host))
+        })
+    }
+
+    /// Reports that the set does not serve, which is a violation unless the set has an excuse.
+    fn judge_outage(&mut self, rule: &'static str, when: &str) -> Check {
         let text =
             format!("a majority that has lost nothing does not serve {when}: {}", self.describe_nodes());
         self.forgive(Violation::new(rule, text), self.excuse_for_outage().as_slice())
@@ -207,72 +219,90 @@ impl World<'_> {
 
     /// Wipes the members that have forked, waits for the other old directories, and then kills the primary.
     fn settle(&mut self, is_overdue: bool) -> Check {
-        let Some(primary) = self.primary().filter(|_| self.has_whole_majority()) else {
-            if is_overdue || !self.has_whole_majority() {
-                self.demand_service("no service", "for long with the members that it had")?;
+        let must_serve = self.must_serve_after_slips();
+        let primary = match self.primary() {
+            Some(primary) if must_serve => primary,
+            // The set still has time to elect a primary.
+            None if must_serve && !is_overdue => return Ok(()),
+            _ => {
+                self.judge_outage("no service", "for long with the members that it had")?;
                 self.phase = Phase::Done;
+                return Ok(());
             }
-            return Ok(());
         };
+
         // An unfinished change of the members delays the kill too.
-        let mut waits = match self.overdue_wish(primary) {
-            Some(why) if is_overdue => {
+        let mut must_wait = false;
+        if let Some(why) = self.overdue_wish(primary) {
+            if is_overdue {
                 return Err(Violation::new("wish never ends", format!("{why}: {}", self.describe_nodes())));
             }
-            why => why.is_some(),
-        };
+            must_wait = true;
+        }
         for host in 0..self.plan.size() {
-            let known = &self.nodes[host];
-            let is_member = known.is_used && self.account.members.contains(self.id_of(host));
-            if !is_member || !matches!(known.seen.loss, Some((Loss::Old { .. }, _))) {
+            let machine = &self.nodes[host];
+            let is_member = machine.is_used && self.account.members.contains(self.id_of(host));
+            if !is_member || !machine.observed.has_old_directory() {
                 continue;
             }
-            // Empty decrees of the member's own are a fork too. No state shows that fork, but the member
-            // stops for it.
-            let has_stopped = known.has_stopped();
-            // The member has also forked if it won an election alone, with a ballot above those in the log
-            // that it has to fetch.
-            let has_outbid = is_overdue && known.seen.worked_at.is_some();
-            // A checkpoint has made a wrong list permanent, so correcting the list does not help.
-            let keeps_list = self.account.relisted.contains(&host)
-                && known.seen.configuration.as_ref().is_some_and(|own| {
-                    own.number == self.account.number && own.members != self.account.members
-                });
-            if self
-                .checker
-                .histories
-                .fork(known.seen.position(), self.nodes[primary].seen.position())
-                .is_some()
-                || (is_overdue && keeps_list)
-                || (has_stopped || has_outbid) && self.could_go_unnoticed(host)
-            {
-                self.trace
-                    .note(self.now, &[53, host as u64], || format!("node {host} has forked, and is wiped"));
-                let excuse = if keeps_list { Excuse::WrongList } else { Excuse::MisledElection };
-                self.excuse(excuse, "old directory stays out");
-                self.wipe_machine(host, false);
-                self.start_machine(host)?;
+            if self.cannot_rejoin(host, primary, is_overdue) {
+                self.wipe_forked_member(host)?;
             } else if is_overdue {
-                let why = known
-                    .process
-                    .as_ref()
-                    .and_then(|member| member.node.unready(member.clock.shows(self.now)));
-                return Err(Violation::new(
-                    "old directory stays out",
-                    format!("node {host} does not take part again: {why:?}"),
-                ));
+                let process = machine.process.as_ref();
+                let why = process.and_then(|process| process.node.unready(process.clock.shows(self.now)));
+                let text = format!("node {host} does not take part again: {why:?}");
+                return Err(Violation::new("old directory stays out", text));
             } else {
-                waits = true;
+                must_wait = true;
             }
         }
-        if !waits {
-            self.retire(primary);
-            if self.has_whole_majority() {
-                self.begin_stage(Stage::FailOver)
-            } else {
-                self.phase = Phase::Done
-            }
+        if must_wait {
+            return Ok(());
+        }
+
+        self.retire(primary);
+        if self.must_serve_after_slips() {
+            self.begin_stage(Stage::FailOver);
+        } else {
+            self.phase = Phase::Done;
         }
         Ok(())
+    }
+
+    /// Whether a member on an old directory has forked, so that only a wipe brings it back. Some signs of
+    /// that count only once the member is overdue.
+    fn cannot_rejoin(&self, host: usize, primary: usize, is_overdue: bool) -> bool {
+        let machine = &self.nodes[host];
+        let fork = self
+            .checker
+            .histories
+            .fork_decree(machine.observed.position(), self.nodes[primary].observed.position());
+        if fork.is_some() || (is_overdue && self.has_saved_wrong_list(host)) {
+            return true;
+        }
+        // Empty decrees of the member's own are a fork too. No state shows that fork, but the member stops
+        // for it.
+        let has_stopped = machine.has_stopped();
+        // The member has also forked if it won an election alone, with a ballot above those in the log that
+        // it has to fetch.
+        let has_outbid = is_overdue && machine.observed.first_election_at.is_some();
+        (has_stopped || has_outbid) && self.could_go_unnoticed(host)
+    }
+
+    /// Whether a checkpoint has made a wrong list permanent, so that correcting the list does not help.
+    fn has_saved_wrong_list(&self, host: usize) -> bool {
+        let account = &self.account;
+        let Some(own) = &self.nodes[host].observed.configuration else { return false };
+        account.relisted.contains(&host)
+            && own.number == account.configuration_number
+            && own.members != account.members
+    }
+
+    fn wipe_forked_member(&mut self, host: usize) -> Check {
+        self.trace.note(self.now, &[53, host as u64], || format!("node {host} has forked, and is wiped"));
+        let excuse = if self.has_saved_wrong_list(host) { Excuse::WrongList } else { Excuse::MisledElection };
+        self.excuse(excuse, "old directory stays out");
+        self.wipe_machine(host, ListAfterWipe::OnlyIfContested);
+        self.start_machine(host)
     }
 }

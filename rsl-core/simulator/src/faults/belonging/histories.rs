@@ -138,13 +138,13 @@ impl Histories {
     }
 
     /// Whether one of the states has all requests of the other.
-    pub(super) fn fit(&self, one: State, other: State) -> bool {
+    pub(super) fn are_one_history(&self, one: State, other: State) -> bool {
         self.contains(one, other) || self.contains(other, one)
     }
 
     /// The first decree after which two processes had different states. Each argument is a state and the last
     /// executed decree.
-    pub(super) fn fork(
+    pub(super) fn fork_decree(
         &self,
         (mut one, one_executed): (State, Decree),
         (mut other, other_executed): (State, Decree),

@@ -50,11 +50,11 @@ impl World<'_> {
 
     /// Whether this machine has taken the id of a member without its directory.
     pub(crate) fn is_empty_twin(&self, machine: usize) -> bool {
-        self.account.is_twin(machine) && self.nodes[machine].seen.has_empty_directory()
+        self.account.is_twin(machine) && self.nodes[machine].observed.has_empty_directory()
     }
 
     /// Whether a machine runs where this entry expects it.
-    pub(super) fn is_at(&self, entry: &Node) -> bool {
+    pub(super) fn is_at_listed_address(&self, entry: &Node) -> bool {
         let Some(host) = node_of(entry.id) else { return false };
         host < self.plan.size() && self.network.addresses.of(host).ip == entry.ip
     }
@@ -76,7 +76,7 @@ impl World<'_> {
             let Some(entry) = lists.iter().find_map(|list| list.get(member(host))) else { continue };
             // A twin has 10.0.2.1, or another port.
             let is_address_of_twin = entry.ip.octets()[2] == 2 || entry.rsl_port != node(host).rsl_port;
-            if !is_address_of_twin && !self.is_at(entry) {
+            if !is_address_of_twin && !self.is_at_listed_address(entry) {
                 self.restart_at(host, entry.ip)?;
             }
         }
@@ -100,12 +100,12 @@ impl World<'_> {
     /// Whether the member of this entry runs at its address, and nothing has happened that may keep it out.
     fn could_join(&self, entry: &Node) -> bool {
         let Some(host) = node_of(entry.id) else { return false };
-        if !self.is_at(entry) {
+        if !self.is_at_listed_address(entry) {
             return false;
         }
         let machine = &self.nodes[host];
         let is_running = machine.process.is_some() && !machine.has_stopped();
-        let is_untouched = !machine.has_suffered && !self.account.relisted.contains(&host);
+        let is_untouched = !machine.was_ever_damaged && !self.account.relisted.contains(&host);
         is_running && is_untouched && self.follows_set(host)
     }
 }

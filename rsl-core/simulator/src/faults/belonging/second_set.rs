@@ -12,7 +12,7 @@ use crate::checks::excuses::Excuse;
 use crate::checks::soundness::nodes_of;
 use crate::plan::{Fault, Step, member, node};
 use crate::world::process::Process;
-use crate::world::{Check, Event, Phase, World};
+use crate::world::{Check, Event, FIRST_SET, Phase, SECOND_SET, World};
 use rsl_core_node::{Change, Cookie};
 use rsl_core_protocol::types::{MemberSet, Node};
 
@@ -41,11 +41,13 @@ impl World<'_> {
         }
         // The first members get the victims' addresses. The ids repeat those of the first set, or lie 20
         // above them.
-        let stranger = |place: u8| {
-            let victim = victims.get(usize::from(place)).copied();
-            let number = victim.unwrap_or((victims[0] + usize::from(place)) % self.plan.initial.max(size));
+        let stranger = |index: u8| {
+            let victim = victims.get(usize::from(index)).copied();
+            // A member without a victim continues the numbers from the first victim on.
+            let next_number = (victims[0] + usize::from(index)) % self.plan.initial.max(size);
+            let number = victim.unwrap_or(next_number);
             let id = member(if has_same_ids { number } else { number + 20 });
-            let ip = victim.map_or(Ipv4Addr::new(10, 0, 1, place), |victim| node(victim).ip);
+            let ip = victim.map_or(Ipv4Addr::new(10, 0, 1, index), |victim| node(victim).ip);
             Node { id, ip, ..node(0) }
         };
         let nodes = (0..).take(size).map(stranger).collect();
@@ -56,8 +58,8 @@ impl World<'_> {
             has_same_ids,
             invites: false,
         });
-        for place in &list.nodes {
-            let host = self.add_machine(place.clone(), 1, Some(Arc::clone(&list)));
+        for entry in &list.nodes {
+            let host = self.add_machine(entry.clone(), SECOND_SET, Some(Arc::clone(&list)));
             let boot_time = self.rng.millis(0, 1_500);
             self.after(boot_time, Event::Start(host));
         }
@@ -66,22 +68,23 @@ impl World<'_> {
 
     /// Lets the second set enter a new configuration with the same members, so that it sends invitations.
     pub(super) fn change_second_set(&mut self) -> bool {
-        let leads =
-            |host: &usize| self.network.addresses.set_of(*host) == 1 && self.nodes[*host].admits_requests();
-        let Some(end) = (0..self.nodes.len()).find(leads).and_then(|host| self.end(host)) else {
+        let leads = |host: &usize| {
+            self.network.addresses.set_of(*host) == SECOND_SET && self.nodes[*host].admits_requests()
+        };
+        let Some(pid) = (0..self.nodes.len()).find(leads).and_then(|host| self.pid_of(host)) else {
             return false;
         };
-        self.wake_soon(end);
+        self.wake_soon(pid);
         if let Some(second) = &mut self.account.second_set {
             second.invites = true;
         }
-        let Some(Process { node, state, last_change, .. }) = self.process(end) else { return false };
+        let Some(Process { node, state, last_change, .. }) = self.process(pid) else { return false };
         let present = state.configuration.lock().clone();
         let members = MemberSet::clone(&present.members);
-        Change::new(state, (present.number, present.members), members, rsl_core_node::Check::Nothing)
-            .is_ok_and(|change| {
-                change.submit(state, last_change, Cookie::NONE, || Some(node.status())).is_ok()
-            })
+        let change =
+            Change::new(state, (present.number, present.members), members, rsl_core_node::Check::Nothing);
+        let Ok(change) = change else { return false };
+        change.submit(state, last_change, Cookie::NONE, || Some(node.status())).is_ok()
     }
 
     /// Stops the victims, and joins the two networks.
@@ -127,7 +130,7 @@ impl World<'_> {
             second.victims
         } else {
             (second.first..self.nodes.len())
-                .filter(|host| self.network.addresses.set_of(*host) == 1)
+                .filter(|host| self.network.addresses.set_of(*host) == SECOND_SET)
                 .collect()
         };
         for host in retired {
@@ -147,13 +150,13 @@ impl World<'_> {
 
     /// Whether a member that has lost its identity could not tell the second set from its own.
     fn may_be_misled(&self, host: usize) -> bool {
-        let seen = &self.nodes[host].seen;
+        let observed = &self.nodes[host].observed;
         let Some(second) = &self.account.second_set else { return false };
-        if !second.has_same_ids || seen.loss.is_none() {
+        if !second.has_same_ids || observed.loss.is_none() {
             return false;
         }
         // In a set of two, it has nobody to ask but the stranger at the address of its peer.
-        if seen.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2) {
+        if observed.configuration.as_ref().is_some_and(|own| own.members.nodes.len() == 2) {
             return true;
         }
         let is_invited = second.invites && second.victims.contains(&host);
@@ -169,11 +172,11 @@ impl World<'_> {
         if !is_member(host) {
             return false;
         }
-        let uptime = self.now.since(machine.seen.started_at);
+        let uptime = self.now.since(machine.observed.started_at);
         let must_still_wait = uptime < self.plan.quickest_delay() * MIN_DELAYS_BEFORE_INVITATION;
         nodes_of(list).into_iter().filter(|other| *other != host).any(|other| {
-            let is_intact_member = self.nodes[other].seen.loss.is_none() && is_member(other);
-            let has_answered = self.contact(host, other) >= TIME_TO_ANSWER;
+            let is_intact_member = self.nodes[other].observed.loss.is_none() && is_member(other);
+            let has_answered = self.contact_time(host, other) >= TIME_TO_ANSWER;
             is_intact_member && (must_still_wait || has_answered)
         })
     }
@@ -181,14 +184,15 @@ impl World<'_> {
     /// Checks that a member has neither requests nor the identity of the other set.
     pub(crate) fn check_set(&mut self, host: usize) -> Check {
         let machine = &self.nodes[host];
-        let other_set = 1 - self.network.addresses.set_of(host);
+        let other_set = if self.network.addresses.set_of(host) == FIRST_SET { SECOND_SET } else { FIRST_SET };
         let has_foreign_identity =
             machine.set_identity().is_some_and(|own| self.account.identities[other_set].contains(&own));
         if has_foreign_identity && self.may_be_misled(host) {
             self.excuse(Excuse::OtherSet, "foreign identity");
+            // The two sets may mix from here on, so the run ends.
             self.phase = Phase::Done;
             Ok(())
-        } else if self.checker.histories.has_requests_of(machine.seen.state, other_set) {
+        } else if self.checker.histories.has_requests_of(machine.observed.state, other_set) {
             Err(Violation::new("foreign data", format!("node {host} has applied requests of the other set")))
         } else if has_foreign_identity {
             Err(Violation::new(

@@ -57,8 +57,9 @@ impl World<'_> {
         disk.state().directories.extend(machine.disk.state().directories.iter().cloned());
         // A tool copies in the order of the directory, which may be any.
         pending.sort_by_cached_key(|_| self.rng.bits());
-        let seen = &machine.seen;
-        let configuration = if seen.has_empty_directory() { None } else { seen.configuration.as_ref() };
+        let observed = &machine.observed;
+        let configuration =
+            if observed.has_empty_directory() { None } else { observed.configuration.as_ref() };
         let ballot = if pause.is_none() { machine.newest_ballot() } else { None };
         let snapshot = Snapshot {
             host,
@@ -67,9 +68,9 @@ impl World<'_> {
             has_lost_store: machine.has_lost_store,
             pending,
             pause,
-            highest_decree: machine.seen.accepted,
+            highest_decree: machine.observed.accepted,
             members: configuration.map(|own| Arc::clone(&own.members)),
-            tail: ballot.map(|ballot| UncommittedTail { executed: seen.executed, ballot }),
+            tail: ballot.map(|ballot| UncommittedTail { executed: observed.executed, ballot }),
             is_damaged: pause.is_some() || machine.has_damaged_directory(),
             list: machine.list.clone(),
             was_used: machine.is_used,
@@ -91,7 +92,7 @@ impl World<'_> {
         } else if let Some(bytes) = machine.disk.get(&path) {
             snapshot.disk.put(&path, &bytes);
         }
-        snapshot.highest_decree = snapshot.highest_decree.max(machine.seen.accepted);
+        snapshot.highest_decree = snapshot.highest_decree.max(machine.observed.accepted);
         snapshot.witnesses = Witnesses::default();
         self.after(pause, Event::CopyFile(number));
     }
@@ -111,7 +112,7 @@ impl World<'_> {
         machine.has_lost_store = snapshot.has_lost_store;
         machine.slips.forget_directory();
         self.note_loss(host, crate::world::disk::Loss::Disk);
-        self.nodes[host].seen.is_damaged = snapshot.is_damaged;
+        self.nodes[host].observed.is_damaged = snapshot.is_damaged;
         self.account_for_loss(host, members.map_or(Loss::EMPTY, |members| Loss::Old { members, witnesses }));
         true
     }

@@ -13,10 +13,18 @@ use crate::checks::written::Written;
 use crate::plan::{Step, member, member_set, node};
 use crate::world::app::SAVE;
 use crate::world::disk::{Crash, SimDisk};
-use crate::world::{Check, Event, World};
+use crate::world::{Check, Event, FIRST_SET, World};
 use rsl_core_protocol::format::IDENTITY_FILE;
 use rsl_core_protocol::types::{Decree, MemberSet, Node};
 use rsl_core_protocol::wire::admin::Edit;
+
+/// Whether a wiped machine starts with the list of the founders.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ListAfterWipe {
+    Always,
+    /// Only if a second set connects to its address. See `World::is_contested`.
+    OnlyIfContested,
+}
 
 /// Before its first checkpoint a directory does not name its members.
 fn names_its_members(disk: &SimDisk) -> bool {
@@ -25,34 +33,35 @@ fn names_its_members(disk: &SimDisk) -> bool {
 
 impl World<'_> {
     pub(crate) fn take_step(&mut self, step: &Step) -> Check {
-        if self.is_healed() || !self.perform_operator_step(step)? {
+        let is_performed = !self.is_healed() && self.perform_operator_step(step)?;
+        if !is_performed {
             self.trace.note(self.now, &[48], || format!("{step:?} is left out"));
-            self.skip();
+            self.count_skipped_fault();
         }
         Ok(())
     }
 
     /// Turns off the checks that assume a single history, and the faults that only those checks can judge.
-    /// The run is *mixed up* from then on.
-    pub(super) fn mix_up(&mut self) {
-        if self.is_mixed_up() {
+    pub(super) fn allow_forks(&mut self) {
+        if self.history_may_fork() {
             return;
         }
         self.trace.note(self.now, &[49], || "the run is mixed up".to_owned());
         for node in 0..self.nodes.len() {
             self.undo_restore(node);
+            // From now on every start gets the node's list, so remove those that no start would have got.
             if !self.gets_founding_list(node) {
                 self.nodes[node].list = None;
             }
         }
         self.other_set = None;
-        self.checker.mix_up();
+        self.checker.allow_forks();
     }
 
     /// Performs a step. Returns false if it cannot apply.
     fn perform_operator_step(&mut self, step: &Step) -> Result<bool, Violation> {
         if !step.is_ordinary() {
-            self.mix_up();
+            self.allow_forks();
         }
         match *step {
             Step::Start(host) => self.start_machine(host)?,
@@ -98,7 +107,8 @@ impl World<'_> {
             {
                 return Ok(false);
             }
-            Step::Wipe { host, is_listed } => self.wipe_machine(host, is_listed),
+            Step::Wipe { host, is_listed: true } => self.wipe_machine(host, ListAfterWipe::Always),
+            Step::Wipe { host, is_listed: false } => self.wipe_machine(host, ListAfterWipe::OnlyIfContested),
             Step::DamageIdentity { host, is_listed } => return Ok(self.damage_identity(host, is_listed)),
             Step::CopyDirectory { host, of } => return Ok(self.copy_directory(host, of)),
             Step::Clean(host) => self.clean_directory(host),
@@ -120,7 +130,7 @@ impl World<'_> {
 
     /// Stops a machine until the operator starts it. Returns whether it had a process.
     pub(super) fn stop_machine(&mut self, host: usize) -> bool {
-        let was_running = self.end(host).is_some();
+        let was_running = self.pid_of(host).is_some();
         let is_unplugged = self.rng.chance(300);
         self.nodes[host].is_stopped = true;
         self.crash(host, if is_unplugged { Crash::Power } else { Crash::Kill }, Duration::ZERO);
@@ -181,24 +191,24 @@ impl World<'_> {
         if self.account.twin.is_some() || !self.nodes[of].is_used {
             return Ok(false);
         }
-        let place = if has_same_ip {
+        let address = if has_same_ip {
             Node { rsl_port: 24_100, ..node(of) }
         } else {
             Node { ip: Ipv4Addr::new(10, 0, 2, 1), ..node(of) }
         };
-        own.ip = place.ip;
-        own.rsl_port = place.rsl_port;
-        let twin = self.add_machine(place, 0, Some(Arc::new(list)));
+        own.ip = address.ip;
+        own.rsl_port = address.rsl_port;
+        let twin = self.add_machine(address, FIRST_SET, Some(Arc::new(list)));
         self.account.twin = Some(twin);
         self.nodes[twin].build = self.nodes[of].build.clone();
-        self.nodes[twin].seen.loss = Some((if has_copy { Loss::Copy } else { Loss::EMPTY }, self.now));
+        self.nodes[twin].observed.loss = Some((if has_copy { Loss::Copy } else { Loss::EMPTY }, self.now));
         if has_copy {
             let [real, copy] = self.nodes.get_disjoint_mut([of, twin]).expect("the twin is a new machine");
             copy.disk = real.disk.image();
             copy.store = real.store.duplicate();
             copy.soundness = real.soundness;
             copy.has_lost_store = real.has_lost_store;
-            copy.has_suffered = real.has_suffered;
+            copy.was_ever_damaged = real.was_ever_damaged;
             copy.slips = real.slips.of_copy();
         }
         self.start(twin).map(|()| true)
@@ -219,6 +229,7 @@ impl World<'_> {
         true
     }
 
+    /// Restarts a machine with this list of members.
     fn restart_with(&mut self, host: usize, list: Arc<MemberSet>) -> Check {
         self.stop_machine(host);
         self.nodes[host].list = Some(list);
@@ -240,15 +251,15 @@ impl World<'_> {
     }
 
     /// Records a start that a fault of the disk has ended.
-    pub(crate) fn note_dead_start(&mut self, host: usize) {
+    pub(crate) fn note_start_ended_by_disk(&mut self, host: usize) {
         if self.has_other_list(host) {
             self.account.died_with_list.push(host);
         }
     }
 
-    /// Handles a refused start in a run that is mixed up. The operator reacts as the slip or the damage
-    /// requires, and any other refusal is a violation.
-    pub(crate) fn explain_refusal(&mut self, host: usize, text: String) -> Check {
+    /// Handles a refused start after a slip. The operator reacts as the slip or the damage requires,
+    /// and any other refusal is a violation.
+    pub(crate) fn handle_refusal_after_slip(&mut self, host: usize, text: String) -> Check {
         let is_damaged = self.nodes[host].has_damaged_directory();
         // A directory that has voted with a wrong list may insist on it.
         let had_wrong_list =
@@ -261,7 +272,7 @@ impl World<'_> {
             self.stop_machine(host);
         } else if is_damaged || had_wrong_list {
             self.excuse(if is_damaged { Excuse::BrokenFiles } else { Excuse::WrongList }, "refused start");
-            self.wipe_machine(host, false);
+            self.wipe_machine(host, ListAfterWipe::OnlyIfContested);
             self.nodes[host].is_stopped = false;
         } else {
             return Err(Violation::new("refused start", text));
@@ -269,43 +280,48 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Stops a machine and empties its disk. With `is_listed`, its next start gets the founders' list.
-    pub(super) fn wipe_machine(&mut self, host: usize, is_listed: bool) {
+    /// Stops a machine and empties its disk.
+    pub(super) fn wipe_machine(&mut self, host: usize, list: ListAfterWipe) {
         self.stop_machine(host);
         self.wipe(host);
-        let gets_list = is_listed || self.is_contested(host);
+        let gets_list = list == ListAfterWipe::Always || self.is_contested(host);
         self.nodes[host].list = gets_list.then(|| self.plan.members());
     }
 
     /// Stops a machine and gives it a copy of a sound directory, whose identity file names the other member.
     fn copy_directory(&mut self, host: usize, of: usize) -> bool {
         let source = &self.nodes[of];
-        if host == of || source.seen.loss.is_some() || source.has_damaged_directory() {
+        if host == of || source.observed.loss.is_some() || source.has_damaged_directory() {
             return false;
         }
         let disk = source.disk.image();
         let store = source.store.duplicate();
         let has_lost_store = source.has_lost_store;
-        self.wipe_machine(host, !names_its_members(&disk));
+        let list =
+            if names_its_members(&disk) { ListAfterWipe::OnlyIfContested } else { ListAfterWipe::Always };
+        self.wipe_machine(host, list);
         let machine = &mut self.nodes[host];
         machine.disk = disk;
         machine.store = store;
         machine.has_lost_store = has_lost_store;
-        machine.seen.loss = Some((Loss::Identity, self.now));
+        machine.observed.loss = Some((Loss::Identity, self.now));
         true
     }
 
     /// Deletes the logs and checkpoints, and keeps the small files. The checks count that as a wipe.
     fn clean_directory(&mut self, host: usize) {
         self.stop_machine(host);
+        // The wipe gives the machine a new disk, so keep a handle of the old one to put it back.
         let disk = self.nodes[host].disk.clone();
         let was_damaged = self.nodes[host].has_damaged_directory();
         disk.delete_history();
-        self.wipe_machine(host, true);
+        self.wipe_machine(host, ListAfterWipe::Always);
         self.nodes[host].disk = disk;
-        self.nodes[host].seen.is_damaged = was_damaged;
+        self.nodes[host].observed.is_damaged = was_damaged;
     }
 
+    /// Stops a machine and corrupts its identity file. Without `is_listed`, the machine also loses its list,
+    /// unless it needs that to find its set. Returns false if there is no such file.
     fn damage_identity(&mut self, host: usize, is_listed: bool) -> bool {
         self.stop_machine(host);
         let is_contested = self.is_contested(host);
@@ -323,7 +339,7 @@ impl World<'_> {
             machine.list = None;
         }
         machine.soundness = Soundness::Lost;
-        machine.has_suffered = true;
+        machine.was_ever_damaged = true;
         machine.written = Written::default();
         self.counts.harmed += 1;
         self.account_for_loss(host, Loss::Identity);

@@ -212,7 +212,7 @@ impl SimDisk {
 
     /// An operator cuts off the bytes after the last good record of each log, which keep a legacy replica
     /// from starting. Returns whether there were any [HARD-33] [HARD-367].
-    pub(crate) fn cut_remains(&self) -> bool {
+    pub(crate) fn cut_torn_records(&self) -> bool {
         let state = &mut *self.state();
         let mut cut = false;
         for (path, &file) in &state.names {
@@ -240,7 +240,7 @@ impl SimDisk {
     }
 
     /// Whether the disk has damage that a replica may find.
-    pub(crate) fn is_wounded(&self) -> bool {
+    pub(crate) fn has_findable_damage(&self) -> bool {
         !self.condition.lock().wounds.is_empty()
     }
 

@@ -63,7 +63,7 @@ fn damage_is_seen_and_repaired() {
     let read = || rsl_core_storage::read_file(&disk, Path::new("d/0.log"), 1 << 20).unwrap();
     for harm in [Harm::Flip, Harm::Zero, Harm::Misdirected] {
         while disk.harm(harm, &mut rng).is_none() {}
-        assert!(disk.is_wounded());
+        assert!(disk.has_findable_damage());
         let damaged = read();
         assert_eq!(damaged.len(), votes.len());
         assert_ne!(damaged[..], votes[..], "{harm:?}");
@@ -71,7 +71,7 @@ fn damage_is_seen_and_repaired() {
         assert_eq!(damaged[last..], votes[last..], "the last record stays");
         disk.repair();
         assert_eq!(read()[..], votes[..]);
-        assert!(!disk.is_wounded());
+        assert!(!disk.has_findable_damage());
     }
     let mut torn = 0;
     for seed in 0..50 {
@@ -79,7 +79,7 @@ fn damage_is_seen_and_repaired() {
         disk.allow_holes(true);
         disk.crash(Crash::Power, &mut Rng::new(seed, 0));
         assert_eq!(read()[..votes.len()], votes[..]);
-        torn += u64::from(disk.is_wounded());
+        torn += u64::from(disk.has_findable_damage());
         disk.repair();
         disk.crash(Crash::Kill, &mut rng);
         file_of(&disk).set_len(votes.len() as u64).unwrap();

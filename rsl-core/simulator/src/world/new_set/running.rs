@@ -16,7 +16,7 @@ use crate::world::machine::Call;
 use crate::world::process::{DIRECTORY, Process};
 use crate::world::service::{Build, Store};
 use crate::world::tools::{Workstation, directory_of};
-use crate::world::{Check, Event, Phase, World};
+use crate::world::{Check, Event, FIRST_SET, Phase, World};
 use rsl_core_node::{NodeEvent, Notification};
 use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Decree, MemberSet, ProtocolVersion};
@@ -66,7 +66,7 @@ impl Plan {
         let mut plan = Plan {
             seed,
             versions: vec![ProtocolVersion::V6; size],
-            models: vec![false; size],
+            begins_as_legacy: vec![false; size],
             initial: 0,
             other_defaults: None,
             weather: Weather::FAIR,
@@ -107,10 +107,10 @@ impl<'a> World<'a> {
         let plan = self.plan.for_new_set(members.nodes.len(), self.rng.bits());
         let mut world = World::empty(&plan, std::mem::replace(&mut self.trace, Trace::new(None)));
         world.now = self.now;
-        world.phase = Phase::Beyond { until: self.now };
+        world.phase = Phase::BeyondFaultModel { until: self.now };
         world.checker.inherit(Inheritance::new(&self.checker.history, source.proved));
         for (member, store) in members.nodes.iter().zip(stores) {
-            let node = world.add_machine(member.clone(), 0, Some(members.clone()));
+            let node = world.add_machine(member.clone(), FIRST_SET, Some(members.clone()));
             let machine = &mut world.nodes[node];
             machine.disk = SimDisk::with_directory(Path::new(DIRECTORY));
             machine.disk.copy_from(&station.files, &directory_of(member), Path::new(DIRECTORY));
@@ -119,7 +119,7 @@ impl<'a> World<'a> {
             machine.soundness = Soundness::Sound;
             // A start may refuse the store only after a restore from a backup, or if the source was damaged.
             // The operator then empties the store.
-            machine.has_suffered = source.node.is_none_or(|source| self.may_be_refused(source));
+            machine.was_ever_damaged = source.node.is_none_or(|source| self.may_be_refused(source));
             // The store of the source may be too old for its directory.
             machine.has_lost_store = source.node.is_some();
             world.after(Duration::ZERO, Event::Start(node));

@@ -9,7 +9,7 @@ use super::{Check, World};
 use crate::world::event::Event;
 
 impl<'a> World<'a> {
-    pub(super) fn happen(&mut self, event: Event) -> Check {
+    pub(super) fn dispatch(&mut self, event: Event) -> Check {
         let held_until = self.held_until(&event).max(self.save_hangs_until(&event));
         if let Some(until) = held_until.filter(|until| *until > self.now) {
             self.at(until, event);
@@ -17,59 +17,59 @@ impl<'a> World<'a> {
         }
         match event {
             Event::Start(node) => self.start(node),
-            Event::Turn(end) => self.turn(end),
-            Event::Flushed(end) => self.flushed(end),
+            Event::Turn(pid) => self.turn(pid),
+            Event::Flushed(pid) => self.flushed(pid),
             Event::Deliver(delivery) => self.deliver(&delivery),
-            Event::Traffic(end, node, delivery) => {
-                if let Some(peer) = self.peer_at(end, node)
+            Event::Traffic(pid, node, delivery) => {
+                if let Some(peer) = self.peer_at(pid, node)
                     && self.network.carries(&delivery, self.now)
                 {
-                    self.arrive(end, NodeEvent::Engine(EngineEvent::Traffic(peer)));
+                    self.arrive(pid, NodeEvent::Engine(EngineEvent::Traffic(peer)));
                 }
                 Ok(())
             }
-            Event::Worked(end) => self.worked(end),
-            Event::Notified(end, last) => self.end_notifications(end, last),
-            Event::SavedAside(end) => self.saved_aside(end),
-            Event::FileTask(end, task) => self.run_file_task(end, task),
-            Event::Alarm(end, planned) => {
-                self.ring_alarm(end, planned);
+            Event::Worked(pid) => self.worked(pid),
+            Event::Notified(pid, last) => self.end_notifications(pid, last),
+            Event::SavedAside(pid) => self.saved_aside(pid),
+            Event::FileTask(pid, task) => self.run_file_task(pid, task),
+            Event::Alarm(pid, planned) => {
+                self.ring_alarm(pid, planned);
                 Ok(())
             }
-            Event::Retry(end, token, timeout) => {
-                self.retry(end, token, timeout);
+            Event::Retry(pid, token, timeout) => {
+                self.retry(pid, token, timeout);
                 Ok(())
             }
-            Event::Closed(end, node) => {
-                self.report_closed(end, node);
+            Event::Closed(pid, node) => {
+                self.report_closed(pid, node);
                 Ok(())
             }
-            Event::ConnectionEnded(end, connection) => {
-                self.end_connection(end, connection);
+            Event::ConnectionEnded(pid, connection) => {
+                self.end_connection(pid, connection);
                 Ok(())
             }
-            Event::Answer(end, question, answer) => {
-                self.give(end, EngineEvent::Answered { question, answer });
+            Event::Answer(pid, question, answer) => {
+                self.give_event(pid, EngineEvent::Answered { question, answer });
                 Ok(())
             }
-            Event::Serve(end, fetch) => self.serve(end, fetch),
-            Event::Piece(end, fetch, piece) => self.piece(end, fetch, &piece),
-            Event::TransferFails(end, fetch) => {
-                self.transfer_fails(end, fetch);
+            Event::Serve(pid, fetch) => self.serve(pid, fetch),
+            Event::Piece(pid, fetch, piece) => self.receive_piece(pid, fetch, &piece),
+            Event::TransferFails(pid, fetch) => {
+                self.transfer_fails(pid, fetch);
                 Ok(())
             }
-            Event::Fault(index, node) => self.fault(index, node),
-            Event::Lifted(node) => {
-                self.lift(node);
+            Event::Fault { index, target } => self.fault(index, target),
+            Event::ConditionExpires(node) => {
+                self.end_expired_conditions(node);
                 Ok(())
             }
             Event::Client => self.client(),
-            Event::Procedure(end, begun, procedure) => {
-                self.continue_procedure(end, begun, procedure);
+            Event::Procedure(pid, begun, procedure) => {
+                self.continue_procedure(pid, begun, procedure);
                 Ok(())
             }
-            Event::Drained(end) => {
-                self.drained(end);
+            Event::KillDrainedPrimary(pid) => {
+                self.kill_drained_primary(pid);
                 Ok(())
             }
             Event::Bootstrap => {
@@ -90,15 +90,11 @@ impl<'a> World<'a> {
                 self.put_back(node);
                 Ok(())
             }
-            Event::Greet(end, node) => {
-                self.greet(end, node);
+            Event::Greet(pid, node) => {
+                self.greet(pid, node);
                 Ok(())
             }
             Event::Incident => self.attend_incident(),
-            Event::Heal if self.course.is_open() => {
-                self.after(Duration::from_secs(1), Event::Heal);
-                Ok(())
-            }
             Event::Step(step) => self.take_step(&step),
             Event::CopyFile(number) => {
                 self.copy_file(number);
@@ -109,9 +105,14 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Review => self.review_members(),
+            // The healing waits until the incident is over.
+            Event::Heal if self.incident_state.is_open() => {
+                self.after(Duration::from_secs(1), Event::Heal);
+                Ok(())
+            }
             Event::Heal => self.heal(),
             Event::PollLiveness => self.poll_liveness(),
-            Event::Care => self.care(),
+            Event::RestartStuckLegacyReplicas => self.restart_stuck_legacy_replicas(),
         }
     }
 }

@@ -92,7 +92,7 @@ impl Store {
     }
 
     /// Cancels a planned failure that has not happened yet.
-    pub(crate) fn defuse(&self) {
+    pub(crate) fn cancel_failure(&self) {
         self.set_fuse(Fuse::Off);
     }
 

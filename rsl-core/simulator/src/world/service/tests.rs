@@ -119,7 +119,7 @@ fn a_store_can_die_at_each_write_of_a_load() {
         store.die_in_load(writes);
         let service = started(Service::on_disk(&store, &Build::default()));
         let loaded = service.load(Some((&mut &saved(&source)[..], Decree(1))), None, START);
-        store.defuse();
+        store.cancel_failure();
         let failures = [loaded.is_err(), store.has_died(), service.stored_position(START).is_err()];
         assert_eq!(failures, [writes < Store::LOAD_WRITES; 3]);
         store.restart();

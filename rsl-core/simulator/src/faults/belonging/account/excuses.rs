@@ -11,18 +11,10 @@ use crate::world::{Node, World};
 impl World<'_> {
     /// Ends the excuses for forks once every loss is over, and no machine or snapshot can bring a fork back.
     pub(super) fn end_excuses(&mut self) {
-        let is_over = |host: usize| {
-            let known = &self.nodes[host];
-            let is_spare = known.seen.accepted == Decree::ZERO && known.list.is_none() && !known.has_suffered;
-            let is_gone = self.account.is_twin(host) && !known.is_used;
-            is_spare
-                || is_gone
-                || (known.seen.loss.is_none() && !known.has_stopped() && self.is_current(host))
-        };
-        if self.account.snapshots.is_empty() && self.first_set().all(is_over) {
+        if self.account.snapshots.is_empty() && self.first_set().all(|host| self.cannot_bring_fork(host)) {
             let account = &mut self.account;
             account.branches.truncate(1);
-            account.misled.clear();
+            account.misled_primaries.clear();
             account.cause_of_fork = None;
             account.is_refounded = false;
             account.has_short_fork = false;
@@ -31,12 +23,24 @@ impl World<'_> {
         }
     }
 
+    /// Whether a host has never taken part, is a twin that is gone, or has caught up with the set.
+    fn cannot_bring_fork(&self, host: usize) -> bool {
+        let machine = &self.nodes[host];
+        let is_spare =
+            machine.observed.accepted == Decree::ZERO && machine.list.is_none() && !machine.was_ever_damaged;
+        let is_retired_twin = self.account.is_twin(host) && !machine.is_used;
+        let has_caught_up =
+            machine.observed.loss.is_none() && !machine.has_stopped() && self.is_current(host);
+        is_spare || is_retired_twin || has_caught_up
+    }
+
     /// Whether enough members of this host's configuration were empty and unaware of any history, so that
     /// they could found a set.
     pub(in crate::faults::belonging) fn could_found(&self, host: usize) -> bool {
-        let is_unaware =
-            |host: &Node| matches!(host.seen.loss, Some((Loss::Empty { has_met_history: false }, _)));
-        let Some(own) = self.nodes[host].seen.configuration.as_ref() else {
+        let is_unaware = |machine: &Node| {
+            matches!(machine.observed.loss, Some((Loss::Empty { has_met_history: false }, _)))
+        };
+        let Some(own) = self.nodes[host].observed.configuration.as_ref() else {
             return false;
         };
         if !is_unaware(&self.nodes[host]) {
@@ -47,26 +51,25 @@ impl World<'_> {
         } else {
             // A founder waits for each member with which it has been in touch, and one with a history then
             // ends the founding.
-            let is_empty =
-                |other: &usize| matches!(self.nodes[*other].seen.loss, Some((Loss::Empty { .. }, _)));
-            own.members.has_majority(|id| {
-                self.has_host(id, |host| is_unaware(host) && host.seen.met.iter().all(is_empty))
-            })
+            let is_empty = |other: &usize| self.nodes[*other].observed.has_empty_directory();
+            let would_found =
+                |machine: &Node| is_unaware(machine) && machine.observed.met.iter().all(is_empty);
+            own.members.has_majority(|id| self.has_host(id, would_found))
         }
     }
 
     /// Whether this host runs on an old or copied directory, and some majority has no member that knows it.
     pub(in crate::faults::belonging) fn could_go_unnoticed(&self, host: usize) -> bool {
-        let known = &self.nodes[host];
-        match &known.seen.loss {
+        let machine = &self.nodes[host];
+        match &machine.observed.loss {
             Some((Loss::Old { members, witnesses, .. }, _)) => {
                 let is_unaware = |id| witnesses.known.keys().all(|witness| self.id_of(*witness) != id);
                 members.has_majority(is_unaware) || self.account.members.has_majority(is_unaware)
             }
             // A second process with a member's id goes unnoticed only if that member is the sole voter,
             // because any other member sees that the process has the wrong address.
-            Some((Loss::Copy, _)) => known
-                .seen
+            Some((Loss::Copy, _)) => machine
+                .observed
                 .configuration
                 .as_ref()
                 .is_some_and(|own| own.members.has_majority(|id| id == self.id_of(host))),
@@ -83,45 +86,58 @@ impl World<'_> {
     /// The undetectable fault, if any, that excuses this host for serving another history.
     pub(in crate::faults::belonging) fn excuse_for_fork(&self, host: usize) -> Option<Excuse> {
         let account = &self.account;
-        // Whether a voter still holds an entry of the newest configuration. If none does, the set looks new.
-        let has_voted = |host: usize| {
-            let known = &self.nodes[host];
-            let has_learned = known.seen.executed > account.begins && self.follows_set(host);
-            account.members.voters().any(|voter| voter.id == self.id_of(host))
-                && self.is_intact(host)
-                && (has_learned || account.voters.contains(&host))
-                && !matches!(known.seen.loss, Some((Loss::Empty { .. }, _)))
-        };
-        // Whether a host has got an unnoticed old directory since all machines were restored.
-        let is_put_back = |host: usize| {
-            self.nodes[host].seen.loss.as_ref().is_some_and(|(_, since)| *since > account.restored_at)
-                && self.could_go_unnoticed(host)
-        };
-        let own = self.nodes[host].seen.configuration.as_ref().map(|own| &own.members);
         if account.cause_of_fork.is_some() {
-            account.cause_of_fork
-        } else if account.has_blind_founder || self.could_found(host) {
-            Some(Excuse::BlindFounders)
-        } else if account.is_restored && own == Some(&account.members) && !self.first_set().any(is_put_back) {
+            return account.cause_of_fork;
+        }
+        if account.has_blind_founder || self.could_found(host) {
+            return Some(Excuse::BlindFounders);
+        }
+        if self.is_fork_of_restore(host) {
             // After a restore all directories are old. Only contact with a member that has the newer requests
             // reveals a fork.
-            let has_met =
-                |other: usize| self.is_current(other) && self.contact(host, other) >= TIME_TO_REPORT;
-            let has_met = self.first_set().any(has_met)
-                || account.forked.iter().any(|((one, other), since)| {
-                    [*one, *other].contains(&host) && self.now.since(*since) >= TIME_TO_REPORT
-                });
-            if has_met {
-                account.has_short_fork.then_some(Excuse::ShortFork)
-            } else {
-                Some(Excuse::RestoredMachines)
+            if !self.has_met_other_history(host) {
+                return Some(Excuse::RestoredMachines);
             }
-        } else if let Some(excuse) = self.first_set().find_map(|host| self.excuse_for_copy(host)) {
-            Some(excuse)
-        } else if !self.first_set().any(has_voted) {
-            Some(Excuse::BlindFounders)
-        } else {
-            None
+            return account.has_short_fork.then_some(Excuse::ShortFork);
         }
+        if let Some(excuse) = self.first_set().find_map(|other| self.excuse_for_copy(other)) {
+            return Some(excuse);
+        }
+        let set_looks_new = !self.first_set().any(|other| self.is_voter_with_history(other));
+        set_looks_new.then_some(Excuse::BlindFounders)
+    }
+
+    /// Whether only the restore of all machines can explain this host's fork: the host has the set's members,
+    /// and no host has got an unnoticed old directory since the restore.
+    fn is_fork_of_restore(&self, host: usize) -> bool {
+        let account = &self.account;
+        let configuration = self.nodes[host].observed.configuration.as_ref();
+        let has_same_members = configuration.is_some_and(|own| own.members == account.members);
+        let is_put_back = |other: usize| {
+            self.nodes[other].observed.has_lost_after(account.restored_at) && self.could_go_unnoticed(other)
+        };
+        account.is_restored && has_same_members && !self.first_set().any(is_put_back)
+    }
+
+    /// Whether a host has had the time to get a report from a member that has all acknowledged requests, or
+    /// from one whose state has forked from its own.
+    fn has_met_other_history(&self, host: usize) -> bool {
+        let has_reported =
+            |other: usize| self.is_current(other) && self.contact_time(host, other) >= TIME_TO_REPORT;
+        let has_met_fork = self.account.forked_since.iter().any(|(&(one, other), since)| {
+            (one == host || other == host) && self.now.since(*since) >= TIME_TO_REPORT
+        });
+        self.first_set().any(has_reported) || has_met_fork
+    }
+
+    /// Whether a host is a voter that still holds an entry of the newest configuration.
+    fn is_voter_with_history(&self, host: usize) -> bool {
+        let account = &self.account;
+        let observed = &self.nodes[host].observed;
+        let is_voter = account.members.voters().any(|voter| voter.id == self.id_of(host));
+        let has_learned = observed.executed > account.first_decree && self.follows_set(host);
+        let has_got_entry = has_learned || account.hosts_with_entry.contains(&host);
+        let has_kept_entry = self.is_intact(host) && !observed.has_empty_directory();
+        is_voter && has_got_entry && has_kept_entry
     }
 }
