@@ -90,7 +90,10 @@ impl<'a, 'b> StepRunner<'a, 'b> {
         self.fleet.progress.announce(name);
         let began = Instant::now();
         let failed = play(self.fleet).err();
-        let result = failed.clone().map_or(Ok(()), |why| Err(format!("{name}: {why}")));
+        let result = match &failed {
+            Some(why) => Err(format!("{name}: {why}")),
+            None => Ok(()),
+        };
         self.played.push(StepRecord { name: name.to_owned(), began, ended: Instant::now(), swap, failed });
         result
     }
@@ -266,28 +269,35 @@ impl<'a, 'b> StepRunner<'a, 'b> {
                 let primary = self.fleet.primary()?;
                 self.change(&[primary], change, kill)
             }
-            Target::Role(role) => {
-                let mut pending: Vec<usize> = (0..self.fleet.specs.len()).collect();
-                pending.retain(|index| !self.fleet.specs[*index].is_down);
-                if role == Role::All {
-                    return self.change(&pending, change, kill);
-                }
-                pending.retain(|index| change.applied_to(self.fleet.specs[*index]).is_some());
-                if role != Role::Each {
-                    pending.retain(|index| self.fleet.members.contains(index));
-                }
-                while !pending.is_empty() {
-                    // Look up the primary each time, because a change can trigger an election.
-                    let primary = if role == Role::Each { None } else { Some(self.fleet.primary()?) };
-                    let Some(next) = pending.iter().position(|index| Some(*index) != primary) else { break };
-                    self.change(&[pending.remove(next)], change, kill)?;
-                    if role == Role::Secondary {
-                        break;
-                    }
+            Target::Role(Role::All) => self.change(&self.not_down(), change, kill),
+            Target::Role(Role::Each) => {
+                for index in self.not_down() {
+                    self.change(&[index], change, kill)?;
                 }
                 Ok(())
             }
+            Target::Role(Role::Secondary) => self.change_secondaries(1, change, kill),
+            Target::Role(Role::Secondaries) => self.change_secondaries(usize::MAX, change, kill),
         }
+    }
+
+    /// The indexes of the replicas that are not marked as down.
+    fn not_down(&self) -> Vec<usize> {
+        (0..self.fleet.specs.len()).filter(|index| !self.fleet.specs[*index].is_down).collect()
+    }
+
+    /// Changes up to `max_count` secondaries that need the change, one after another.
+    fn change_secondaries(&mut self, max_count: usize, change: Change, kill: bool) -> Result<(), String> {
+        let mut pending = self.not_down();
+        pending.retain(|index| change.applied_to(self.fleet.specs[*index]).is_some());
+        pending.retain(|index| self.fleet.members.contains(index));
+        for _ in 0..pending.len().min(max_count) {
+            // Look up the primary each time, because a change can trigger an election.
+            let primary = self.fleet.primary()?;
+            let Some(next) = pending.iter().position(|index| *index != primary) else { break };
+            self.change(&[pending.remove(next)], change, kill)?;
+        }
+        Ok(())
     }
 
     /// Changes several replicas at once, skipping those that need no change.

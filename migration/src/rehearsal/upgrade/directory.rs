@@ -41,8 +41,9 @@ pub(super) struct Directory {
     pub(super) state: State,
     /// The replica's id.
     pub(super) replica: String,
-    /// The host that wrote it last (`from`), and the host that runs on it next (`to`).
+    /// The host that wrote it last.
     pub(super) from: Side,
+    /// The host that runs on it next.
     pub(super) to: Side,
     /// The last decree that a restart would execute.
     pub(super) executed: u64,
@@ -60,9 +61,8 @@ pub(super) struct Directory {
     pub(super) lasting_damage: Vec<String>,
 }
 
-/// Examines a replica's directory, and also returns the votes that it shows as decided. Unless the
-/// process exited cleanly, damage counts only if it prevents a restart. `earlier` holds the
-/// previous results for all replicas.
+/// Examines a replica's directory, which the host `from` has written and the host `to` will run on. Also
+/// returns the votes that it shows as decided. `earlier` holds the previous results for all replicas.
 pub(super) fn examine(
     path: &Path,
     replica: &str,
@@ -75,64 +75,81 @@ pub(super) fn examine(
     let mut votes = Votes::default();
     let (_, damage) = survey(path, &mut votes).map_err(failed)?;
     let restart = Restart::of(&WorkingDir::open(path).map_err(failed)?, &Members::Assumed).map_err(failed)?;
-    // Damage is no problem if it is in a last record that a restart drops, or an old host left it earlier.
-    let (tail_damage, mut problems): (Vec<String>, Vec<String>) = damage
-        .lines
-        .into_iter()
-        .partition(|line| restart.ours.notes.iter().any(|note| is_droppable_tail(note, state, line)));
-    let is_left_over = |line: &String| {
-        earlier.iter().any(|found| found.replica == replica && found.lasting_damage.contains(line))
-    };
-    if state == State::Stopped {
-        problems.retain(|line| !is_left_over(line));
-    } else {
-        problems.clear();
-    }
-    let lasting_damage = if to == Side::Old && state != State::Running { tail_damage } else { Vec::new() };
 
-    let (executed, promised, checkpoint) = match restart.start() {
-        Ok(start) => {
-            let checkpoint = start.checkpoint.map_or(0, |checkpoint| checkpoint.decree.0);
-            (start.executed.0, u64::from(start.promised.id), checkpoint)
+    let mut problems = Vec::new();
+    let mut lasting_damage = Vec::new();
+    for line in damage.lines {
+        let is_in_droppable_tail =
+            restart.ours.notes.iter().any(|note| is_droppable_tail(note, state, &line));
+        if is_in_droppable_tail {
+            // Our library removes such a record, but the old host only skips it.
+            let old_host_starts_next = to == Side::Old && state != State::Running;
+            if old_host_starts_next {
+                lasting_damage.push(line);
+            }
+        } else if state == State::Stopped && !was_left_by_old_host(&line, replica, earlier) {
+            // Without a clean exit, damage counts only if it prevents a restart. `refused` reports that.
+            problems.push(line);
         }
-        Err(_) => (0, 0, 0),
-    };
-    votes.keep_decided(checkpoint, executed);
+    }
 
-    // Why each library would refuse to start, if it would.
-    let our_refusal = restart.start().err();
-    let legacy_refusal = (restart.legacy.outcome != Outcome::Started)
-        .then(|| format!("{}: {}", restart.legacy.outcome.name(), restart.legacy.notes.join("; ")));
+    let mut executed = 0;
+    let mut promised = 0;
+    let mut checkpoint_decree = 0;
+    if let Ok(start) = restart.start() {
+        executed = start.executed.0;
+        promised = u64::from(start.promised.id);
+        checkpoint_decree = start.checkpoint.map_or(0, |checkpoint| checkpoint.decree.0);
+    }
+    votes.keep_decided(checkpoint_decree, executed);
+
     // An identity file shows that the old host is a release of this library, because legacy writes none. That
     // holds only for the first examined directory, since the new host may have run in later ones.
     let old_is_release = match earlier.first() {
         Some(first) => first.old_is_release,
         None => from == Side::Old && path.join(IDENTITY_FILE).exists(),
     };
-    let refused = match to {
-        Side::New => our_refusal,
-        Side::Old if old_is_release => our_refusal,
-        Side::Old => {
-            problems.extend(our_refusal.map(|why| format!("our library would not start: {why}")));
-            legacy_refusal
+    let legacy_runs_next = to == Side::Old && !old_is_release;
+    let our_refusal = restart.start().err();
+    let refused = if legacy_runs_next {
+        // Our library must be able to start on the directory too, even though it does not run next.
+        if let Some(why) = our_refusal {
+            problems.push(format!("our library would not start: {why}"));
         }
+        legacy_refusal(&restart)
+    } else {
+        our_refusal
     };
-    let replica = replica.to_owned();
-    Ok((
-        Directory {
-            state,
-            replica,
-            from,
-            to,
-            executed,
-            promised,
-            old_is_release,
-            refused,
-            problems,
-            lasting_damage,
-        },
-        votes,
-    ))
+
+    let directory = Directory {
+        state,
+        replica: replica.to_owned(),
+        from,
+        to,
+        executed,
+        promised,
+        old_is_release,
+        refused,
+        problems,
+        lasting_damage,
+    };
+    Ok((directory, votes))
+}
+
+/// Whether an earlier examination of this replica has found the damage that `line` reports, and has expected
+/// it to stay.
+fn was_left_by_old_host(line: &str, replica: &str, earlier: &[Directory]) -> bool {
+    earlier.iter().any(|directory| {
+        directory.replica == replica && directory.lasting_damage.iter().any(|known| known == line)
+    })
+}
+
+/// Why the legacy library would not start. `None` if it would.
+fn legacy_refusal(restart: &Restart) -> Option<String> {
+    if restart.legacy.outcome == Outcome::Started {
+        return None;
+    }
+    Some(format!("{}: {}", restart.legacy.outcome.name(), restart.legacy.notes.join("; ")))
 }
 
 /// Whether `line` reports a damaged last record that a process in this state may leave, and that a

@@ -100,6 +100,7 @@ impl Fleet<'_> {
             directories.push(found);
         }
 
+        // The replicas stay down for as long as the exchange of a program is meant to take.
         let end = Instant::now() + self.swap_time;
         self.wait_until("the exchange", self.swap_time + STEP_TIMEOUT, |_| Ok(Instant::now() >= end))?;
         for (index, next) in changes {
@@ -112,7 +113,8 @@ impl Fleet<'_> {
         // A host that reports no ballot at its start is asked again once it has caught up.
         let mut without_ballot = Vec::new();
         for ((index, _), found) in changes.iter().zip(&directories) {
-            if !self.compare_start(*index, found)? {
+            let is_ballot_checked = self.compare_start(*index, found)?;
+            if !is_ballot_checked {
                 without_ballot.push((*index, found.promised));
             }
         }

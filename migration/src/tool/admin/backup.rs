@@ -51,7 +51,7 @@ impl CheckpointArgs {
     fn take_checkpoint(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.any_primary()?;
         // A primary with a ballot is confirmed by a majority, so its last chosen decree covers all that is
-        // acknowledged. Earlier releases and legacy cannot confirm that.
+        // acknowledged. Earlier releases and legacy cannot confirm that, and need a longer procedure.
         match &primary {
             Primary::Ours(ours) if ours.ballot.is_some() => {
                 self.save_anywhere(set, &primary, ours.description.passed)
@@ -81,20 +81,27 @@ impl CheckpointArgs {
 /// Gives the primary a checkpoint for a new member to start from. Unless it is the only voter, the primary
 /// copies a secondary's.
 pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), String> {
-    if !must_not_save(primary) {
-        return save(set, primary.id(), primary.description.passed, ChosenBy::Tool).map(drop);
+    let last_chosen = primary.description.passed;
+    let is_only_voter = !must_not_save(primary);
+    if is_only_voter {
+        return save(set, primary.id(), last_chosen, ChosenBy::Tool).map(drop);
     }
-    if set.survey().values().flatten().all(|member| member.description.checkpoint == Decree::ZERO) {
-        let saver = saver(set, Some(primary))?;
-        save_at_any(set, saver, primary.description.passed)?;
+
+    let none_has_checkpoint =
+        set.survey().values().flatten().all(|member| member.description.checkpoint == Decree::ZERO);
+    if none_has_checkpoint {
+        let secondary = saver(set, Some(primary))?;
+        save_at_any(set, secondary, last_chosen)?;
     }
+
     set.progress("the primary copies a checkpoint");
     set.wait(set.timeout, |set| {
         let primary = set.primary()?;
         if primary.description.checkpoint > Decree::ZERO {
             return Ok(Step::Done(()));
         }
-        // The request is repeated, because the primary forgets it when a copy fails.
+        // Any checkpoint will do, so this asks for decree 1 or later. The request is repeated, because the
+        // primary forgets it when a copy fails.
         primary.command(&Request::CopyCheckpoint(Decree(1)))?;
         Ok(Step::Waits("the primary has not copied a checkpoint yet".to_owned()))
     })
@@ -124,36 +131,58 @@ pub(crate) struct BackupArgs {
     unchecked: bool,
 }
 
+/// The result of a copy in which the member has not failed.
+enum Fetched {
+    /// The file has the state after this decree.
+    Written(Decree),
+    /// The local file cannot be written, so no other member would help.
+    FileFailed(io::Error),
+}
+
 impl BackupArgs {
     pub(crate) fn run(self) -> ExitCode {
         self.checkpoint.common.run("backup", |set| {
             let file = self.file.display();
             check_backup_path(&self.file).map_err(|error| format!("{file}: {error}"))?;
-            let source = if self.unchecked {
-                require_new_file(&ToolDisk::InPlace, &self.file)
-                    .map_err(|error| format!("{file}: {error}"))?;
-                set.contact(self.checkpoint.on.unwrap_or(set.named()))?
-            } else if self.existing {
-                self.member_with_newest_checkpoint(set)?
-            } else {
-                self.checkpoint.take_checkpoint(set)?
-            };
+            let source = self.choose_source(set)?;
             let (member, decree) = self.copy(set, &source)?;
-            let size = std::fs::metadata(&self.file).map_or(0, |file| file.len());
-            // The decree is read from the file, because two copies may have finished at the same moment.
-            let written = CheckpointReader::open(&ToolDisk::InPlace, &self.file);
-            let decree = written.as_ref().map_or(decree, |file| file.header().executed);
-            let mut fields = json!({
-                "file": file.to_string(), "decree": decree.0, "bytes": size, "member": member.to_string()
-            });
-            let state = if written.map_or(self.unchecked, |file| is_unchecked(file.header())) {
-                fields["unchecked"] = true.into();
-                format!("the unchecked state of member {member}")
-            } else {
-                "the state".to_owned()
-            };
-            Ok(Done::new(escaped(format_args!("{file} has {state} after decree {decree}")), fields))
+            Ok(self.describe_backup(member, decree))
         })
+    }
+
+    /// The member to copy from first. Without `--unchecked` and `--existing`, it saves a new checkpoint.
+    fn choose_source(&self, set: &mut Set) -> Result<Contact, String> {
+        if self.unchecked {
+            require_new_file(&ToolDisk::InPlace, &self.file)
+                .map_err(|error| format!("{}: {error}", self.file.display()))?;
+            set.contact(self.checkpoint.on.unwrap_or(set.named()))
+        } else if self.existing {
+            self.member_with_newest_checkpoint(set)
+        } else {
+            self.checkpoint.take_checkpoint(set)
+        }
+    }
+
+    /// The result of the command, after the state of `member` has been copied.
+    fn describe_backup(&self, member: MemberId, copied_decree: Decree) -> Done {
+        let file = self.file.display();
+        let size = std::fs::metadata(&self.file).map_or(0, |metadata| metadata.len());
+        // Prefer what the file says, because two copies may have finished at the same moment.
+        let (decree, is_marked_unchecked) = match CheckpointReader::open(&ToolDisk::InPlace, &self.file) {
+            Ok(backup) => (backup.header().executed, is_unchecked(backup.header())),
+            Err(_) => (copied_decree, self.unchecked),
+        };
+
+        let mut fields = json!({
+            "file": file.to_string(), "decree": decree.0, "bytes": size, "member": member.to_string()
+        });
+        let state = if is_marked_unchecked {
+            fields["unchecked"] = true.into();
+            format!("the unchecked state of member {member}")
+        } else {
+            "the state".to_owned()
+        };
+        Done::new(escaped(format_args!("{file} has {state} after decree {decree}")), fields)
     }
 
     /// Copies the state of `first`. If that copy fails or stalls, asks the other members, as a replica
@@ -171,8 +200,10 @@ impl BackupArgs {
             let mut copying = Copying::new(scope, LearnTimeouts::default().receive, &fetch);
             loop {
                 match copying.poll(|| candidates.clone()) {
-                    Some((id, Ok(Ok(decree)))) => return Ok((id, decree)),
-                    Some((_, Ok(Err(error)))) => return Err(format!("{}: {error}", self.file.display())),
+                    Some((id, Ok(Fetched::Written(decree)))) => return Ok((id, decree)),
+                    Some((_, Ok(Fetched::FileFailed(error)))) => {
+                        return Err(format!("{}: {error}", self.file.display()));
+                    }
                     // The member is not ready yet, or another member was faster.
                     Some((_, Err(error)))
                         if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::ConnectionAborted) => {}
@@ -180,10 +211,13 @@ impl BackupArgs {
                         candidates.retain(|other| *other != id);
                         failures.push(format!("member {id}: {error}"));
                     }
+                    // A member has failed a second time, or no attempt has ended.
                     Some(_) | None => {}
                 }
 
-                if candidates.is_empty() && (copying.is_idle() || copying.standstill() >= COMMAND_TIMEOUT) {
+                // Even when every member has failed once, an earlier attempt may still run and succeed.
+                let has_live_attempt = !copying.is_idle() && copying.standstill() < COMMAND_TIMEOUT;
+                if candidates.is_empty() && !has_live_attempt {
                     return Err(failures.join("; "));
                 }
                 if copying.standstill() >= set.timeout {
@@ -201,56 +235,66 @@ impl BackupArgs {
     /// tells it to save one, if that is allowed, and returns `WouldBlock`.
     fn prepare_source(&self, set: &Set, id: MemberId, first: &Contact) -> io::Result<Contact> {
         let member = set.contact(id).map_err(io::Error::other)?;
-        let decree = first.description.checkpoint;
-        let is_new_enough = member.description.checkpoint >= decree;
-        let may_be_source = self.existing || !must_not_save(&member);
-        if id == first.id() || (is_new_enough && may_be_source) {
-            Ok(member)
-        } else if self.existing {
-            Err(io::Error::other("its checkpoint is older"))
-        } else if must_not_save(&member) {
-            Err(io::Error::other("it is the primary, which is asked only if --on names it"))
-        } else {
-            member.command(&Request::Checkpoint(decree)).map_err(io::Error::other)?;
-            Err(ErrorKind::WouldBlock.into())
+        if id == first.id() {
+            return Ok(member);
         }
+
+        let needed = first.description.checkpoint;
+        let is_new_enough = member.description.checkpoint >= needed;
+        if self.existing {
+            return if is_new_enough { Ok(member) } else { Err(io::Error::other("its checkpoint is older")) };
+        }
+        if must_not_save(&member) {
+            return Err(io::Error::other("it is the primary, which is asked only if --on names it"));
+        }
+        if is_new_enough {
+            return Ok(member);
+        }
+        member.command(&Request::Checkpoint(needed)).map_err(io::Error::other)?;
+        Err(ErrorKind::WouldBlock.into())
     }
 
-    /// Copies one member's state. The outer error is the member's. The inner error is the local file's, so no
-    /// other member would help.
-    fn fetch(&self, set: &Set, member: &Contact, watch: &Watch) -> io::Result<io::Result<Decree>> {
+    /// Copies one member's state. An error is the fault of that member.
+    fn fetch(&self, set: &Set, member: &Contact, watch: &Watch) -> io::Result<Fetched> {
         set.progress(format_args!("copying from member {}", member.id()));
         let shows_bar = !self.checkpoint.common.json && io::stderr().is_terminal();
         let bar = if shows_bar { ProgressBar::no_length() } else { ProgressBar::hidden() };
         if let Ok(style) = ProgressStyle::with_template("{wide_bar} {bytes}/{total_bytes}, {eta}") {
             bar.set_style(style);
         }
+
         let mut stream = watch.reader(member.open_backup(self.unchecked)?);
         let answer = watch.receive_answer(&mut stream).map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof if self.unchecked => {
                 io::Error::other("it does not answer: --unchecked needs release 1.3.0 or later there")
             }
             _ => error,
-        });
-        let written = match answer? {
+        })?;
+        let written = match answer {
+            // The member sends a checkpoint file as it is.
             Answer::File(size) => {
                 bar.set_length(size);
                 write_backup(&mut Exactly(bar.wrap_read(stream).take(size)), &self.file)
             }
-            Answer::State(decree, number, members) => {
+            // The member sends only the bytes of its state, and the file is built around them.
+            Answer::State(decree, configuration, members) => {
                 let write = if self.unchecked { write_unchecked_backup } else { write_state_backup };
-                let state = |into: &mut dyn io::Write| watch.receive_state(&mut bar.wrap_read(stream), into);
-                write((decree, number, members), state, &self.file)
+                let receive_state =
+                    |into: &mut dyn io::Write| watch.receive_state(&mut bar.wrap_read(stream), into);
+                write((decree, configuration, members), receive_state, &self.file)
             }
             Answer::Failed(why) => return Err(io::Error::other(why)),
             _ => return Err(io::Error::other("it has sent no file")),
         };
         bar.finish_and_clear();
-        match written {
-            // The member is to blame if the error came from reading its stream, or if its data is damaged.
-            Err(error) if !watch.is_busy() || error.kind() == ErrorKind::InvalidData => Err(error),
-            written => Ok(written),
-        }
+
+        let error = match written {
+            Ok(decree) => return Ok(Fetched::Written(decree)),
+            Err(error) => error,
+        };
+        let failed_while_receiving = !watch.is_busy();
+        let is_data_damaged = error.kind() == ErrorKind::InvalidData;
+        if failed_while_receiving || is_data_damaged { Err(error) } else { Ok(Fetched::FileFailed(error)) }
     }
 
     /// The member that `--on` names, or else the one with the newest checkpoint among those whose state is

@@ -13,6 +13,8 @@ use serde_json::json;
 use super::set::{Set, Step};
 use super::{Common, Done, escaped};
 
+/// The pause between two surveys while the members look for a difference.
+const NARROWING_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The members need this long to record a digest, or to find the first position of a difference.
 const NARROWING_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -123,24 +125,28 @@ impl Survey {
 
     /// Whether each other working member has a newer digest than this one.
     fn has_oldest_digest(&self, member: MemberId) -> bool {
+        // `None` stands for no digest at all, and compares as the oldest.
         let newest = |report: &ServiceReport| report.digests.last().map(|(decree, _)| *decree);
-        let of_others =
-            self.working_reports().filter(|(id, _)| *id != member).map(|(_, report)| newest(report)).min();
-        let own = self.working_reports().find(|(id, _)| *id == member).map(|(_, report)| newest(report));
-        own.zip(of_others).is_some_and(|(own, of_others)| own < of_others)
+        let Some((_, own_report)) = self.working_reports().find(|(id, _)| *id == member) else {
+            return false;
+        };
+        let others = self.working_reports().filter(|(id, _)| *id != member);
+        let Some(oldest_of_others) = others.map(|(_, report)| newest(report)).min() else { return false };
+        newest(own_report) < oldest_of_others
     }
 
     /// What the samples and digests show, a line each.
     fn differences(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let digests = self.digests();
+        // Compare each pair of members once.
         for (one, first) in &self.found {
             for (other, second) in self.found.range(*one..).skip(1) {
                 let mut note = |what: &str| lines.push(format!("members {one} and {other} {what}"));
                 if samples_differ(&first.requests, &second.requests) {
                     note("have executed different requests");
                 }
-                let Some((first, second)) = first.service.as_ref().zip(second.service.as_ref()) else {
+                let (Some(first), Some(second)) = (&first.service, &second.service) else {
                     continue;
                 };
                 if first.version != second.version {
@@ -157,7 +163,9 @@ impl Survey {
                         "run releases of the library that compute the digest differently, so their states are not compared",
                     );
                 } else if let Some((decree, digests)) = &digests
-                    && digests.get(one).zip(digests.get(other)).is_some_and(|(first, second)| first != second)
+                    && let Some(digest_of_one) = digests.get(one)
+                    && let Some(digest_of_other) = digests.get(other)
+                    && digest_of_one != digest_of_other
                 {
                     note(&format!("have different states after decree {decree}"));
                 }
@@ -245,8 +253,9 @@ pub(super) fn check(set: &mut Set) -> Result<Done, String> {
         if !is_worth_waiting {
             break;
         }
-        std::thread::sleep(NARROWING_TIMEOUT / 12);
+        std::thread::sleep(NARROWING_POLL_INTERVAL);
         survey = Survey::take(set);
+        // A difference that has been seen once stays in the result.
         if differences.is_empty() {
             differences = survey.differences();
         }

@@ -78,7 +78,10 @@ impl Set {
         };
         let primary =
             current().filter(|status| status.state == PRIMARY).max_by_key(|status| status.header.decree)?;
-        self.members.has_majority(works).then_some((primary.header.member, primary.header.decree))
+        if !self.members.has_majority(works) {
+            return None;
+        }
+        Some((primary.header.member, primary.header.decree))
     }
 }
 
@@ -97,11 +100,12 @@ impl Primary {
 /// Checks that member `id` is ready by asking that member, because a legacy primary does not report who
 /// follows it.
 pub(super) fn check_ready_at_member(set: &Set, id: MemberId) -> Step<()> {
-    let works = || set.legacy_status(id).is_some_and(|status| matches!(status.state, PRIMARY | SECONDARY));
+    let is_working_legacy =
+        || set.legacy_status(id).is_some_and(|status| matches!(status.state, PRIMARY | SECONDARY));
     match set.contact(id) {
         Ok(member) if member.description.unready.is_empty() => Step::Done(()),
         Ok(member) => Step::Waits(format!("member {id} is not ready: {}", member.description.unready)),
-        Err(_) if works() => Step::Done(()),
+        Err(_) if is_working_legacy() => Step::Done(()),
         Err(why) => Step::Waits(format!("member {id} catches up or is down: {why}")),
     }
 }
@@ -176,8 +180,12 @@ fn last_acknowledged<'a>(primary: &Primary, members: impl Iterator<Item = &'a De
 /// Whether a member has answered the survey, and so has its primary. A legacy member names no primary, so its
 /// own answer is enough.
 fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: MemberId) -> bool {
-    let member = all.get(&id).and_then(|contact| contact.as_ref().ok());
-    match all.get(&member.map_or(id, |member| member.description.primary)) {
+    // Without a description, the member's own entry decides. Its error says whether it is legacy or silent.
+    let must_have_answered = match all.get(&id) {
+        Some(Ok(member)) => member.description.primary,
+        Some(Err(_)) | None => id,
+    };
+    match all.get(&must_have_answered) {
         Some(Ok(_)) => true,
         Some(Err(why)) => why.contains(RUNS_LEGACY),
         None => false,
@@ -189,8 +197,8 @@ fn has_reachable_primary(all: &BTreeMap<MemberId, Result<Contact, String>>, id: 
 fn await_commit(set: &mut Set, primary: &Contact) -> Result<(), String> {
     let id = primary.id();
     set.wait(READY_TIMEOUT, |set| {
-        let now = set.contact(id)?;
-        if now.leads() && now.description.passed > primary.description.passed {
+        let current = set.contact(id)?;
+        if current.leads() && current.description.passed > primary.description.passed {
             return Ok(Step::Done(()));
         }
         Ok(Step::Waits(format!(

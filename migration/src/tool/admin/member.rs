@@ -128,24 +128,12 @@ impl MemberArgs {
     pub(crate) fn run(self) -> ExitCode {
         match self.command {
             Command::List(common) => common.run("member list", |set| Ok(list(set))),
-            Command::Set { common, members, force: Force { force } } => common.run("member set", |set| {
-                let wanted = set.primary()?.wanted().and_then(|state| state.wanted).unwrap_or_default();
-                let is_id = |text: &str| known_node(set, text, &wanted).is_ok();
-                let entries = member_entries(&members.join(","), is_id);
-                let nodes = entries
-                    .iter()
-                    .map(|entry| parse_list_entry(set, entry, &wanted))
-                    .collect::<Result<Vec<_>, _>>()?;
-                check_list(&nodes)?;
-                warn_about(&nodes);
-                change_and_warn(set, |set| change(set, Edit::Set(nodes), force))?;
-                let names = names(&set.members);
-                let advice =
-                    if force { KEEP_FORMER_ADVICE } else { "the replicas of former ones can be ended" };
-                Ok(report_change(set, format_args!("the members are {names}; {advice}")))
-            }),
+            Command::Set { common, members, force: Force { force } } => {
+                common.run("member set", |set| set_members(set, &members, force))
+            }
             Command::Cancel(common) => common.run("member cancel", |set| {
-                change(set, Edit::Cancel, false)?;
+                let force = false;
+                change(set, Edit::Cancel, force)?;
                 let names = names(&set.members);
                 Ok(report_change(set, format_args!("the change is cancelled, and the members are {names}")))
             }),
@@ -208,11 +196,33 @@ impl MemberArgs {
     }
 }
 
+/// Carries out `rsl member set`. `arguments` name the members.
+fn set_members(set: &mut Set, arguments: &[String], force: bool) -> Result<Done, String> {
+    // An id alone may also name a member that only an unfinished change lists.
+    let wanted = set.primary()?.wanted().and_then(|report| report.wanted).unwrap_or_default();
+    let is_id = |text: &str| known_node(set, text, &wanted).is_ok();
+    let mut nodes = Vec::new();
+    for entry in &member_entries(&arguments.join(","), is_id) {
+        nodes.push(parse_list_entry(set, entry, &wanted)?);
+    }
+    check_list(&nodes)?;
+    warn_about(&nodes);
+
+    change_and_warn(set, |set| change(set, Edit::Set(nodes), force))?;
+    let names = names(&set.members);
+    let advice = if force { KEEP_FORMER_ADVICE } else { "the replicas of former ones can be ended" };
+    Ok(report_change(set, format_args!("the members are {names}; {advice}")))
+}
+
 /// The entry of a present or wanted member. It has a vote if the member votes, or is about to.
 fn known_node(set: &Set, id: &str, wanted: &MemberSet) -> Result<Node, String> {
     let id = set.resolve_id(member_id(id)?);
-    let node = wanted.get(id).map_or_else(|| set.node(id), Ok)?;
-    Ok(node.voting(node.is_voting() || set.node(id).is_ok_and(Node::is_voting)))
+    let node = match wanted.get(id) {
+        Some(node) => node,
+        None => set.node(id)?,
+    };
+    let votes_now = set.node(id).is_ok_and(Node::is_voting);
+    Ok(node.voting(node.is_voting() || votes_now))
 }
 
 /// Parses an entry of the list of `rsl member set`.
@@ -243,6 +253,7 @@ fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
         Edit::Set(_) | Edit::Cancel if is_earlier_release => {
             Err(refusal(&edit, &Obstacle::EarlierPrimary(primary.id())))
         }
+        // A repeated command has nothing left to do.
         Edit::Promote(_) | Edit::Demote(_) | Edit::Move(_)
             if is_earlier_release && is_met(&set.members, &edit) =>
         {
@@ -288,7 +299,10 @@ fn add_or_set_vote(set: &mut Set, node: Node, force: bool) -> Result<(), String>
 fn change_and_warn(set: &mut Set, change: impl FnOnce(&mut Set) -> Result<(), String>) -> Result<(), String> {
     let before = set.members.clone();
     let result = change(set);
-    if before.nodes.iter().any(|node| could_found_second_set(node.id, &before, &set.members, false)) {
+    let waits_for_all_founders = false;
+    let is_risk =
+        |node: &Node| could_found_second_set(node.id, &before, &set.members, waits_for_all_founders);
+    if before.nodes.iter().any(is_risk) {
         set.progress(format_args!(
             "warning: a member that loses its disk and starts with the earlier list ({}) could found a second, \
              empty set. Put the present members' list and wait_for_all_founders into the settings of the \
@@ -331,6 +345,7 @@ fn add_at_once(set: &mut Set, node: Node, force: bool) -> Result<(), String> {
 fn change_at_once(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
     announce(set, &edit);
     set.command_primary(&Request::Change { edit, force })?;
+    // This makes `set` learn the new members.
     set.survey();
     if force { Ok(()) } else { await_primary(set) }
 }

@@ -61,20 +61,22 @@ impl ChooseStateArgs {
         for (other, contact) in set.survey() {
             let Ok(findings) = contact.and_then(|contact| contact.findings()) else { continue };
             last_answered.insert(other, Instant::now());
-            if has_comparable_digest(&chosen_findings, &findings) == Some(false)
-                && service_version(&findings) >= service_version(&chosen_findings)
-            {
+            // An older build is no obstacle. It is left out, and named in the result.
+            let is_older = service_version(&findings) < service_version(&chosen_findings);
+            let is_incomparable = has_comparable_digest(&chosen_findings, &findings) == Some(false);
+            if is_incomparable && !is_older {
                 return Err(escaped(format_args!(
                     "member {other} computes its digest in another way, so it cannot be compared with member {id}: give both the same build, \
                      or use `rsl take-state` with `--from {id}`"
                 )));
             }
         }
+
         // Only digests of decrees after the order reflect the choice. The decree from before the order is a
         // fallback, in case the member does not answer afterwards.
-        let ordered_at = chosen.refreshed()?.description.accepted;
+        let before_order = chosen.refreshed()?.description.accepted;
         chosen.command(&Request::ChooseState)?;
-        let ordered_at = chosen.refreshed().map_or(ordered_at, |chosen| chosen.description.accepted);
+        let ordered_at = chosen.refreshed().map_or(before_order, |chosen| chosen.description.accepted);
         let mut choice = Choice { id, chosen_findings, ordered_at, last_answered };
         let left_out = set.wait(set.timeout, |set| {
             // Repeat the order, which expires after a few seconds so that it cannot outlive this command.
@@ -100,14 +102,13 @@ impl ChooseStateArgs {
 /// Whether the other member computes its digest (hash of the state) like the chosen one, and must therefore
 /// match it. `None` if one of them runs a release that does not say so.
 fn has_comparable_digest(chosen: &Findings, other: &Findings) -> Option<bool> {
-    let own = chosen.service.as_ref()?.state.as_ref()?;
-    let theirs = other.service.as_ref()?.state.as_ref()?;
-    Some(
-        // Each build compares the digests of the service versions from `digest_since` to its own.
-        own.digest_scheme == theirs.digest_scheme
-            && (theirs.digest_since..=service_version(other))
-                .contains(&own.digest_since.max(own.set_version)),
-    )
+    let chosen_state = chosen.service.as_ref()?.state.as_ref()?;
+    let other_state = other.service.as_ref()?.state.as_ref()?;
+    // Each build compares the digests of the service versions from `digest_since` to its own.
+    let comparable_versions = other_state.digest_since..=service_version(other);
+    let chosen_version = chosen_state.digest_since.max(chosen_state.set_version);
+    let has_same_scheme = chosen_state.digest_scheme == other_state.digest_scheme;
+    Some(has_same_scheme && comparable_versions.contains(&chosen_version))
 }
 
 /// The progress of `rsl choose-state`.
@@ -155,6 +156,7 @@ impl Choice {
                         "member {id} runs an older build, which cannot take that state: upgrade it, and repeat the command if it still differs"
                     )));
                 }
+                // The member has matched a digest of the chosen state.
                 Ok((findings, _)) if last_matched_decree(findings) > Some(self.ordered_at) => {}
                 Ok((_, contact)) if contact.description.unready.is_empty() => {
                     waits_for =
@@ -213,22 +215,28 @@ impl TakeStateArgs {
             ));
         }
         set.contact(id)?.command(&Request::TakeState(from))?;
-        set.wait(set.timeout, |set| {
-            Ok(
-                match set.contact(id).and_then(|member| Ok((member.findings()?, member.description.unready)))
-                {
-                    Ok((findings, _)) if !findings.is_under_repair && !findings.has_stopped => Step::Done(()),
-                    Ok((_, unready)) if unready.is_empty() => {
-                        Step::Waits(format!("member {id} saves its new state"))
-                    }
-                    Ok((_, why)) | Err(why) => Step::Waits(escaped(format_args!("member {id}: {why}"))),
-                },
-            )
-        })?;
+        set.wait(set.timeout, |set| Ok(poll_repair(set, id)))?;
         let text = escaped(format_args!(
             "member {id} has the state of member {from}; `rsl check` compares all members"
         ));
         Ok(Done::new(text, json!({ "member": id.to_string(), "from": from.to_string() })))
+    }
+}
+
+/// Checks whether the repair of member `id` has ended.
+fn poll_repair(set: &Set, id: MemberId) -> Step<()> {
+    let waits = |why: &str| Step::Waits(escaped(format_args!("member {id}: {why}")));
+    let member = match set.contact(id) {
+        Ok(member) => member,
+        Err(why) => return waits(&why),
+    };
+    match member.findings() {
+        Ok(findings) if !findings.is_under_repair && !findings.has_stopped => Step::Done(()),
+        Ok(_) if member.description.unready.is_empty() => {
+            Step::Waits(format!("member {id} saves its new state"))
+        }
+        Ok(_) => waits(&member.description.unready),
+        Err(why) => waits(&why),
     }
 }
 
@@ -251,8 +259,9 @@ impl ResetTimeArgs {
             let before = set.primary()?;
             set.command_primary(&Request::ResetTime)?;
             // A primary commits its requests in order, so first wait for all that it has accepted by now.
-            let asked = before.refreshed()?;
-            let awaited_decree = asked.description.accepted.max(before.description.passed.next());
+            // The reset needs at least one decree after those that were chosen before it.
+            let after = before.refreshed()?;
+            let awaited_decree = after.description.accepted.max(before.description.passed.next());
             set.wait(set.timeout, |set| {
                 let primary = before.refreshed()?;
                 if !primary.leads() {

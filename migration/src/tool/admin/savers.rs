@@ -19,6 +19,9 @@ pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// turn.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// A member reports decree zero while it has no checkpoint, so a save is always awaited for a later one.
+const FIRST_SAVED_DECREE: Decree = Decree(1);
+
 /// Who has chosen the member that saves. Only the operator may have a primary save.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ChosenBy {
@@ -49,7 +52,8 @@ impl SaveWatch {
         }
         let written = written();
         let has_grown = written > self.written;
-        *self = SaveWatch::new(written, self.period * if has_grown { 2 } else { 1 }, now);
+        let next_period = if has_grown { 2 * self.period } else { self.period };
+        *self = SaveWatch::new(written, next_period, now);
         !has_grown
     }
 }
@@ -57,7 +61,7 @@ impl SaveWatch {
 /// Has `first` save the state after `decree` or a later one. Whenever the member that was asked last fails,
 /// hangs or is gone, another secondary is asked too. Returns the first that has the checkpoint [XFER-57].
 pub(super) fn save_at_any(set: &mut Set, first: MemberId, decree: Decree) -> Result<Contact, String> {
-    let decree = decree.max(Decree(1));
+    let decree = decree.max(FIRST_SAVED_DECREE);
     let written = |set: &Set, id| set.contact(id).ok()?.written_bytes();
     let begin = |set: &Set, id| {
         announce(set, id, decree);
@@ -106,7 +110,7 @@ pub(super) fn save(
     decree: Decree,
     chosen_by: ChosenBy,
 ) -> Result<Contact, String> {
-    let decree = decree.max(Decree(1));
+    let decree = decree.max(FIRST_SAVED_DECREE);
     announce(set, id, decree);
     set.wait(set.timeout, |set| order_save(set, id, decree, chosen_by))
 }
@@ -115,6 +119,7 @@ fn announce(set: &Set, id: MemberId, decree: Decree) {
     set.progress(format_args!("member {id} saves a checkpoint of decree {decree} or later"));
 }
 
+/// One poll of a save: returns the member if it has the checkpoint, and otherwise tells it to save.
 fn order_save(set: &Set, id: MemberId, decree: Decree, chosen_by: ChosenBy) -> Result<Step<Contact>, String> {
     let member = set.contact(id)?;
     if member.description.checkpoint >= decree {
@@ -192,9 +197,8 @@ fn choose_saver(
         }
 
         // The primary's refusal usually has the same cause, and tells the operator what to do.
-        if asked.is_empty()
-            && let Some(member) = primary.or(others.first())
-        {
+        let is_first_choice = asked.is_empty();
+        if is_first_choice && let Some(member) = primary.or(others.first()) {
             member.command_endpoint_for(&Request::Checkpoint(member.description.passed))?;
         }
         Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \

@@ -61,6 +61,7 @@ impl Transfer {
         {
             return Ok(match set.confirm(successor) {
                 Ok(primary) if primary.ballot.is_some() => Step::Done(()),
+                // An earlier release cannot ask a majority, so the tool does.
                 Ok(_) => earlier::check_claim(set, id),
                 Err(why) => Step::Waits(why),
             });
@@ -79,7 +80,8 @@ impl Transfer {
         if !set.node(id)?.is_voting() {
             return Err(format!("member {id} has no vote: promote it first"));
         }
-        if successor.is_none() && set.legacy_status(id).is_some() {
+        let is_legacy = successor.is_none() && set.legacy_status(id).is_some();
+        if is_legacy {
             return match set.any_primary()? {
                 Primary::Legacy(primary, _) if primary == id => Ok(Step::Done(())),
                 Primary::Legacy(..) | Primary::Ours(_) => Err(format!(
@@ -96,6 +98,7 @@ impl Transfer {
             return Ok(Step::Waits(format!("member {id} is not ready: {}", successor.description.unready)));
         }
 
+        // Either the successor or the primary can take the order.
         if let Some(successor) = successor
             && successor.takes_commands().is_ok()
         {

@@ -15,10 +15,23 @@ use super::earlier::check_moves;
 use super::set::{PROGRESS_INTERVAL, Set, Step, legacy_primary_error};
 use crate::tool::ask::{for_all, learn_address};
 
+/// The positions of the progress bar. It begins at zero, and is removed before it is full.
+const STAGE_CHECKPOINT: u64 = 1;
+const STAGE_CATCH_UP: u64 = 2;
+const STAGE_FINAL_CHANGE: u64 = 3;
+const STAGE_COUNT: u64 = 4;
+
+/// How a recorded wish ends.
+enum Ending {
+    Met,
+    /// The set has recorded another wish in its place.
+    Replaced,
+}
+
 /// Submits the edit as a wish, and returns when the members match it.
 pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
     let shows_bar = set.shows_progress && std::io::stderr().is_terminal();
-    let bar = if shows_bar { ProgressBar::new(4) } else { ProgressBar::hidden() };
+    let bar = if shows_bar { ProgressBar::new(STAGE_COUNT) } else { ProgressBar::hidden() };
     if let Ok(style) = ProgressStyle::with_template("{bar:20} {elapsed} {wide_msg}") {
         bar.set_style(style);
     }
@@ -33,26 +46,33 @@ pub(super) fn fulfil(set: &mut Set, edit: &Edit) -> Result<(), String> {
     fulfilled
 }
 
-/// Asks the members that a change waits for to describe themselves. `source` has reported the obstacle.
-fn contact_awaited(set: &Set, obstacle: &Obstacle, source: MemberId) -> Vec<Contact> {
+/// Asks the members that a change waits for to describe themselves. If the obstacle names none, asks the
+/// member that has reported it.
+fn contact_awaited(set: &Set, obstacle: &Obstacle, reporter: MemberId) -> Vec<Contact> {
     let ids = match obstacle {
         Obstacle::CatchUp(ids) | Obstacle::NoMajority(ids) | Obstacle::NoSuccessor(ids) => &ids[..],
-        _ => &[source],
+        _ => &[reporter],
     };
     for_all(ids, |id| set.contact(*id)).into_iter().flatten().collect()
 }
 
-/// Explains why `member` hears no primary, if the cause is that it runs at an address that the set does not
-/// list. Waiting would not help then, so this is an error.
-fn check_listed(set: &mut Set, member: &Contact) -> Result<(), String> {
+/// Fails if `member` hears no primary because it runs at an address that the set does not list. Waiting would
+/// not help then. Succeeds in every case of doubt.
+fn check_runs_at_listed_address(set: &mut Set, member: &Contact) -> Result<(), String> {
     let id = member.id();
-    if member.description.unready.is_empty() {
+    let is_ready = member.description.unready.is_empty();
+    if is_ready {
         return Ok(());
     }
     let Ok(primary) = set.primary() else { return Ok(()) };
     let Some(listed) = primary.description.members.get(id).map(learn_address) else { return Ok(()) };
-    let follows = primary.description.followers.iter().any(|(follower, _)| *follower == id);
-    if primary.id() == id || follows || Contact::at(&listed).is_ok_and(|found| found.id() == id) {
+
+    let is_follower = primary.description.followers.iter().any(|(follower, _)| *follower == id);
+    if primary.id() == id || is_follower {
+        return Ok(());
+    }
+    let answers_at_listed_address = Contact::at(&listed).is_ok_and(|found| found.id() == id);
+    if answers_at_listed_address {
         return Ok(());
     }
     Err(format!(
@@ -62,26 +82,29 @@ fn check_listed(set: &mut Set, member: &Contact) -> Result<(), String> {
     ))
 }
 
-/// Shows the obstacle in the bar. Its stages are the checkpoint, the catch-up, and the final change.
-fn show_obstacle<T>(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) -> Step<T> {
+/// Shows the obstacle in the bar, which never moves back. Returns the text that it shows.
+fn show_obstacle(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) -> String {
     let stage = match obstacle {
-        Obstacle::Checkpoint => 1,
-        Obstacle::CatchUp(_) => 2,
-        Obstacle::Changing if bar.position() >= 2 => 3,
+        Obstacle::Checkpoint => STAGE_CHECKPOINT,
+        Obstacle::CatchUp(_) => STAGE_CATCH_UP,
+        // The members also change before the catch-up, when a new one is added.
+        Obstacle::Changing if bar.position() >= STAGE_CATCH_UP => STAGE_FINAL_CHANGE,
         _ => 0,
     };
     bar.set_position(bar.position().max(stage));
     let why = with_reasons(obstacle, awaited);
     bar.set_message(super::escaped(&why));
-    Step::Waits(why)
+    why
 }
 
 /// A member that accepts a wish from this machine. The named member comes first, because it may have a local
 /// socket.
 fn member_for_wish(set: &mut Set, edit: &Edit) -> Option<Contact> {
-    let knows_edit = |member: &Contact| *edit != Edit::Cancel || !member.is_before_1_2();
+    // A release without wishes does not answer `wanted`, and one before 1.2 knows no cancellation.
+    let knows_wishes = |member: &Contact| member.wanted().is_some();
+    let knows_edit = |member: &Contact| if *edit == Edit::Cancel { !member.is_before_1_2() } else { true };
     let accepts_wish =
-        |member: &Contact| member.takes_commands().is_ok() && member.wanted().is_some() && knows_edit(member);
+        |member: &Contact| member.takes_commands().is_ok() && knows_wishes(member) && knows_edit(member);
     let follows_primary =
         |member: &Contact| !member.description.primary.is_empty() && member.description.unready.is_empty();
 
@@ -98,49 +121,64 @@ fn member_for_wish(set: &mut Set, edit: &Edit) -> Option<Contact> {
     members.into_iter().find(accepts_wish)
 }
 
+/// Whether a member would accept a wish from this machine if it were no cancellation.
+fn has_member_for_other_wishes(set: &mut Set) -> bool {
+    let any_other_edit = Edit::Set(Vec::new());
+    member_for_wish(set, &any_other_edit).is_some()
+}
+
+/// Returns the report of `member` if it is no longer listed and the edit is met. An earlier request for the
+/// edit has removed the member then, which is why it fails the repeated one.
+fn report_of_removed(member: &Contact, edit: &Edit, configuration_at_start: u32) -> Option<Wanted> {
+    let report = member.wanted()?;
+    let has_changed = report.configuration > configuration_at_start;
+    let is_removed = has_changed && !report.members.contains(member.id());
+    if is_removed && is_met(&report.members, edit) { Some(report) } else { None }
+}
+
 /// Repeats the wish until the set has recorded or refused it.
 fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
     let begun = Instant::now();
     let mut is_repeated = false;
     let mut last_obstacle = None::<Obstacle>;
-    let first_configuration = set.configuration;
+    let configuration_at_start = set.configuration;
     let submitted = set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
         let Some(member) = member_for_wish(set, edit) else {
-            // A member that would take any other edit is only too old to know a cancellation.
-            if *edit == Edit::Cancel && member_for_wish(set, &Edit::Set(Vec::new())).is_some() {
+            if *edit == Edit::Cancel && has_member_for_other_wishes(set) {
                 return Err("the members that take commands from here run release 1.1.0: state the earlier members with `rsl member set`".to_owned());
             }
             if is_repeated {
                 return Ok(Step::Waits("no member that takes commands from here answers".to_owned()));
             }
-            // The primary's refusal tells the operator what is missing.
+            // No member has taken the wish so far. Fail with the reason why the primary takes no commands
+            // from here. If it does take them, it has only just become the primary.
             set.primary()?.command_endpoint_for(&request)?;
             return Ok(Step::Waits("the primary changes".to_owned()));
         };
+        // Such a release does not check the new addresses itself.
         if member.is_before_1_2() {
             check_moves(set, edit, member.id())?;
         }
+
         let answer = member.ask(&request, set.timeout.saturating_sub(begun.elapsed()));
         is_repeated = true;
         match answer {
             Ok((Answer::Wanted(wanted), _)) => Ok(Step::Done(*wanted)),
             Ok((Answer::Waits(obstacle), _)) => {
                 if obstacle == Obstacle::NoPrimary {
-                    check_listed(set, &member)?;
+                    check_runs_at_listed_address(set, &member)?;
                 }
-                let members = contact_awaited(set, &obstacle, member.id());
-                Ok(show_obstacle(bar, last_obstacle.insert(obstacle), &members))
+                let awaited = contact_awaited(set, &obstacle, member.id());
+                let why = show_obstacle(bar, &obstacle, &awaited);
+                last_obstacle = Some(obstacle);
+                Ok(Step::Waits(why))
             }
             Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
-            // An earlier request for this edit may have removed the member, which then refuses the repeated
-            // one.
-            Ok((Answer::Failed(why), _)) => {
-                let Some(state) = member.wanted() else { return Err(why) };
-                let has_changed = state.configuration > first_configuration;
-                let is_removed = has_changed && !state.members.contains(member.id());
-                if is_removed && is_met(&state.members, edit) { Ok(Step::Done(state)) } else { Err(why) }
-            }
+            Ok((Answer::Failed(why), _)) => match report_of_removed(&member, edit, configuration_at_start) {
+                Some(report) => Ok(Step::Done(report)),
+                None => Err(why),
+            },
             Ok(_) => Err(format!("member {} gives an answer of another kind", member.id())),
             Err(Unanswered(why)) => Ok(Step::Waits(match &last_obstacle {
                 Some(obstacle) => format!("{why}; the last report was: {obstacle}"),
@@ -156,6 +194,7 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
     }
 }
 
+/// Explains why the set refuses an edit, and what the operator can do.
 pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
     match (obstacle, edit) {
         (Obstacle::NoMajority(_) | Obstacle::Apart(_), _) => {
@@ -173,61 +212,88 @@ pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
     }
 }
 
-/// Polls one member at a time until the recorded wish is met, or replaced by another. `last_report` starts as
-/// the answer to the wish.
-fn watch(set: &mut Set, edit: &Edit, mut last_report: Wanted, bar: &ProgressBar) -> Result<(), String> {
-    if let Some(advice) = keep_running_advice(&last_report) {
-        // Only one of the two is visible.
+/// The members that the set will have in the end: the wanted ones, or the present ones if no wish is pending.
+fn final_members(report: &Wanted) -> &MemberSet {
+    report.wanted.as_ref().unwrap_or(&report.members)
+}
+
+/// The edit whose result the command waits for, after the set has recorded `submitted`.
+///
+/// That is `submitted` itself, unless it cancels a change. A list of the voters from before the change is a
+/// cancellation too. The non-voting members then stay in the set, so only the recorded list says what the
+/// result will be.
+fn awaited_edit(submitted: &Edit, recorded: &Wanted) -> Edit {
+    let members = final_members(recorded);
+    let voters = MemberSet { nodes: members.voters().cloned().collect(), ..MemberSet::default() };
+    let may_cancel = match submitted {
+        Edit::Cancel => true,
+        Edit::Set(_) => is_met(&voters, submitted),
+        _ => false,
+    };
+    if may_cancel { Edit::Set(members.nodes.clone()) } else { submitted.clone() }
+}
+
+/// Polls one member at a time until the recorded wish is met, or replaced by another.
+fn watch(set: &mut Set, submitted: &Edit, recorded: Wanted, bar: &ProgressBar) -> Result<(), String> {
+    if let Some(advice) = keep_running_advice(&recorded) {
+        // The operator sees either the bar or the lines of progress.
         bar.println(super::escaped(&advice));
         set.progress(advice);
     }
-    let mut source = set.named();
-    let mut obstacle = Obstacle::Changing;
-    // `rsl member set` with the voters from before the change also cancels it. The non-voting members then
-    // stay in the set, so wait for the list that the set has recorded.
-    let target = last_report.wanted.as_ref().unwrap_or(&last_report.members);
-    let voters = MemberSet { nodes: target.voters().cloned().collect(), ..MemberSet::default() };
-    let cancels = *edit == Edit::Cancel || (matches!(edit, Edit::Set(_)) && is_met(&voters, edit));
-    let edit = &if cancels { Edit::Set(target.nodes.clone()) } else { edit.clone() };
+
+    let edit = awaited_edit(submitted, &recorded);
+    let mut last_report = recorded;
+    let mut reporter = set.named();
+    let mut shown_obstacle = Obstacle::Changing;
     let mut awaited_members = Vec::new();
-    let mut asked_at = Instant::now();
-
-    // The outer error is a timeout. The inner one says that another wish has replaced this one.
-    let watched = set.wait(set.timeout, |set| {
+    let mut awaited_asked_at = Instant::now();
+    let ending = set.wait(set.timeout, |set| {
         set.learn(last_report.configuration, &last_report.members);
-        if !is_met(last_report.wanted.as_ref().unwrap_or(&last_report.members), edit) {
-            return Ok(Step::Done(Err(Obstacle::Replaced.to_string())));
-        } else if is_settled(&last_report.members, last_report.early_voter, edit) {
-            return Ok(Step::Done(Ok(())));
+        if !is_met(final_members(&last_report), &edit) {
+            return Ok(Step::Done(Ending::Replaced));
+        }
+        if is_settled(&last_report.members, last_report.early_voter, &edit) {
+            return Ok(Step::Done(Ending::Met));
         }
 
-        let report = set.contact(source).ok().and_then(|member| member.wanted());
-        let report = report.filter(|report| report.configuration >= last_report.configuration);
-        if report.as_ref().is_none_or(|report| report.obstacle == Some(Obstacle::NoPrimary)) {
-            // The source may be down or cut off from the others, so the next member is asked.
-            source = next_member(&set.members, source);
-        }
-        if let Some(report) = report {
-            last_report = report;
+        // A reporter that is down, out of date or cut off from the primary is replaced by the next member.
+        match set.contact(reporter).ok().and_then(|member| member.wanted()) {
+            Some(report) if report.configuration >= last_report.configuration => {
+                if report.obstacle == Some(Obstacle::NoPrimary) {
+                    reporter = next_member(&set.members, reporter);
+                }
+                last_report = report;
+            }
+            Some(_) | None => reporter = next_member(&set.members, reporter),
         }
 
         // The steps between two attempts to hand over must not hide why the attempts fail.
-        let newest = last_report.obstacle.clone().unwrap_or(Obstacle::Changing);
-        if !matches!((&obstacle, &newest), (Obstacle::NoSuccessor(_), Obstacle::Changing)) {
-            obstacle = newest;
+        let obstacle = last_report.obstacle.clone().unwrap_or(Obstacle::Changing);
+        let is_between_handovers =
+            matches!(shown_obstacle, Obstacle::NoSuccessor(_)) && obstacle == Obstacle::Changing;
+        if !is_between_handovers {
+            shown_obstacle = obstacle;
         }
         // Asking a member that is down can take seconds, so the reasons are not refreshed at every poll.
-        if asked_at.elapsed() >= PROGRESS_INTERVAL / 2 {
-            awaited_members = contact_awaited(set, &obstacle, source);
-            asked_at = Instant::now();
+        if awaited_asked_at.elapsed() >= PROGRESS_INTERVAL / 2 {
+            awaited_members = contact_awaited(set, &shown_obstacle, reporter);
+            awaited_asked_at = Instant::now();
         }
-        Ok(show_obstacle(bar, &obstacle, &awaited_members))
+        Ok(Step::Waits(show_obstacle(bar, &shown_obstacle, &awaited_members)))
     });
-    watched.map_err(|why| {
-        let advice = keep_running_advice(&last_report);
-        let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
-        format!("{why}; the set continues by itself: `rsl member list` shows its status, and `rsl member cancel` ends the change{advice}")
-    })?
+
+    match ending {
+        Ok(Ending::Met) => Ok(()),
+        Ok(Ending::Replaced) => Err(Obstacle::Replaced.to_string()),
+        // The wait has timed out.
+        Err(why) => {
+            let advice = keep_running_advice(&last_report);
+            let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
+            Err(format!(
+                "{why}; the set continues by itself: `rsl member list` shows its status, and `rsl member cancel` ends the change{advice}"
+            ))
+        }
+    }
 }
 
 /// The member after `id` in the list. The first one follows the last one, and any id that is not listed.
@@ -238,13 +304,13 @@ fn next_member(members: &MemberSet, id: MemberId) -> MemberId {
 
 /// Names the machines that a change needs if it replaces voters. A new one may get its vote while the old
 /// ones still have theirs, and the majority then counts both.
-fn keep_running_advice(state: &Wanted) -> Option<String> {
-    let wanted = state.wanted.as_ref()?;
+fn keep_running_advice(report: &Wanted) -> Option<String> {
+    let wanted = report.wanted.as_ref()?;
     let stays = |node: &Node| wanted.get(node.id).is_some_and(Node::is_voting);
-    if state.members.voters().all(stays) {
+    if report.members.voters().all(stays) {
         return None;
     }
-    let leaving = state.members.voters().filter(|node| !stays(node));
+    let leaving = report.members.voters().filter(|node| !stays(node));
     let names: Vec<String> = leaving.chain(wanted.voters()).map(|node| node.id.to_string()).collect();
     Some(format!("stop none of the members {} until the change has ended", names.join(", ")))
 }

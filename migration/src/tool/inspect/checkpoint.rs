@@ -18,7 +18,7 @@ use rsl_core::wire::{
 };
 
 use super::app::Payload;
-use super::log::{ChecksumState, kind, undefined_bytes};
+use super::log::{ChecksumState, count_garbage_in_ids, kind};
 use super::store;
 
 /// Headers above this many bytes are not read.
@@ -88,7 +88,7 @@ pub struct NextVote {
     /// Whether its checksum is valid.
     pub checksum: ChecksumState,
     /// The number of non-zero bytes after the terminators of its ids.
-    pub undefined: u64,
+    pub garbage_in_ids: u64,
     /// The offset of the body, as readers compute it from the decoded header [STOR-32].
     pub header_len: u64,
     /// Whether the padding that rounds the vote's length up to whole pages is zero.
@@ -271,7 +271,7 @@ impl NextVote {
         };
         Ok(NextVote {
             checksum: ChecksumState::of(raw.header.checksum, message_checksum(vote.encoded())),
-            undefined: undefined_bytes(vote.encoded(), &raw),
+            garbage_in_ids: count_garbage_in_ids(vote.encoded(), &raw),
             padding_zero: count_nonzero(offset + length..tail_start) == 0,
             tail_nonzero: count_nonzero(tail.clone()) as u64,
             raw,

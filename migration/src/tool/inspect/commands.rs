@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use rsl_core::types::{CommandPosition, Decree, Escaped};
 use rsl_core::wire::Vote;
 use serde_json::{Value, json};
 
-use super::json::add_exact;
+use super::json::add_hex_for_large_numbers;
 use crate::common::text_input::Moment;
 
 /// A list shows at most this many bytes of each command.
@@ -49,6 +50,23 @@ struct Entry<'a> {
     bytes: &'a [u8],
 }
 
+/// A request, split for display.
+struct Decoded<'a> {
+    kind: String,
+    /// The client and its number for the request, if the request is applied only once.
+    id: Option<RequestId>,
+    /// The bytes for the application.
+    command: &'a [u8],
+}
+
+/// What the logs say about a vote.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Proof {
+    Chosen,
+    /// The vote is at the end of the logs, and nothing shows that it was chosen.
+    Unproved,
+}
+
 impl Selection {
     pub(super) const fn is_given(&self) -> bool {
         self.commands || self.from.is_some() || self.until.is_some() || self.at.is_some()
@@ -58,17 +76,14 @@ impl Selection {
     pub(super) fn write(&self, dir: &Path, as_json: bool, mut out: impl Write) -> io::Result<bool> {
         let listing = Listing::read(&ToolDisk::InPlace, dir)?;
         let max_bytes = if self.at.is_some() { usize::MAX } else { SHOWN_BYTES };
-        let mut written = write!(out, "{}", if as_json { "{\"commands\":[" } else { "" });
+        let mut written = if as_json { write!(out, "{{\"commands\":[") } else { Ok(()) };
         let mut count = 0;
         let mut problems = self.read(dir, &listing, &mut |entry| {
+            // The reading cannot be interrupted, so the first error of the output is kept until it ends.
             if written.is_ok() {
                 written = if as_json {
-                    write!(
-                        out,
-                        "{}\n{}",
-                        if count == 0 { "" } else { "," },
-                        Escaped(entry.to_json(max_bytes))
-                    )
+                    let separator = if count == 0 { "" } else { "," };
+                    write!(out, "{separator}\n{}", Escaped(entry.to_json(max_bytes)))
                 } else {
                     writeln!(out, "{}", Escaped(entry.to_line(max_bytes)))
                 };
@@ -76,11 +91,13 @@ impl Selection {
             count += 1;
         });
         written?;
+
         if count == 0
-            && let Some(at) = self.at
+            && let Some(position) = self.at
         {
-            problems.push(format!("the logs have no command at {at}"));
+            problems.push(format!("the logs have no command at {position}"));
         }
+
         if as_json {
             writeln!(out, "\n],\"problems\":{}}}", Escaped(json!(problems)))?;
         } else {
@@ -92,6 +109,7 @@ impl Selection {
         Ok(problems.is_empty())
     }
 
+    /// The first selected moment, and the one after the selection.
     fn bounds(&self) -> (Option<Moment>, Option<Moment>) {
         match self.at {
             Some(position) => (Some(Moment::Position(position)), Some(Moment::Position(position.next()))),
@@ -101,24 +119,22 @@ impl Selection {
 
     /// Calls `each` with the selected requests in their order. Returns the problems.
     fn read(&self, dir: &Path, listing: &Listing, each: &mut dyn FnMut(Entry<'_>)) -> Vec<String> {
-        let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
         let (from, until) = self.bounds();
-        let decree_of = |moment| if let Some(Moment::Position(at)) = moment { Some(at.decree) } else { None };
-        let first = decree_of(from).unwrap_or_default();
-        let limit = decree_of(until).unwrap_or(Decree(u64::MAX));
-        // The time of a batch depends on those before it, so the reading begins with the oldest log.
+        // The time of a batch depends on the batches before it, so even the votes before the selection count.
         let mut time = Time::default();
         let mut has_time = false;
-        let mut visit = |vote: &Vote, is_chosen| {
-            let before = vote.decree().previous();
-            if listing.checkpoints.contains(&before) {
-                time = saved_time(&dir.join(Listing::checkpoint_name(before))).unwrap_or(time);
+        let mut visit = |vote: &Vote, proof: Proof| {
+            // A checkpoint has the time as of its decree, even if the votes before it are gone.
+            let previous = vote.decree().previous();
+            if listing.checkpoints.contains(&previous) {
+                time = saved_time(&dir.join(Listing::checkpoint_name(previous))).unwrap_or(time);
             }
             time = time.after(vote);
             has_time |= time > Time::default();
+
             for (index, bytes) in (0..).zip(vote.request_slices()) {
                 let position = CommandPosition { decree: vote.decree(), index };
-                let entry = Entry { position, time, is_chosen, bytes };
+                let entry = Entry { position, time, is_chosen: proof == Proof::Chosen, bytes };
                 let has_begun = from.is_none_or(|from| !entry.is_before(from));
                 let is_before_end = until.is_none_or(|until| entry.is_before(until));
                 if has_begun && is_before_end {
@@ -127,32 +143,9 @@ impl Selection {
             }
         };
 
-        let mut problems = Vec::from_iter(without_history(&ToolDisk::InPlace, dir));
-        // After a gap or damage, the logs can be followed again from the next log or checkpoint on.
-        let logs = listing.logs.iter().map(|name| Decree(name.0.saturating_sub(1)));
-        let resume_points = logs.clone().chain(listing.checkpoints.iter().copied());
-        let mut start = logs.min();
-        while let Some(after) = start {
-            let end = read_chosen(&disk, dir, after, limit, &mut |vote| visit(vote, true));
-            let Some(problem) = end.problem else {
-                for vote in &end.unproved {
-                    visit(vote, false);
-                }
-                if end.last < limit {
-                    problems.extend(journal_problem(&ToolDisk::InPlace, dir));
-                }
-                break;
-            };
-            start = resume_points.clone().filter(|start| *start > after && *start >= end.last).min();
-            match start {
-                // Nothing is skipped, or only decrees before the selection.
-                Some(next) if next == end.last || next < first => {}
-                Some(next) => {
-                    problems.push(format!("decrees {} to {next} are not listed: {problem}", end.last.next()))
-                }
-                None => problems.push(format!("no decree after {} is listed: {problem}", end.last)),
-            }
-        }
+        let first_decree = decree_of(from).unwrap_or_default();
+        let last_decree = decree_of(until).unwrap_or(Decree(u64::MAX));
+        let mut problems = read_votes(dir, listing, first_decree..=last_decree, &mut visit);
 
         let selects_by_time = [from, until].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
         if selects_by_time && !has_time {
@@ -162,9 +155,62 @@ impl Selection {
     }
 }
 
-/// The time in a checkpoint. That of a state on disk has none.
+/// The decree of a bound that is given as a position.
+const fn decree_of(bound: Option<Moment>) -> Option<Decree> {
+    match bound {
+        Some(Moment::Position(position)) => Some(position.decree),
+        Some(Moment::Time(_)) | None => None,
+    }
+}
+
+/// Calls `visit` with each vote from the oldest log to the end of `selected`. Returns the problems, but for
+/// gaps that end before `selected` begins.
+fn read_votes(
+    dir: &Path,
+    listing: &Listing,
+    selected: RangeInclusive<Decree>,
+    visit: &mut dyn FnMut(&Vote, Proof),
+) -> Vec<String> {
+    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
+    let mut problems = Vec::from_iter(without_history(&ToolDisk::InPlace, dir));
+
+    // Reading can start after the decree that precedes a log, or after the decree of a checkpoint. So it can
+    // continue after a gap or damage.
+    let before_logs = listing.logs.iter().map(|first| Decree(first.0.saturating_sub(1)));
+    let start_points = before_logs.clone().chain(listing.checkpoints.iter().copied());
+
+    let mut next_start = before_logs.min();
+    while let Some(start) = next_start {
+        let end = read_chosen(&disk, dir, start, *selected.end(), &mut |vote| visit(vote, Proof::Chosen));
+        let Some(problem) = end.problem else {
+            for vote in &end.unproved {
+                visit(vote, Proof::Unproved);
+            }
+            // The logs end within the selection, so the missing votes may be in a journal.
+            if end.last < *selected.end() {
+                problems.extend(journal_problem(&ToolDisk::InPlace, dir));
+            }
+            break;
+        };
+
+        next_start = start_points.clone().filter(|point| *point > start && *point >= end.last).min();
+        match next_start {
+            // Nothing is skipped, or only decrees before the selection.
+            Some(next) if next == end.last || next < *selected.start() => {}
+            Some(next) => {
+                problems.push(format!("decrees {} to {next} are not listed: {problem}", end.last.next()))
+            }
+            None => problems.push(format!("no decree after {} is listed: {problem}", end.last)),
+        }
+    }
+    problems
+}
+
+/// The time that a checkpoint has saved. There is none if the service keeps its state on disk.
 fn saved_time(checkpoint: &Path) -> Option<Time> {
-    load_head(&mut CheckpointReader::open(&ToolDisk::InPlace, checkpoint).ok()?).ok().map(|(_, _, time)| time)
+    let mut reader = CheckpointReader::open(&ToolDisk::InPlace, checkpoint).ok()?;
+    let (_, _, time) = load_head(&mut reader).ok()?;
+    Some(time)
 }
 
 impl Entry<'_> {
@@ -175,29 +221,34 @@ impl Entry<'_> {
         }
     }
 
-    /// The name of its kind, its client, and the bytes for the application.
-    fn parts(&self) -> (String, Option<RequestId>, &[u8]) {
+    fn decode(&self) -> Decoded<'_> {
         let Ok(Request { kind, command, .. }) = Request::parse(self.bytes) else {
-            return ("unknown".to_owned(), None, self.bytes);
+            return Decoded { kind: "unknown".to_owned(), id: None, command: self.bytes };
         };
-        match kind {
-            Kind::Numbered(id) | Kind::Checked(id) => ("once".to_owned(), Some(id), command),
-            Kind::Keyed(key) => (format!("key={:016x}", key.hash[0].swap_bytes()), None, command),
-            Kind::Check { .. } => ("check".to_owned(), None, command),
-            Kind::Version(version) => (format!("version={version}"), None, command),
+        let id = match kind {
+            Kind::Numbered(id) | Kind::Checked(id) => Some(id),
+            _ => None,
+        };
+        let kind = match kind {
+            Kind::Numbered(_) | Kind::Checked(_) => "once".to_owned(),
+            // The swap makes this the first 16 hex digits of the key's SHA-256.
+            Kind::Keyed(key) => format!("key={:016x}", key.hash[0].swap_bytes()),
+            Kind::Check { .. } => "check".to_owned(),
+            Kind::Version(version) => format!("version={version}"),
             Kind::Digest(record) => {
                 let name = match record.basis {
                     Basis::Majority => "digest",
                     Basis::OlderBuild(_) => "older-digest",
                     Basis::Operator => "chosen-digest",
                 };
-                (format!("{name}={}:{:016x}", record.decree, record.digest), None, command)
+                format!("{name}={}:{:016x}", record.decree, record.digest)
             }
-            Kind::Readable(through) => (format!("readable={through}"), None, command),
-            Kind::ResetTime => ("reset-time".to_owned(), None, command),
-            Kind::Skip(position) => (format!("skip={position}"), None, command),
-            other => (format!("{other:?}").to_lowercase(), None, command),
-        }
+            Kind::Readable(through) => format!("readable={through}"),
+            Kind::ResetTime => "reset-time".to_owned(),
+            Kind::Skip(position) => format!("skip={position}"),
+            other => format!("{other:?}").to_lowercase(),
+        };
+        Decoded { kind, id, command }
     }
 
     fn time_text(&self) -> Option<String> {
@@ -209,7 +260,7 @@ impl Entry<'_> {
     }
 
     fn to_line(&self, max_bytes: usize) -> String {
-        let (kind, id, command) = self.parts();
+        let Decoded { kind, id, command } = self.decode();
         format!(
             "{:<10} {} {:<8} {kind:<10} {} {}B {}{}",
             self.position.to_string(),
@@ -223,7 +274,7 @@ impl Entry<'_> {
     }
 
     fn to_json(&self, max_bytes: usize) -> Value {
-        let (kind, id, command) = self.parts();
+        let Decoded { kind, id, command } = self.decode();
         let head = &command[..command.len().min(max_bytes)];
         let mut value = json!({
             "position": self.position.to_string(),
@@ -236,7 +287,7 @@ impl Entry<'_> {
             "text": as_text(head),
             "hex": hex::encode(head),
         });
-        add_exact(&mut value);
+        add_hex_for_large_numbers(&mut value);
         value
     }
 }
@@ -247,7 +298,7 @@ fn as_text(bytes: &[u8]) -> String {
     for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
         for byte in chunk.invalid() {
-            // A string takes everything.
+            // Writing to a string cannot fail.
             let _ = write!(text, "\\x{byte:02x}");
         }
     }

@@ -15,32 +15,33 @@ use super::log::{Body, ChecksumState, Entry, Found, Record};
 /// The fields of an object, in the order in which they are shown.
 pub(super) type Fields = Map<String, Value>;
 
-/// `requestHeads` shows the first `HEAD` bytes of the first `HEADS` requests.
-const HEADS: usize = 8;
-const HEAD: usize = 16;
+/// The field `requestHeads` shows the beginning of this many requests, and this many bytes of each.
+const SHOWN_REQUESTS: usize = 8;
+const SHOWN_BYTES: usize = 16;
 
 /// Floating point represents all integers up to this value exactly.
-const EXACT: u64 = 1 << 53;
+const MAX_EXACT_FLOAT: u64 = 1 << 53;
 
-/// For every number above [`EXACT`], adds a field in the hex format of `rsl decode`: `payloadHex`
+/// For every number above [`MAX_EXACT_FLOAT`], adds a field in the hex format of `rsl decode`: `payloadHex`
 /// for `payload`, and so on.
-pub(super) fn add_exact(value: &mut Value) {
+pub(super) fn add_hex_for_large_numbers(value: &mut Value) {
     match value {
-        Value::Array(values) => {
-            for value in values {
-                add_exact(value);
+        Value::Array(items) => {
+            for item in items {
+                add_hex_for_large_numbers(item);
             }
         }
         Value::Object(fields) => {
-            for value in fields.values_mut() {
-                add_exact(value);
+            let mut hex_fields = Vec::new();
+            for (name, field) in fields.iter_mut() {
+                add_hex_for_large_numbers(field);
+                if let Some(number) = field.as_u64()
+                    && number > MAX_EXACT_FLOAT
+                {
+                    hex_fields.push((format!("{name}Hex"), Value::from(format!("{number:#018x}"))));
+                }
             }
-            let large = fields.iter().filter_map(|(name, value)| {
-                let number = value.as_u64().filter(|number| *number > EXACT)?;
-                Some((format!("{name}Hex"), Value::from(format!("{number:#018x}"))))
-            });
-            let large: Vec<_> = large.collect();
-            fields.extend(large);
+            fields.extend(hex_fields);
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
@@ -51,23 +52,21 @@ pub(super) fn ballot(ballot: Ballot) -> Value {
     json!([ballot.id, ballot.member.to_string()])
 }
 
-/// A member set as JSON. Each member has a learn port or an application port, depending on
-/// `version`.
+/// A member set. From version 4 on, each member has a learn port. Earlier versions store an application port
+/// in its place.
 pub(super) fn member_set(set: &MemberSet, version: ProtocolVersion) -> Value {
+    let has_learn_ports = version >= ProtocolVersion::V4;
     let members: Vec<Value> = set
         .nodes
         .iter()
         .map(|node| {
-            let (port, value) = if version.has_learn_ports() {
-                ("learnPort", node.learn_port)
-            } else {
-                ("appPort", node.app_port)
-            };
+            let (port_name, port) =
+                if has_learn_ports { ("learnPort", node.learn_port) } else { ("appPort", node.app_port) };
             json!({
                 "id": node.id.to_string(),
                 "ip": node.ip.to_string(),
                 "rslPort": node.rsl_port,
-                port: value,
+                port_name: port,
                 "host": String::from_utf8_lossy(&node.host_name),
             })
         })
@@ -75,12 +74,13 @@ pub(super) fn member_set(set: &MemberSet, version: ProtocolVersion) -> Value {
     json!({ "members": members, "cookie": hex::encode(&set.cookie) })
 }
 
-/// The fields of a message header.
-pub(super) fn header(raw: &RawHeader) -> Fields {
+/// The fields of a message header. The caller supplies the `version` to show, because the decoded header of a
+/// vote of version 7 says 6.
+pub(super) fn header(raw: &RawHeader, version: u16) -> Fields {
     let header = &raw.header;
     let name = MessageId::from_number(raw.id).map_or_else(|| "unknown".into(), |id| format!("{id:?}"));
     let mut fields = Fields::new();
-    fields.insert("version".into(), header.version.number().into());
+    fields.insert("version".into(), version.into());
     fields.insert("len".into(), raw.length.into());
     fields.insert("checksum".into(), format!("{:#018x}", header.checksum).into());
     fields.insert("msgId".into(), raw.id.into());
@@ -95,7 +95,6 @@ pub(super) fn header(raw: &RawHeader) -> Fields {
 
 /// Inserts the fields of a vote's body.
 pub(super) fn insert_vote(fields: &mut Fields, vote: &Vote) {
-    fields.insert("version".into(), Vote::version_number(vote.encoded(), vote.header()).into());
     if let Some(link) = vote.link() {
         fields.insert("link".into(), format!("{:#018x}", link.number()).into());
     }
@@ -107,22 +106,22 @@ pub(super) fn insert_vote(fields: &mut Fields, vote: &Vote) {
     fields.insert("relinquish".into(), u8::from(vote.relinquish()).into());
     fields.insert("numRequests".into(), vote.request_count().into());
     fields.insert("requestLens".into(), vote.requests().map(|request| request.len()).collect());
-    let head = |request: bytes::Bytes| hex::encode(&request[..request.len().min(HEAD)]);
-    fields.insert("requestHeads".into(), vote.requests().take(HEADS).map(head).collect());
+    let head = |request: bytes::Bytes| hex::encode(&request[..request.len().min(SHOWN_BYTES)]);
+    fields.insert("requestHeads".into(), vote.requests().take(SHOWN_REQUESTS).map(head).collect());
 }
 
-/// Inserts the checksum state, and the number of non-zero undefined bytes if there are any.
-pub(super) fn insert_state(fields: &mut Fields, checksum: ChecksumState, undefined: u64) {
+/// Inserts what the checks of a message have found. A member id is a string in a field of 64 bytes, and the
+/// format does not define the bytes after its NUL. `garbage_in_ids` counts those that are not zero [STOR-34].
+pub(super) fn insert_checks(fields: &mut Fields, checksum: ChecksumState, garbage_in_ids: u64) {
     fields.insert("checksumState".into(), checksum.name().into());
-    if undefined > 0 {
-        fields.insert("nonzeroGarbageAfterNul".into(), undefined.into());
+    if garbage_in_ids > 0 {
+        fields.insert("nonzeroGarbageAfterNul".into(), garbage_in_ids.into());
     }
 }
 
 /// The message of a record.
 fn record_message(record: &Record) -> Fields {
-    let mut fields = header(&record.raw);
-    fields.insert("version".into(), record.version.into());
+    let mut fields = header(&record.raw, record.version);
     match &record.body {
         Body::Message(Message::Vote(vote)) => insert_vote(&mut fields, vote),
         Body::Message(Message::Prepare(prepare)) => {
@@ -130,11 +129,12 @@ fn record_message(record: &Record) -> Fields {
         }
         Body::Message(_) | Body::WrongKind | Body::Malformed(_) | Body::NotListed => {}
     }
-    insert_state(&mut fields, record.checksum, record.undefined);
+    insert_checks(&mut fields, record.checksum, record.garbage_in_ids);
     fields
 }
 
-/// One element of `messages`. Anything but a valid record gets an `error` field.
+/// One entry of a log, as an element of the list `messages`. Anything but a valid record gets an
+/// `error` field.
 pub(super) fn entry(entry: &Entry) -> Value {
     let mut fields = Fields::new();
     fields.insert("offset".into(), entry.offset.into());
@@ -145,7 +145,7 @@ pub(super) fn entry(entry: &Entry) -> Value {
             fields.insert("msg".into(), record_message(record).into());
         }
         Found::Torn { raw, .. } => {
-            fields.insert("msg".into(), header(raw).into());
+            fields.insert("msg".into(), header(raw, raw.header.version.number()).into());
         }
         Found::Zeros | Found::Garbage { .. } | Found::Fragment { .. } => {}
     }
@@ -161,12 +161,11 @@ mod tests {
 
     #[test]
     fn large_numbers_stand_as_text_beside() {
-        let mut value =
-            json!({ "a": [{ "payload": u64::MAX, "decree": EXACT, "name": "x" }], "size": EXACT + 1 });
-        add_exact(&mut value);
+        let mut value = json!({ "a": [{ "payload": u64::MAX, "decree": MAX_EXACT_FLOAT, "name": "x" }], "size": MAX_EXACT_FLOAT + 1 });
+        add_hex_for_large_numbers(&mut value);
         let expected = json!({
-            "a": [{ "payload": u64::MAX, "decree": EXACT, "name": "x", "payloadHex": "0xffffffffffffffff" }],
-            "size": EXACT + 1,
+            "a": [{ "payload": u64::MAX, "decree": MAX_EXACT_FLOAT, "name": "x", "payloadHex": "0xffffffffffffffff" }],
+            "size": MAX_EXACT_FLOAT + 1,
             "sizeHex": "0x0020000000000001",
         });
         assert_eq!(value, expected);

@@ -21,6 +21,11 @@ const READ_SIZE: u64 = 1 << 20;
 const PAGE_LEN: usize = 512;
 const _: () = assert!(PAGE_LEN as u64 == PAGE);
 
+/// The size of a member id that is stored as a string, and where a message header has its two ids.
+const ID_LEN: usize = 64;
+const SENDER_OFFSET: usize = 20;
+const BALLOT_OWNER_OFFSET: usize = 100;
+
 /// A contiguous range of a log file.
 #[derive(Debug)]
 pub struct Entry {
@@ -84,7 +89,7 @@ pub struct Record {
     pub padding_zero: bool,
     /// The number of non-zero bytes after the terminators of 64-byte ids. Those bytes are undefined
     /// [STOR-34].
-    pub undefined: u64,
+    pub garbage_in_ids: u64,
 }
 
 /// The message of a record.
@@ -209,13 +214,20 @@ impl LogWalker {
         if u64::from(raw.length) > MAX_DECODED_LEN {
             let computed = self.checksum(offset + CHECKSUM_FROM as u64..end)?;
             let checksum = ChecksumState::of(raw.header.checksum, computed);
-            return Ok(Record { raw, version, checksum, body: Body::NotListed, padding_zero, undefined: 0 });
+            return Ok(Record {
+                raw,
+                version,
+                checksum,
+                body: Body::NotListed,
+                padding_zero,
+                garbage_in_ids: 0,
+            });
         }
         let bytes = self.read(offset..end)?;
         let computed = rsl_core::wire::message_checksum(&bytes);
         let checksum = ChecksumState::of(raw.header.checksum, computed);
-        let undefined = undefined_bytes(&bytes, &raw);
-        Ok(Record { raw, version, checksum, body: decode(&bytes, raw.id), padding_zero, undefined })
+        let garbage_in_ids = count_garbage_in_ids(&bytes, &raw);
+        Ok(Record { raw, version, checksum, body: decode(&bytes, raw.id), padding_zero, garbage_in_ids })
     }
 
     fn checksum(&mut self, range: Range<u64>) -> io::Result<u64> {
@@ -262,8 +274,8 @@ impl LogWalker {
                     && is_logged(raw.id)
                     && round_to_page(raw.length.into()) <= self.size - offset
                 {
-                    let sum = offset + CHECKSUM_FROM as u64..offset + u64::from(raw.length);
-                    if self.checksum(sum)? == raw.header.checksum {
+                    let checksummed = offset + CHECKSUM_FROM as u64..offset + u64::from(raw.length);
+                    if self.checksum(checksummed)? == raw.header.checksum {
                         return Ok(offset);
                     }
                 }
@@ -314,41 +326,45 @@ pub fn is_zero(bytes: &[u8]) -> bool {
 
 /// Counts the non-zero bytes after the terminators of the 64-byte ids in a message.
 #[must_use]
-pub fn undefined_bytes(message: &[u8], raw: &RawHeader) -> u64 {
+pub fn count_garbage_in_ids(message: &[u8], raw: &RawHeader) -> u64 {
     let version = raw.header.version;
     if !version.has_string_ids() {
         return 0;
     }
-    // The sender follows version, length, checksum, magic and message id. The ballot's owner
-    // follows the ballot id.
-    let mut ids = vec![20, 100];
+    let mut offsets = vec![SENDER_OFFSET, BALLOT_OWNER_OFFSET];
     if raw.id == MessageId::Vote as u16 {
-        ids.extend(member_offsets(message, version.base_size()).unwrap_or_default());
+        offsets.extend(member_offsets(message, version.base_size()).unwrap_or_default());
     }
-    ids.into_iter().filter_map(|position| message.get(position..position + 64)).map(after_terminator).sum()
+    let ids = offsets.into_iter().filter_map(|offset| message.get(offset..offset + ID_LEN));
+    ids.map(nonzero_after_terminator).sum()
 }
 
-fn after_terminator(id: &[u8]) -> u64 {
+fn nonzero_after_terminator(id: &[u8]) -> u64 {
     id.iter().skip_while(|&&byte| byte != 0).filter(|&&byte| byte != 0).count() as u64
 }
 
-/// The offsets of the member ids in a reconfiguration vote.
-fn member_offsets(vote: &[u8], base: usize) -> Option<Vec<usize>> {
-    let number = |position: usize| Some(u16::from_le_bytes(*vote.get(position..)?.first_chunk()?));
-    let cookie = u32::from_le_bytes(*vote.get(base..)?.first_chunk()?) as usize;
-    // After the cookie come the reconfiguration flag, two bytes with the number of members, and the members.
-    let flag = base + 4 + cookie;
-    if *vote.get(flag)? == 0 {
+/// The offsets of the member ids in a vote that changes the members. `None` for any other vote.
+fn member_offsets(vote: &[u8], header_len: usize) -> Option<Vec<usize>> {
+    let u16_at = |offset: usize| Some(u16::from_le_bytes(*vote.get(offset..)?.first_chunk()?));
+
+    // The body has the cookie after four bytes with its length, the reconfiguration flag, two bytes with the
+    // number of members, and the members.
+    let cookie_len = u32::from_le_bytes(*vote.get(header_len..)?.first_chunk()?) as usize;
+    let flag_offset = header_len + 4 + cookie_len;
+    if *vote.get(flag_offset)? == 0 {
         return None;
     }
-    let mut position = flag + 3;
-    let mut ids = Vec::new();
-    for _ in 0..number(flag + 1)? {
-        ids.push(position);
-        // Skip the id, the address, two ports, and the host name with its length.
-        position += 64 + 8 + 2 + usize::from(number(position + 72)?);
+    let count_offset = flag_offset + 1;
+    let mut member_offset = count_offset + 2;
+
+    let mut offsets = Vec::new();
+    for _ in 0..u16_at(count_offset)? {
+        offsets.push(member_offset);
+        // A member has its id, eight bytes of address and ports, and its host name after two bytes of length.
+        let name_len_offset = member_offset + ID_LEN + 8;
+        member_offset = name_len_offset + 2 + usize::from(u16_at(name_len_offset)?);
     }
-    Some(ids)
+    Some(offsets)
 }
 
 impl Entry {

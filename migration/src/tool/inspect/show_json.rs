@@ -2,11 +2,14 @@
 
 use std::io::{self, Write};
 
+use rsl_core::wire::Vote;
 use serde_json::{Value, json};
 
 use super::app::{Payload, state_json};
 use super::checkpoint::{Checkpoint, CheckpointView};
-use super::json::{Fields, add_exact, ballot, entry, header, insert_state, insert_vote, member_set};
+use super::json::{
+    Fields, add_hex_for_large_numbers, ballot, entry, header, insert_checks, insert_vote, member_set,
+};
 use super::log::Entry;
 use super::store;
 use super::survey::Show;
@@ -36,7 +39,7 @@ impl<W: Write> ShowJson<W> {
     pub(super) fn finish(mut self, trailing_fields: &Fields) -> io::Result<W> {
         self.out.write_all(b"}")?;
         let mut trailing_fields = Value::from(trailing_fields.clone());
-        add_exact(&mut trailing_fields);
+        add_hex_for_large_numbers(&mut trailing_fields);
         for (name, value) in trailing_fields.as_object().into_iter().flatten() {
             write!(self.out, ",{}:", Value::from(name.as_str()))?;
             serde_json::to_writer(&mut self.out, value)?;
@@ -56,7 +59,7 @@ impl<W: Write> ShowJson<W> {
 
     fn file(&mut self, name: &str, mut value: Value) -> io::Result<()> {
         self.name(name)?;
-        add_exact(&mut value);
+        add_hex_for_large_numbers(&mut value);
         Ok(serde_json::to_writer(&mut self.out, &value)?)
     }
 }
@@ -75,7 +78,7 @@ impl<W: Write> Show for ShowJson<W> {
         self.entries += 1;
         self.out.write_all(b"\n")?;
         let mut value = entry(found);
-        add_exact(&mut value);
+        add_hex_for_large_numbers(&mut value);
         Ok(serde_json::to_writer(&mut self.out, &value)?)
     }
 
@@ -131,9 +134,10 @@ fn fields(checkpoint: &Checkpoint, view: &CheckpointView) -> Value {
             return out.into();
         }
     };
-    let mut vote = header(&next.raw);
+    let version = Vote::version_number(next.vote.encoded(), next.vote.header());
+    let mut vote = header(&next.raw, version);
     insert_vote(&mut vote, &next.vote);
-    insert_state(&mut vote, next.checksum, next.undefined);
+    insert_checks(&mut vote, next.checksum, next.garbage_in_ids);
     out.insert("nextVote".into(), vote.into());
     out.insert("voteEnd".into(), (checkpoint.vote_offset + u64::from(next.raw.length)).into());
     out.insert("headerLen".into(), next.header_len.into());

@@ -158,26 +158,28 @@ fn kind_of(path: &Path) -> io::Result<Kind> {
     })
 }
 
-/// Recognises a log or a checkpoint by its beginning, because a backup may have any name.
+/// Recognises a log or a checkpoint by its beginning, because a backup may have any name. `named` is the kind
+/// that the name suggests, and decides where the contents are ambiguous.
 fn kind_of_contents(path: &Path, named: Option<Kind>) -> io::Result<Option<Kind>> {
     let mut entries = LogWalker::open(path)?;
-    let version = match entries.next().transpose()?.map(|entry| entry.found) {
-        Some(Found::Record(record)) => ProtocolVersion::from_number(record.version),
+    let first = entries.next().transpose()?.map(|entry| entry.found);
+    let Some(Found::Record(first_record)) = first else {
         // Fields of a version 3 header or later decode only in a checkpoint.
-        _ => {
-            return Ok(Checkpoint::open(path)
-                .is_ok_and(|found| found.fields.is_some())
-                .then_some(Kind::Checkpoint));
-        }
+        let has_checkpoint_header = Checkpoint::open(path).is_ok_and(|found| found.fields.is_some());
+        return Ok(if has_checkpoint_header { Some(Kind::Checkpoint) } else { None });
     };
+    // From version 3 on, only a log begins with a record.
+    let version = ProtocolVersion::from_number(first_record.version);
     if version.is_some_and(ProtocolVersion::has_configuration) {
         return Ok(Some(Kind::Log));
     }
+
     // A checkpoint of version 1 or 2 begins with a vote too. The application's state follows it, instead of
     // another record.
     let second = entries.next().transpose()?.map(|entry| entry.found);
     let has_state = matches!(second, Some(Found::Garbage { .. } | Found::Fragment { .. }));
-    Ok(named.or(Some(if has_state && Checkpoint::open(path).is_ok() { Kind::Checkpoint } else { Kind::Log })))
+    let likely_kind = if has_state && Checkpoint::open(path).is_ok() { Kind::Checkpoint } else { Kind::Log };
+    Ok(Some(named.unwrap_or(likely_kind)))
 }
 
 /// The number in a name such as `12.codex`.
@@ -258,9 +260,9 @@ fn survey_file(
             let mut view = CheckpointView::read(path, decree)?;
             // A checkpoint that a replica would skip counts as damaged, even if every field is
             // readable.
-            let replica = CheckpointReader::open(&ToolDisk::InPlace, path)
+            let opened_as_replica = CheckpointReader::open(&ToolDisk::InPlace, path)
                 .and_then(|reader| decree.map_or(Ok(()), |decree| reader.expect_decree(Decree(decree))));
-            if let Err(error) = replica
+            if let Err(error) = opened_as_replica
                 && view.problems.is_empty()
             {
                 view.problems.push(error.to_string());
@@ -283,5 +285,6 @@ fn survey_file(
 /// Whether a problem with this entry counts as damage. Zero pages at the end do not: they are
 /// preallocated space.
 fn is_damage(entry: &Entry) -> bool {
-    !(matches!(entry.found, Found::Zeros) && entry.to_end)
+    let is_preallocated = matches!(entry.found, Found::Zeros) && entry.to_end;
+    !is_preallocated
 }

@@ -10,6 +10,8 @@ use super::history::{History, INACTIVE, PRIMARY, ReplicaStatus, SECONDARY, Sampl
 const LONGEST_ELECTION: Duration = Duration::from_secs(30);
 /// A replica that lags by this many decrees, and does not catch up, needs attention.
 const LAG_THRESHOLD: u64 = 1000;
+/// A lag is compared with the one this many samples ago, to see whether it shrinks.
+const LAG_TREND_SAMPLES: usize = 5;
 
 /// How urgent a piece of advice is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,8 +151,9 @@ fn check_lag(history: &History, now: &Sample, index: usize, status: &ReplicaStat
     if distance < LAG_THRESHOLD {
         return;
     }
-    let earlier = history.samples.iter().rev().nth(5).map_or(u64::MAX, lag_in);
-    if distance >= earlier {
+    // Without enough samples, the replica is assumed to catch up.
+    let earlier_lag = history.samples.iter().rev().nth(LAG_TREND_SAMPLES).map_or(u64::MAX, lag_in);
+    if distance >= earlier_lag {
         let text = format!(
             "{} lags by {distance} decrees and does not catch up: check its disk, and its connection to the learn ports",
             status.member

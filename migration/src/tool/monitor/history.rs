@@ -98,7 +98,8 @@ fn is_among(address: &str, others: &[String]) -> bool {
     others.iter().any(|other| other == address || resolved(other).iter().any(|found| own.contains(found)))
 }
 
-/// The replicas' addresses and their most recent samples.
+/// The replicas' addresses and their most recent samples. A replica has the same index in `addresses`, in
+/// `ids`, and in the `replicas` of each sample.
 #[derive(Debug)]
 pub(super) struct History {
     pub(super) addresses: Vec<String>,
@@ -119,18 +120,33 @@ impl History {
 
     /// Replaces the discovered members with these. The addresses from the command line stay.
     pub(super) fn follow(&mut self, members: MemberSet) {
-        let entry = |node| (ask::learn_address(node), Some(node.id.to_string()));
-        let entries: Vec<_> = members.nodes.iter().map(entry).collect();
+        self.drop_former_members(&members);
+        self.add_new_members(&members);
+        self.members = Some(members);
+    }
+
+    /// Forgets the discovered replicas that `members` does not list at their address.
+    fn drop_former_members(&mut self, members: &MemberSet) {
         for index in (self.named..self.addresses.len()).rev() {
-            if !entries.contains(&(self.addresses[index].clone(), self.ids[index].clone())) {
-                self.addresses.remove(index);
-                self.ids.remove(index);
-                for sample in &mut self.samples {
-                    drop(sample.replicas.remove(index));
-                }
+            let is_listed = members.nodes.iter().any(|node| {
+                ask::learn_address(node) == self.addresses[index]
+                    && Some(node.id.to_string()) == self.ids[index]
+            });
+            if is_listed {
+                continue;
+            }
+            self.addresses.remove(index);
+            self.ids.remove(index);
+            for sample in &mut self.samples {
+                drop(sample.replicas.remove(index));
             }
         }
-        for (node, (address, id)) in members.nodes.iter().zip(entries) {
+    }
+
+    fn add_new_members(&mut self, members: &MemberSet) {
+        for node in &members.nodes {
+            let address = ask::learn_address(node);
+            let id = Some(node.id.to_string());
             if self.ids.contains(&id) {
                 continue;
             }
@@ -148,7 +164,6 @@ impl History {
                 sample.replicas.push(Err("it was not asked yet".to_owned()));
             }
         }
-        self.members = Some(members);
     }
 
     /// The indexes in `addresses` of all replicas but those known to have no vote.
@@ -158,7 +173,7 @@ impl History {
         (0..self.ids.len()).filter(move |index| !non_voters.contains(&self.ids[*index]))
     }
 
-    /// The id and the address at a place.
+    /// Names the replica at `index` by its address, and by its id if that is known.
     pub(super) fn name(&self, index: usize) -> String {
         let address = &self.addresses[index];
         self.ids[index].as_ref().map_or_else(|| address.clone(), |id| format!("{id} at {address}"))
