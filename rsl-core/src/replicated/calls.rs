@@ -25,6 +25,7 @@ enum Deadline {
 
 #[derive(Debug)]
 enum Call<T> {
+    /// The waker is `None` until the caller first polls.
     Waiting(Option<Waker>, Deadline),
     Answered(T),
     /// The caller has stopped waiting for the answer, but the request is still being processed.
@@ -55,7 +56,8 @@ impl<T: Send + 'static> Calls<T> {
     /// Like [`begin`](Self::begin), with a deadline for [`AnswerFuture::answer_or_timeout`].
     pub(super) fn begin_until(self: &Arc<Self>, until: Instant) -> AnswerFuture<'_, T> {
         let mut table = self.0.lock();
-        if table.timer.as_ref().is_none_or(|timer| until < timer.at()) {
+        let is_earliest_deadline = table.timer.as_ref().is_none_or(|timer| until < timer.at());
+        if is_earliest_deadline {
             table.timer = Some(self.sweep_at(until));
         }
 
@@ -201,6 +203,7 @@ impl<T> AnswerFuture<'_, T> {
             }
             return Poll::Pending;
         }
+        // Only dropping this future abandons the call, so it must have been answered.
         let Call::Answered(answer) = calls.remove(self.number) else { unreachable!("its caller is here") };
         self.has_ended = true;
         Poll::Ready(Some(answer))

@@ -24,6 +24,10 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a membership change waits for an unresponsive member that is catching up. The timeout is long,
 /// because a member does not reply while it loads its state.
 const CATCH_UP_SILENCE_LIMIT: Duration = Duration::from_secs(600);
+/// How many times within its silence limit a member that is catching up is asked for its status.
+const PROBES_PER_SILENCE_LIMIT: u32 = 100;
+/// How long a change waits while the set has no primary.
+const NO_PRIMARY_TIMEOUT: Duration = STEP_TIMEOUT.saturating_mul(3);
 /// The pause between two steps of a transfer of the leadership.
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -96,11 +100,13 @@ impl<A: Replicable> Replicated<A> {
             let begun = Instant::now();
             let mut transfer = LeaderTransfer::new(id);
             loop {
+                // A new leader shows itself to the service only after it has applied the earlier writes.
                 let shown_leader = member.leader().map(|leader| leader.id);
                 let leader = replica.leader().map(|leader| leader.id);
                 match transfer.step(begun.elapsed(), leader, shown_leader) {
                     TransferStep::Done => return true,
                     TransferStep::TimedOut => return false,
+                    // The replica has ended.
                     _ if !replica.shared().accepts_reads() => return false,
                     TransferStep::HandOver(successor) => replica.hand_over_to(successor),
                     TransferStep::Wait => std::thread::sleep(TRANSFER_POLL_INTERVAL),
@@ -126,7 +132,8 @@ impl<A: Replicable> Replicated<A> {
     ) -> Result<(), ChangeError> {
         let replica = self.inner.replica.clone();
         let begun = Instant::now();
-        let submit = move || submit_wish(&replica, &edit, &given_members, begun, silence_limit / 100);
+        let report_interval = silence_limit / PROBES_PER_SILENCE_LIMIT;
+        let submit = move || submit_wish(&replica, &edit, &given_members, begun, report_interval);
         let states = match run_blocking(submit).await.map_err(refused)? {
             Ok(states) => states,
             Err(ChangeRefused::Refused(Refused::ShuttingDown)) => {
@@ -157,6 +164,7 @@ impl<A: Replicable> Replicated<A> {
                     WishState::Offered(Obstacle::CatchUp(catching_up))
                     | WishState::Recorded(Obstacle::CatchUp(catching_up)),
                 ) => catching_up,
+                // The set has had no primary for too long, or the replica has stopped.
                 Some(WishState::Offered(_) | WishState::Recorded(_)) | None => {
                     return Err(WriteError::Unknown(self.leader()).into());
                 }
@@ -200,6 +208,7 @@ fn submit_wish(
 ) -> Result<mpsc::Receiver<WishState>, ChangeRefused> {
     let is_forced = !replica.shared().config.check_changes;
     loop {
+        // One slot is for a report of the progress, and one for the final state.
         let (sender, states) = mpsc::channel(2);
         let given_members = given_members.to_vec();
         let cookie =
@@ -253,7 +262,7 @@ fn forward_states(
 
         let is_final = match obstacle {
             None => true,
-            Some(Obstacle::NoPrimary) => since.elapsed() >= 3 * STEP_TIMEOUT,
+            Some(Obstacle::NoPrimary) => since.elapsed() >= NO_PRIMARY_TIMEOUT,
             Some(_) => false,
         };
         let is_report_due = matches!(obstacle, Some(Obstacle::CatchUp(_))) && since.elapsed() >= period;

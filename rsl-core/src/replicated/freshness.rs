@@ -104,7 +104,8 @@ impl Freshness {
     }
 
     /// If the state was confirmed as up to date within the last `age`, returns how many times it had been
-    /// loaded by then (`Progress::run`). Otherwise returns `None`.
+    /// loaded by then (`Progress::run`). Otherwise returns `None`. A small `age` also makes the periodic
+    /// reads more frequent for a while.
     pub(super) fn run_confirmed_within(self: &Arc<Self>, age: Duration) -> Option<u64> {
         let mut tracker = self.tracker.lock();
         let now = Instant::now();
@@ -137,9 +138,13 @@ impl Freshness {
 
     fn tick(self: &Arc<Self>) {
         let mut tracker = self.tracker.lock();
-        tracker.demand.take_if(|demand| demand.asked_at.elapsed() > DEMAND_LIFETIME);
+        if tracker.demand.is_some_and(|demand| demand.asked_at.elapsed() > DEMAND_LIFETIME) {
+            tracker.demand = None;
+        }
         // Stop the periodic reads if the replica has stopped. It may have stopped even before the first tick.
-        tracker.reader.take_if(|reader| reader.progress.borrow().has_ended);
+        if tracker.reader.as_ref().is_some_and(|reader| reader.progress.borrow().has_ended) {
+            tracker.reader = None;
+        }
         let Some(reader) = tracker.reader.clone() else { return };
 
         let interval = tracker.interval(&reader);
@@ -148,6 +153,7 @@ impl Freshness {
         self.schedule(&mut tracker, Instant::now() + interval);
         drop(tracker);
         if is_cut_off {
+            // Wake the watchers without a change, so that streams can report their timeout.
             reader.progress.send_modify(|_| ());
         }
         self.read(&reader, interval);
@@ -160,7 +166,9 @@ impl Freshness {
         if reader.replica.is_current() {
             return self.confirm(run, begun);
         }
-        if Arc::strong_count(&reader.pending_reads) > READS_PER_AGE as usize {
+        // The reader holds one reference itself.
+        let pending_count = Arc::strong_count(&reader.pending_reads) - 1;
+        if pending_count >= READS_PER_AGE as usize {
             return;
         }
 

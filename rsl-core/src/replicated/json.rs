@@ -13,11 +13,19 @@ use std::mem::discriminant;
 use serde::Serialize;
 
 use super::Codec;
-use super::command_hash::{CommandHasher, key};
+use super::command_hash::{CommandHasher, key as key_hash};
 
 /// The suffix that marks a command from which no field may be dropped in decoding. JSON treats the suffix as
 /// white space.
 const SEAL: &[u8] = b" ";
+const NO_SEAL: &[u8] = b"";
+
+/// The text to insert after the colon of a key. It gives that key a value that is invalid for every Rust
+/// type, and ends in a dummy key that takes the original value.
+const INVALID_VALUE_AND_DUMMY_KEY: &[u8] = br#"[[{}],0],"\u0000":"#;
+
+/// A number, string or boolean in a command: the hash of its nearest key, and the hash of its value.
+type Scalar = (u64, u64);
 
 /// A function that parses arbitrary JSON into a `Value`.
 pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
@@ -29,28 +37,38 @@ pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
 /// # Errors
 /// When the bytes do not decode to the same value.
 pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -> io::Result<&'static [u8]> {
-    let copy = C::decode(bytes)?;
+    let decoded = C::decode(bytes)?;
     let hash_with = |value: &C, hasher: CommandHasher<'_>| value.serialize(hasher).map_err(io::Error::other);
-    let written = hash_with(command, CommandHasher::Whole)?;
-    if discriminant(command) == discriminant(&copy) {
-        if written.hash == hash_with(&copy, CommandHasher::Whole)?.hash {
-            return Ok(if wants_seal { SEAL } else { b"" });
-        }
-        // Compare again without the fields that were decoded as defaults, because the type may skip them on
-        // purpose. Do not append the `SEAL` suffix to such a command, because that suffix makes decoding fail
-        // if any field is dropped.
-        let blanks = RefCell::default();
-        hash_with(&copy, CommandHasher::CollectingBlanks(&blanks))?;
-        let without = CommandHasher::Without(&blanks.borrow());
-        if !written.is_lost && hash_with(command, without)?.hash == hash_with(&copy, without)?.hash {
-            return Ok(b"");
-        }
+    let original = hash_with(command, CommandHasher::Whole)?;
+    let loses_part_to_null = original.is_lost;
+    // Two variants of an untagged enum can serialize alike, so their hashes would not tell them apart.
+    if discriminant(command) != discriminant(&decoded) {
+        return Err(round_trip_error(loses_part_to_null));
     }
-    Err(io::Error::other(if written.is_lost {
+    if original.hash == hash_with(&decoded, CommandHasher::Whole)?.hash {
+        return Ok(if wants_seal { SEAL } else { NO_SEAL });
+    }
+
+    // The type may skip some fields on purpose, which then decode as defaults. Compare again without them.
+    let default_fields = RefCell::default();
+    hash_with(&decoded, CommandHasher::CollectingBlanks(&default_fields))?;
+    if loses_part_to_null {
+        return Err(round_trip_error(loses_part_to_null));
+    }
+    let without_defaults = CommandHasher::Without(&default_fields.borrow());
+    if hash_with(command, without_defaults)?.hash != hash_with(&decoded, without_defaults)?.hash {
+        return Err(round_trip_error(loses_part_to_null));
+    }
+    // Even this build drops a field of the command, so a seal would make its decoding fail.
+    Ok(NO_SEAL)
+}
+
+fn round_trip_error(loses_part_to_null: bool) -> io::Error {
+    io::Error::other(if loses_part_to_null {
         "JSON has `null` for a part of it, such as an infinite number or `Some(None)`, so it would come back as another value"
     } else {
         "it would come back from JSON as another value, for instance as another variant of an untagged enum"
-    }))
+    })
 }
 
 /// Fails if decoding has dropped a field of a sealed command, which is a command whose bytes end in `SEAL`.
@@ -70,32 +88,35 @@ pub fn check_whole<C: Codec, Value: Serialize>(
         return Ok(());
     }
 
-    let scalars = |bytes| {
-        let all = RefCell::default();
-        parse(bytes)?.serialize(CommandHasher::Scalars(&all, 0)).ok().map(|_| all.into_inner())
-    };
-    let Some((written, kept)) = scalars(bytes).zip(scalars(&encoded_again)) else { return Ok(()) };
-    let lost = lost_keys(&written, &kept);
+    // Compare the scalars that were logged with those that the decoded command has kept.
+    let logged = scalars(bytes, parse);
+    let kept = scalars(&encoded_again, parse);
+    let (Some(logged), Some(kept)) = (logged, kept) else { return Ok(()) };
+    let lost = lost_keys(&logged, &kept);
     if lost.is_empty() {
         return Ok(());
     }
 
     // A field also appears to be lost if the type deserializes it but never serializes it. To detect this
-    // case, replace the field's value with one that is invalid for every Rust type, and decode again.
-    // Decoding fails only if the type reads the field.
+    // case, give the field an invalid value, and decode again. Decoding fails only if the type reads the
+    // field.
     let kept_keys: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
-    let mut poisoned = Vec::new();
+    let mut with_invalid_values = Vec::new();
     let mut first_lost_name = None;
     for (piece, name) in split_after_colons(bytes) {
-        poisoned.extend_from_slice(piece);
-        let Some(name) = name.filter(|name| lost.contains(&key(name))) else { continue };
+        with_invalid_values.extend_from_slice(piece);
+        let Some(name) = name else { continue };
+        let key = key_hash(name);
+        if !lost.contains(&key) {
+            continue;
+        }
         first_lost_name.get_or_insert(name);
-        if !kept_keys.contains(&key(name)) {
-            // The invalid value, and a dummy key that takes the original value.
-            poisoned.extend_from_slice(br#"[[{}],0],"\u0000":"#);
+        // If a field of the same name is kept elsewhere, an invalid value there would prove nothing.
+        if !kept_keys.contains(&key) {
+            with_invalid_values.extend_from_slice(INVALID_VALUE_AND_DUMMY_KEY);
         }
     }
-    let is_field_read = C::decode(&poisoned).is_err();
+    let is_field_read = C::decode(&with_invalid_values).is_err();
     if is_field_read {
         return Ok(());
     }
@@ -105,24 +126,43 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     )))
 }
 
-/// Returns the keys of the (key, value) pairs that are in `written` but missing from `kept`. A pair does not
-/// count as missing if only its key or only its value has changed.
-fn lost_keys(written: &[(u64, u64)], kept: &[(u64, u64)]) -> HashSet<u64> {
-    let mut surplus: HashMap<(u64, u64), i64> = HashMap::new();
-    for scalar in written {
-        *surplus.entry(*scalar).or_default() -= 1;
+/// Lists the scalars of a JSON text. `None` if it cannot be parsed.
+fn scalars<Value: Serialize>(json: &[u8], parse: Parse<Value>) -> Option<Vec<Scalar>> {
+    let found = RefCell::default();
+    let no_enclosing_key = 0;
+    parse(json)?.serialize(CommandHasher::Scalars(&found, no_enclosing_key)).ok()?;
+    Some(found.into_inner())
+}
+
+/// Returns the keys of the scalars that are in `logged` but missing from `kept`. A scalar does not count as
+/// missing if only its key or only its value has changed, as with an alias or another spelling of a number.
+fn lost_keys(logged: &[Scalar], kept: &[Scalar]) -> HashSet<u64> {
+    // How often each scalar is in `kept`, minus how often it is in `logged`.
+    let mut gains: HashMap<Scalar, i64> = HashMap::new();
+    for scalar in logged {
+        *gains.entry(*scalar).or_default() -= 1;
     }
     for scalar in kept {
-        *surplus.entry(*scalar).or_default() += 1;
+        *gains.entry(*scalar).or_default() += 1;
     }
 
-    let (new_keys, new_values): (HashSet<u64>, HashSet<u64>) =
-        surplus.iter().filter(|(_, count)| **count > 0).map(|(scalar, _)| *scalar).unzip();
-    let missing = surplus.into_iter().filter(|(_, count)| *count < 0).map(|(scalar, _)| scalar);
-    missing
-        .filter(|(key, value)| !new_keys.contains(key) && !new_values.contains(value))
-        .map(|(key, _)| key)
-        .collect()
+    let mut new_keys = HashSet::new();
+    let mut new_values = HashSet::new();
+    for (&(key, value), &gain) in &gains {
+        if gain > 0 {
+            new_keys.insert(key);
+            new_values.insert(value);
+        }
+    }
+
+    let mut lost = HashSet::new();
+    for ((key, value), gain) in gains {
+        let has_only_changed = new_keys.contains(&key) || new_values.contains(&value);
+        if gain < 0 && !has_only_changed {
+            lost.insert(key);
+        }
+    }
+    lost
 }
 
 /// Splits compact JSON after each colon. Yields each piece together with the quoted string before its colon,

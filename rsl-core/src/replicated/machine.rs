@@ -193,7 +193,9 @@ impl<A: Replicable> Machine<A> {
             Failure::Refused => WriteError::Busy,
             Failure::Unknown => WriteError::Unknown(self.replica.get().and_then(super::handle::leader_of)),
         };
-        self.calls.end(self.end_request(cookie).map(|call| (call, Err(error.into()))));
+        // There is no call if nobody waits for the request.
+        let call = self.end_request(cookie);
+        self.calls.end(call.map(|call| (call, Err(error.into()))));
     }
 
     fn notify_status(&self, is_primary: bool) {
@@ -208,6 +210,7 @@ impl<A: Replicable> Machine<A> {
         } else {
             self.end_term();
         }
+        // A new primary counts as the leader only after its recovery, so this never sets the flag.
         self.change_progress(|progress| progress.is_leader &= is_primary);
         self.leader_may_have_changed();
     }
@@ -249,7 +252,9 @@ impl<A: Replicable> CoreHost for Machine<A> {
 struct WaitingCalls<'a, A: Replicable> {
     machine: &'a Machine<A>,
     decree: Decree,
+    /// Returns the cookie of the decree's next request.
     cookies: &'a mut dyn FnMut() -> Cookie,
+    /// The answers that have not been passed to their callers yet.
     held: Answers<A::Answer>,
 }
 

@@ -93,10 +93,9 @@ impl<A: Replicable> Stream<A> {
             let has_ended = self.progress.borrow_and_update().has_ended;
             // Prefer the log entry that the stream already holds. The member may have evicted that entry from
             // its buffer of recent commands.
-            let found = match self.current_entry.as_ref().filter(|decree| self.next < decree.next_position())
-            {
-                Some(decree) => Ok(Some(Arc::clone(decree))),
-                None => self.replicated.inner.machine.core.recent().find(self.next),
+            let found = match &self.current_entry {
+                Some(entry) if self.next < entry.next_position() => Ok(Some(Arc::clone(entry))),
+                Some(_) | None => self.replicated.inner.machine.core.recent().find(self.next),
             };
             match found.map_err(|oldest| StreamError::FellBehind { oldest })? {
                 Some(entry) => self.decode_ahead(entry),
@@ -122,7 +121,7 @@ impl<A: Replicable> Stream<A> {
             // read the state again once the member is repaired.
             return Err(StreamError::FellBehind { oldest: self.next });
         }
-        let answer = self.current_entry.as_ref().and_then(|decree| decree.answer(applied.position.index));
+        let answer = self.current_entry.as_ref().and_then(|entry| entry.answer(applied.position.index));
         Ok((applied, answer.map(<[u8]>::to_vec)))
     }
 
@@ -152,10 +151,10 @@ impl<A: Replicable> Stream<A> {
     }
 
     /// Decodes commands of this log entry into `ready`, beginning at the position `next`.
-    fn decode_ahead(&mut self, decree: Arc<AppliedDecree>) {
-        let time = decree.time().system();
-        let mut next = decree.next_position();
-        for (position, command) in decree.commands(self.next) {
+    fn decode_ahead(&mut self, entry: Arc<AppliedDecree>) {
+        let time = entry.time().system();
+        let mut next = entry.next_position();
+        for (position, command) in entry.commands(self.next) {
             if self.ready.len() == DECODED_AHEAD {
                 next = position;
                 break;
@@ -163,7 +162,7 @@ impl<A: Replicable> Stream<A> {
             self.ready.push_back(Applied { position, time, command: command.map(decode) });
         }
         self.next = next;
-        self.current_entry = Some(decree);
+        self.current_entry = Some(entry);
     }
 }
 

@@ -149,6 +149,7 @@ impl OpenJournal {
         self.commit();
     }
 
+    /// Has the waiting records committed: by the writer if there is one, and otherwise on this thread.
     fn commit(&self) {
         match &self.writer {
             Some(writer) => drop(writer.task.wake()),
@@ -197,6 +198,7 @@ impl OpenJournal {
                 log.committed(committed.as_ref().copied());
             }
         });
+        // A failure concerns all logs, even those without a record in this commit.
         if let Err(error) = &committed {
             let logs = std::mem::take(&mut self.queue.lock().logs);
             for log in logs.values().filter_map(Weak::upgrade) {
@@ -204,6 +206,8 @@ impl OpenJournal {
             }
         }
 
+        // A shared journal rotates only after the logs have their results. A private one has rotated in
+        // `write_and_sync`.
         if let Some(files) = files.as_mut()
             && self.is_shared()
         {

@@ -241,6 +241,7 @@ impl Administration {
     /// Runs the round of a consistent read, if this replica is primary. It does not wait for the application,
     /// because an operator must be able to replace a primary whose application hangs.
     fn leadership(&self, limit: Duration) -> Option<Leadership> {
+        // The confirmation holds only if the whole round lies within one term.
         let first_term = self.term();
         let is_same_term = || self.term() == first_term;
         let is_confirmed = first_term.is_some()
@@ -283,8 +284,14 @@ impl Administration {
         let status = &reading.status;
         let now = shared.clock.now();
         let max_vote_age = shared.max_vote_age();
-        let votes =
-            status.votes.iter().filter(|(_, vote)| status.is_primary && now.since(vote.at) < max_vote_age);
+        let mut followers = Vec::new();
+        if status.is_primary {
+            for (member, vote) in &status.votes {
+                if now.since(vote.at) < max_vote_age {
+                    followers.push((*member, vote.decree));
+                }
+            }
+        }
 
         let is_tls = shared.config.admin == Some(Admin::Tls);
         let socket = self.socket().map(|path| path.to_string_lossy().into_owned());
@@ -303,7 +310,7 @@ impl Administration {
             checkpoint: status.log_range.checkpointed_decree,
             unready: unready_reasons.join("; "),
             admin: if is_tls { "tls".to_owned() } else { socket.unwrap_or_default() },
-            followers: votes.map(|(member, vote)| (*member, vote.decree)).collect(),
+            followers,
         })
     }
 
@@ -337,7 +344,7 @@ impl Administration {
                 return failed(format_args!("{why} (--force makes the change all the same)"));
             }
             Err(ChangeRefused::Refused(Refused::InvalidParameter)) => return failed(CHANGES_UNSUPPORTED),
-            // The replica may be restarting in place.
+            // The replica may be restarting in place, so have the tool try again.
             Err(ChangeRefused::Refused(Refused::ShuttingDown)) => return Answer::Waits(Obstacle::NoPrimary),
             Err(why) => return failed(why),
             Ok(()) => {}

@@ -26,11 +26,20 @@ impl Administration {
     /// If `edit` moves this member, returns the answer of the first other member that takes that move.
     pub(super) fn request_move_through_peers(&self, edit: &Edit) -> Option<Answer> {
         let (_, members) = self.replica.configuration();
-        let others = members.nodes.iter().filter(|node| node.id != self.replica.node().id);
-        let mut answers = others.filter_map(|other| self.request_move_through(other, edit));
-        answers.find(|answer| *answer != Answer::Waits(Obstacle::NoPrimary))
+        for other in &members.nodes {
+            if other.id == self.replica.node().id {
+                continue;
+            }
+            match self.request_move_through(other, edit) {
+                // That member is silent, sees no move, or declines it.
+                None | Some(Answer::Waits(Obstacle::NoPrimary)) => {}
+                Some(answer) => return Some(answer),
+            }
+        }
+        None
     }
 
+    /// Step 1. Returns `None` if `other` does not answer, or if `edit` does not move this member.
     fn request_move_through(&self, other: &Node, edit: &Edit) -> Option<Answer> {
         let own_id = self.replica.node().id;
         let other = self.replica.shared().resolved.lock().get(&other.id).unwrap_or(other).clone();
@@ -68,7 +77,8 @@ impl Administration {
             return declined;
         }
         self.audit.accepted(sender, request);
-        let answer = self.wish(&Edit::Move(moved.clone()), true);
+        let is_repeated = true;
+        let answer = self.wish(&Edit::Move(moved.clone()), is_repeated);
         super::audit::log_outcome(sender, request, &answer);
         answer
     }
@@ -76,16 +86,23 @@ impl Administration {
     fn permit_move(&self, request: &Request, moved: &Node) -> Result<(), &'static str> {
         // With `Admin::Tls` the operator reaches this member from any machine.
         if !matches!(self.replica.shared().config.admin, Some(Admin::Socket | Admin::SocketAt(_))) {
-            Err("this member is not administered through a local socket")
-        } else if !matches!(request, Request::OwnMove { sender, .. } if *sender == moved.id) {
-            Err("a member passes on only its own move")
-        } else if !self.replica.configuration().1.contains(moved.id) {
-            Err("there is no such member")
-        } else if self.send_move(moved, moved, CONTACT_TIMEOUT) != Some(Answer::Done) {
-            Err("no replica at that address confirms that an operator has ordered the move")
-        } else {
-            Ok(())
+            return Err("this member is not administered through a local socket");
         }
+        if !matches!(request, Request::OwnMove { sender, .. } if *sender == moved.id) {
+            return Err("a member passes on only its own move");
+        }
+        let (_, members) = self.replica.configuration();
+        if !members.contains(moved.id) {
+            return Err("there is no such member");
+        }
+
+        // Step 2: ask the replica at the new address.
+        let new_address = moved;
+        let is_confirmed = self.send_move(moved, new_address, CONTACT_TIMEOUT) == Some(Answer::Done);
+        if !is_confirmed {
+            return Err("no replica at that address confirms that an operator has ordered the move");
+        }
+        Ok(())
     }
 
     fn send_move(&self, moved: &Node, to: &Node, timeout: Duration) -> Option<Answer> {

@@ -146,7 +146,8 @@ impl Transfers {
         let files = Arc::clone(&self.files);
         let shared = Arc::clone(&self.shared);
         let scrub = move || {
-            if files.scrub(&|| shared.is_running()) {
+            let has_found_damage = files.scrub(&|| shared.is_running());
+            if has_found_damage {
                 shared.mailbox.event(Event::FilesDamaged);
             }
         };
@@ -212,6 +213,7 @@ impl Transfer<'_> {
 
     /// Passes the log records of a `FetchVotes` stream to the engine, and stops at the first error [XFER-22].
     fn fetch_votes(&self, request: &Message) -> FetchOutcome {
+        // Whether the source seems to have no records to send. One that cannot be reached does not.
         let mut empty = true;
         let mut source = match self.open(request) {
             Ok(stream) => stream,
@@ -254,6 +256,7 @@ impl Transfer<'_> {
         FetchOutcome::VotesEnded { empty }
     }
 
+    /// Passes records to the engine, as soon as the log has room for more unwritten ones.
     fn deliver(&self, records: Vec<crate::format::Record>) {
         while self.shared.progress.unwritten() > MAX_UNWRITTEN && !self.canceller.is_cancelled() {
             std::thread::sleep(BACKPRESSURE_POLL_INTERVAL);

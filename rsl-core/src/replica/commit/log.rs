@@ -1,5 +1,12 @@
 //! The log of a running replica. It takes batches of records, makes them durable through a `Device`, and then
 //! tells the loop.
+//!
+//! The loop has two threads. The *loop's thread* runs the turns, and writes the log itself while the disk is
+//! fast. The *second thread* waits in [`Log::wait_for_duty`]. It writes while the disk is slow, and it takes
+//! over the loop if the loop's thread blocks in a write or in the application. The two then swap roles.
+//!
+//! On either thread, a write takes the same steps: [`Log::write`] calls the `Device`, which calls
+//! [`Log::append_waiting`], makes the records durable, and calls [`Log::complete_write`].
 
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
@@ -37,6 +44,7 @@ pub(crate) const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 struct PendingWrite {
     batches: Appended,
+    /// The size of the batches in bytes.
     len: u64,
     started: Instant,
 }
@@ -64,20 +72,23 @@ struct State {
     write_blocks_loop: bool,
     /// When the loop's thread began to execute decrees. The loop is blocked meanwhile.
     executing_since: Option<Instant>,
-    /// Whether the second thread must both run the loop and write the log. This is the case while the loop's
-    /// usual thread is blocked in an execution of decrees that has taken too long.
-    is_second_thread_alone: bool,
+    /// Whether the loop was taken over from a thread that is still executing decrees. Until that execution
+    /// ends, the thread that runs the loop has no helper, and must write the log too.
+    is_other_thread_executing: bool,
     /// The result of a write on the loop's thread, until `write_here` collects it.
     result: Option<LoopWriteResult>,
     /// A bit mask of the recent writes, in which a set bit means a slow write. The lowest bit is the newest
     /// write.
     slow_writes: u8,
-    /// Whether the loop's second thread is monitoring how long the current log write takes.
+    /// Whether the second thread wakes at intervals to check on the loop's thread. Otherwise it sleeps, and
+    /// must be woken before the loop's thread does anything that may block.
     is_watched: bool,
-    /// How many times a log write or an execution of decrees has started.
+    /// How many times a log write or an execution of decrees has started. While this number stays the same,
+    /// the loop is idle.
     start_count: u64,
     /// When the current or last write was reported as hanging.
     hang_reported_at: Option<Instant>,
+    /// Whether the replica is stopping, and only waits for the remaining batches to be written.
     is_draining: bool,
 }
 
@@ -90,7 +101,7 @@ struct LoopWriteResult {
 
 #[derive(Debug)]
 struct Writer {
-    files: LogWriter,
+    log_writer: LogWriter,
     /// A buffer for the batches of one write. It is empty between writes.
     batches: Vec<Batch>,
     /// The result of appending batches to the log. It is kept here while the `Device` makes those batches
@@ -99,6 +110,7 @@ struct Writer {
     /// The length of each log entry in the current write.
     vote_lens: Vec<u64>,
     is_closed: bool,
+    /// Checks the free disk space before an append.
     space: SpaceCheck,
 }
 
@@ -119,7 +131,7 @@ pub(crate) struct Log {
 
 impl Log {
     pub(crate) fn new(
-        log: LogWriter,
+        log_writer: LogWriter,
         device: Box<dyn Device>,
         files: &Arc<Files>,
         shared: &Arc<Shared>,
@@ -128,7 +140,7 @@ impl Log {
         let duty = Signal::default();
         let written = Condvar::new();
         let writer = Mutex::new(Writer {
-            files: log,
+            log_writer,
             batches: Vec::new(),
             appended: None,
             vote_lens: Vec::new(),
@@ -159,34 +171,41 @@ impl Log {
     pub(crate) fn submit(self: &Arc<Self>, batch: Batch, may_block: bool) -> bool {
         self.shared.progress.add_unwritten(batch.bytes());
         let mut state = self.state.lock();
-        let is_first = state.queue.is_empty();
+        let was_queue_empty = state.queue.is_empty();
         state.queue.push(batch);
 
         if self.device.has_writer() {
             drop(state);
-            if is_first {
+            // This only notifies the device's thread, which takes the whole queue. So once is enough.
+            if was_queue_empty {
                 self.write();
             }
             return false;
         }
 
-        // The caller writes if the disk is fast or no second thread is free, but never ahead of another
-        // batch.
+        // The caller writes if the disk is fast or no other thread is free, but never ahead of another batch.
         let is_disk_fast = state.slow_writes.count_ones() < SLOW_WRITE_COUNT;
-        let should_write = (may_block && is_disk_fast) || state.is_second_thread_alone;
-        let is_next = is_first && state.writing_since.is_none();
-        let writes_here = should_write && is_next;
-        if writes_here {
-            self.begin(&mut state, self.shared.clock.now());
+        let should_caller_write = (may_block && is_disk_fast) || state.is_other_thread_executing;
+        let is_next_to_write = was_queue_empty && state.writing_since.is_none();
+        if should_caller_write && is_next_to_write {
+            self.begin_write(&mut state, self.shared.clock.now());
             state.write_blocks_loop = true;
+            self.ensure_watched(&mut state);
+            return true;
         }
 
-        // Wake the second thread, to do the write or to watch its duration.
-        if !writes_here || !state.is_watched {
+        // Wake the second thread to do the write.
+        state.is_watched = true;
+        self.duty.notify_all();
+        false
+    }
+
+    /// Wakes the second thread if it sleeps, so that it notices when the loop's thread blocks for too long.
+    fn ensure_watched(&self, state: &mut State) {
+        if !state.is_watched {
             state.is_watched = true;
             self.duty.notify_all();
         }
-        writes_here
     }
 
     /// Writes on the loop's thread, and returns the result. Returns `None` if the write took so long that the
@@ -204,15 +223,12 @@ impl Log {
     pub(crate) fn begin_execution(&self) -> bool {
         let mut state = self.state.lock();
         let has_writes = state.writing_since.is_some() || !state.queue.is_empty();
-        if state.is_second_thread_alone || has_writes {
+        if state.is_other_thread_executing || has_writes {
             return false;
         }
         state.executing_since = Some(self.shared.clock.now());
         state.start_count += 1;
-        if !state.is_watched {
-            state.is_watched = true;
-            self.duty.notify_all();
-        }
+        self.ensure_watched(&mut state);
         true
     }
 
@@ -220,8 +236,11 @@ impl Log {
     /// taken over the loop.
     pub(crate) fn end_execution(&self) -> bool {
         let mut state = self.state.lock();
-        state.is_second_thread_alone = false;
-        state.executing_since.take().is_some()
+        state.is_other_thread_executing = false;
+        // A takeover clears `executing_since`.
+        let still_runs_loop = state.executing_since.is_some();
+        state.executing_since = None;
+        still_runs_loop
     }
 
     /// Passes the queued batches of log records to the `Device`, which makes them durable.
@@ -229,8 +248,9 @@ impl Log {
         self.device.commit(self);
     }
 
-    fn begin(&self, state: &mut State, now: Instant) {
-        state.begin(now);
+    fn begin_write(&self, state: &mut State, now: Instant) {
+        state.writing_since = Some(now);
+        state.start_count += 1;
         self.shared.progress.set_writing(Some(now));
     }
 
@@ -242,7 +262,7 @@ impl Log {
         loop {
             let now = self.shared.clock.now();
             if state.writing_since.is_none() && !state.queue.is_empty() {
-                self.begin(&mut state, now);
+                self.begin_write(&mut state, now);
                 return Duty::Write;
             }
             if state.is_draining {
@@ -257,10 +277,11 @@ impl Log {
             }
             if is_overdue(state.executing_since) {
                 state.executing_since = None;
-                state.is_second_thread_alone = true;
+                state.is_other_thread_executing = true;
                 return Duty::RunTurns;
             }
-            if self.duty.has_tasks() {
+            let runs_on_shared_worker = self.duty.has_tasks();
+            if runs_on_shared_worker {
                 return Duty::Nothing;
             }
 
@@ -284,9 +305,10 @@ impl Log {
     pub(crate) fn append_waiting(&self, flush: impl FnOnce(&mut LogWriter) -> Result<(), LogWriteError>) {
         let writer = &mut *self.writer.lock();
         let mut state = self.state.lock();
+        // The write has begun already, unless the device has a thread of its own.
         let begun = state.writing_since.unwrap_or_else(|| self.shared.clock.now());
         if state.writing_since.is_none() {
-            self.begin(&mut state, begun);
+            self.begin_write(&mut state, begun);
         }
         let batches = &mut writer.batches;
         std::mem::swap(&mut state.queue, batches);
@@ -307,11 +329,11 @@ impl Log {
         }
 
         let started = self.shared.clock.now();
-        let appended = Appended::new(&self.files, &mut writer.files, batches.drain(..));
+        let appended = Appended::new(&self.files, &mut writer.log_writer, batches.drain(..));
         writer.appended = Some(appended.and_then(|batches| {
             let has_records = batches.through().is_some();
             if has_records {
-                flush(&mut writer.files)?;
+                flush(&mut writer.log_writer)?;
             }
             Ok(PendingWrite { batches, len, started })
         }));
@@ -321,13 +343,16 @@ impl Log {
     /// write has failed. After a failure, the replica must not make any further promise [PROTO-30].
     pub(crate) fn complete_write(&self, durable: Result<(), LogWriteError>) {
         let mut writer = self.writer.lock();
+        // A device that has failed may report that without having appended anything.
         let has_appended = writer.appended.is_some();
         let appended = match (writer.appended.take(), durable) {
-            (Some(Err(error)), _) | (_, Err(error)) => Err(error),
+            (Some(Err(append_error)), _) => Err(append_error),
+            (_, Err(device_error)) => Err(device_error),
             (appended, Ok(())) => appended.expect("a device appends before it tells"),
         };
         if appended.is_ok() {
-            writer.files.journaled();
+            // If the records went into a journal, they enter the log's index only now.
+            writer.log_writer.journaled();
         }
         drop(writer);
 
@@ -338,7 +363,7 @@ impl Log {
             // for them.
             state.queue.clear();
         }
-        state.end(self.shared.clock.now());
+        state.end_write(self.shared.clock.now());
         self.shared.progress.set_writing(None);
 
         // If the loop waits for this write, `write_here` returns the result. Otherwise the mailbox carries
@@ -358,7 +383,8 @@ impl Log {
     /// Updates the counters and completes the batches, after their records have become durable.
     fn finish(&self, write: PendingWrite) -> Written {
         let took = self.shared.clock.now().since(write.started);
-        if write.batches.through().is_some() {
+        let has_records = write.batches.through().is_some();
+        if has_records {
             self.shared.counters.log_written(self.writer.lock().vote_lens.iter().copied(), took);
         }
         self.shared.progress.remove_unwritten(write.len);
@@ -383,7 +409,7 @@ impl Log {
         let next_check =
             |next_report: Instant| stop_at.map_or(next_report, |stop_at| stop_at.min(next_report));
         let next_report = match state.hang_reported_at {
-            Some(at) => (at + REPORT_INTERVAL).max(since + HANG_THRESHOLD),
+            Some(reported_at) => (reported_at + REPORT_INTERVAL).max(since + HANG_THRESHOLD),
             None => since + HANG_THRESHOLD,
         };
         if now < next_report {
@@ -425,7 +451,7 @@ impl Log {
             return;
         }
         writer.is_closed = true;
-        if let Err(error) = writer.files.close().and_then(|()| self.device.detach(self)) {
+        if let Err(error) = writer.log_writer.close().and_then(|()| self.device.detach(self)) {
             // A warning is enough: every record is durable in the log or in the journal, and the replica
             // truncates the unused space when it restarts.
             tracing::warn!(%error, "cannot close the log in order: the next start completes it");
@@ -434,12 +460,8 @@ impl Log {
 }
 
 impl State {
-    fn begin(&mut self, now: Instant) {
-        self.writing_since = Some(now);
-        self.start_count += 1;
-    }
-
-    fn end(&mut self, now: Instant) {
+    /// Notes that the current write has ended, and whether it was slow.
+    fn end_write(&mut self, now: Instant) {
         let Some(since) = self.writing_since.take() else { return };
         let took = now.since(since);
         self.slow_writes = self.slow_writes << 1 | u8::from(took > SLOW_WRITE);

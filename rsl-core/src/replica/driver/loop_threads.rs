@@ -27,6 +27,7 @@ pub(crate) struct LoopThreads {
     machine: Arc<dyn ReplicaHost>,
     pub(crate) driver: Mutex<Driver>,
     pub(crate) log: Arc<Log>,
+    /// The listeners of the replica. They are dropped when it ends, which closes their ports.
     servers: Mutex<Option<Servers>>,
     /// The thread that currently runs the loop.
     loop_thread: Mutex<Option<ThreadId>>,
@@ -43,6 +44,24 @@ enum FirstRole {
     /// The thread writes the log while the disk is slow, and takes over the turns if the other one is
     /// blocked.
     Standby,
+}
+
+/// Why a thread stops standing by.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StandbyEnd {
+    /// The other thread is blocked, so this one must run the turns.
+    TakeOver,
+    /// There is nothing to write now. Only a task on a shared worker gets this, and it runs again later.
+    Idle,
+    /// The replica has stopped, and the log is closed.
+    Stopped,
+}
+
+/// Why a thread stops running the turns.
+enum TurnsEnd {
+    /// This thread was blocked for too long, and the other one runs the turns now.
+    TakenOver,
+    Stop(StopReason),
 }
 
 impl LoopThreads {
@@ -69,9 +88,9 @@ impl LoopThreads {
         })
     }
 
-    /// Starts the loop. It runs on the shared event loop `place` if that is given, and otherwise on two
+    /// Starts the loop. It runs on the shared event loop `event_loop` if that is given, and otherwise on two
     /// dedicated threads.
-    pub(crate) fn start(self: &Arc<Self>, group: &ThreadGroup, place: Option<Place>) -> io::Result<()> {
+    pub(crate) fn start(self: &Arc<Self>, group: &ThreadGroup, event_loop: Option<Place>) -> io::Result<()> {
         let runtime = &self.shared.runtime.resources;
         // The panic handler holds only a weak reference. A strong reference could keep the directory locked
         // after the threads have exited.
@@ -84,15 +103,16 @@ impl LoopThreads {
             }
         };
 
-        if let Some(place) = place {
+        if let Some(event_loop) = event_loop {
             if !self.log.device_has_writer() {
                 let threads = Arc::clone(self);
-                let body = move || threads.stand_by();
+                // The task only writes the log. It returns whether it has ended for good.
+                let body = move || threads.stand_by() == StandbyEnd::Stopped;
                 let task = group.task(&runtime.logs, "rsl log", body, panic_handler(FirstRole::Standby));
                 self.log.duty.attach(vec![task]);
             }
             self.shared.mark_running();
-            place.start(Box::new(HostedLoop::new(Arc::clone(self), group.register_thread())));
+            event_loop.start(Box::new(HostedLoop::new(Arc::clone(self), group.register_thread())));
             return Ok(());
         }
 
@@ -112,7 +132,7 @@ impl LoopThreads {
     }
 
     /// Ends the loop's second thread after the replica has failed to start.
-    pub(crate) fn give_up(self: Arc<Self>) {
+    pub(crate) fn end_after_failed_start(self: Arc<Self>) {
         self.log.drain();
     }
 
@@ -126,58 +146,64 @@ impl LoopThreads {
         }
         crate::threads::become_loop_thread();
 
-        let mut has_ended = false;
-        if role == FirstRole::Standby {
-            has_ended = self.stand_by();
+        if role == FirstRole::Standby && self.stand_by() == StandbyEnd::Stopped {
+            return;
         }
-        while !has_ended {
-            if let Some(reason) = self.run_turns() {
-                return self.end(&reason);
+        loop {
+            match self.run_turns() {
+                TurnsEnd::Stop(reason) => return self.end(&reason),
+                TurnsEnd::TakenOver => {}
             }
-            has_ended = self.stand_by();
+            if self.stand_by() == StandbyEnd::Stopped {
+                return;
+            }
         }
     }
 
-    /// Writes batches to the log until the replica stops, and then returns true. Returns false earlier if
-    /// this thread must take over the loop, or if it runs on a shared worker and has nothing to write.
-    fn stand_by(&self) -> bool {
+    /// Writes the batches that the thread of the turns does not write itself.
+    fn stand_by(&self) -> StandbyEnd {
         let _span = self.shared.span.enter();
         loop {
             match self.log.wait_for_duty() {
-                Duty::RunTurns | Duty::Nothing => return false,
                 Duty::Write => self.log.write(),
+                Duty::RunTurns => return StandbyEnd::TakeOver,
+                Duty::Nothing => return StandbyEnd::Idle,
                 Duty::End => {
                     self.log.close();
-                    return true;
+                    return StandbyEnd::Stopped;
                 }
             }
         }
     }
 
-    /// Runs the loop until the replica ends. Returns `None` if the other thread has taken over the loop.
-    fn run_turns(&self) -> Option<StopReason> {
+    /// Runs the loop until the replica must stop, or the other thread takes over.
+    fn run_turns(&self) -> TurnsEnd {
         *self.loop_thread.lock() = Some(thread::current().id());
         let mut driver = self.driver.lock();
         loop {
             if let Some(reason) = driver.pending_stop.take() {
-                return Some(reason);
+                return TurnsEnd::Stop(reason);
             }
 
+            // Execute the chosen decrees here, but only if the other thread is free to take over the loop.
             if mem::take(&mut driver.has_unapplied) {
-                if self.log.begin_execution() {
+                let may_execute_here = self.log.begin_execution();
+                if may_execute_here {
                     drop(driver);
                     execute_on_loop(&self.shared, &*self.machine, &self.log.files);
-                    if !self.log.end_execution() {
-                        return None;
+                    let still_runs_loop = self.log.end_execution();
+                    if !still_runs_loop {
+                        return TurnsEnd::TakenOver;
                     }
                     driver = self.driver.lock();
                 } else {
-                    self.shared.execution.changed.notify_one();
+                    self.wake_execution_thread();
                 }
             }
 
-            let wake_at = if driver.node.is_writing() { self.log.check_for_hang() } else { None };
-            let TurnOutcome { batch, is_urgent, stop } = driver.wait_and_turn(wake_at);
+            let next_hang_check = if driver.node.is_writing() { self.log.check_for_hang() } else { None };
+            let TurnOutcome { batch, is_urgent, stop } = driver.wait_and_turn(next_hang_check);
+            // A stop waits for the next iteration, so that the last batch still reaches the log.
             driver.pending_stop = stop;
             let Some(batch) = batch else { continue };
             let may_block = !is_urgent;
@@ -190,15 +216,19 @@ impl LoopThreads {
             // execution thread, so that clients need not wait for the write. A secondary applies them later,
             // after it has acknowledged the write.
             if driver.node.is_primary() && mem::take(&mut driver.has_unapplied) {
-                self.shared.execution.changed.notify_one();
+                self.wake_execution_thread();
             }
             drop(driver);
-            let result = self.log.write_here()?;
+            let Some(result) = self.log.write_here() else { return TurnsEnd::TakenOver };
             driver = self.driver.lock();
             if let Some(reason) = driver.pass_to_node(NodeEvent::Written(result)) {
                 driver.pending_stop = Some(reason);
             }
         }
+    }
+
+    fn wake_execution_thread(&self) {
+        self.shared.execution.changed.notify_one();
     }
 
     /// Ends the replica after its last log write. If the disk hangs, the application is notified without
@@ -210,7 +240,8 @@ impl LoopThreads {
         let unloader = driver.callers.unloader.take();
         drop(driver);
 
-        if self.log.drain() {
+        let is_all_written = self.log.drain();
+        if is_all_written {
             self.log.close();
         } else {
             tracing::warn!("the disk hangs: the replica stops before its last log write is finished");
@@ -220,11 +251,13 @@ impl LoopThreads {
         drop(self.servers.lock().take());
     }
 
-    /// Handles a panic of this thread.
+    /// Handles a panic of this thread. If it ran the turns, it must end the replica itself. Otherwise it asks
+    /// the loop to stop.
     fn panicked(&self, role: FirstRole, text: String) {
         let reason = StopReason::Panicked(text);
         let runs_turns = match *self.loop_thread.lock() {
             Some(loop_thread) => loop_thread == thread::current().id(),
+            // No thread has begun to run the turns.
             None => role == FirstRole::Loop,
         };
         if runs_turns {
@@ -238,7 +271,9 @@ impl LoopThreads {
     pub(crate) fn end_after_panic(&self, reason: StopReason) {
         self.log.drain();
         let callback_tasks = self.driver.lock().callback_tasks.clone();
-        callback_tasks.finish(&self.shared, reason, None, None);
+        let last_status = None;
+        let unloader = None;
+        callback_tasks.finish(&self.shared, reason, last_status, unloader);
         drop(self.servers.lock().take());
     }
 }

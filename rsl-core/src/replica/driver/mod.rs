@@ -58,7 +58,8 @@ pub(crate) struct Driver {
     executes_on_loop: bool,
     /// Whether decrees are queued, and no thread has been woken to execute them.
     has_unapplied: bool,
-    paused: bool,
+    /// Whether the application has paused the replica [PROTO-171].
+    is_paused_by_application: bool,
     has_ended: bool,
     /// The reason for a pending stop. The replica stops after its last batch has been submitted to the log.
     pending_stop: Option<StopReason>,
@@ -123,7 +124,7 @@ impl Driver {
             wake_ups: WakeUps::default(),
             executes_on_loop: false,
             has_unapplied: false,
-            paused: false,
+            is_paused_by_application: false,
             has_ended: false,
             pending_stop: None,
         };
@@ -144,10 +145,11 @@ impl Driver {
         self.turn()
     }
 
+    /// Whether the loop must leave its messages unread, for either reason.
     fn is_paused(&self) -> bool {
         let waits_for_promotion =
             self.shared.config.legacy_main_thread && self.shared.is_promoting.load(Ordering::Relaxed);
-        self.paused || waits_for_promotion
+        self.is_paused_by_application || waits_for_promotion
     }
 
     /// Ends transfers and the engine. Returns the engine's last state.
@@ -173,8 +175,8 @@ impl Driver {
     /// Runs one iteration of the loop, which handles all pending events.
     fn turn(&mut self) -> TurnOutcome {
         let outcome = self.run_node();
-        let writes = outcome.batch.as_ref().is_some_and(|batch| batch.through.is_some());
-        let may_postpone = writes && !self.shared.reads.are_waiting();
+        let writes_log = outcome.batch.as_ref().is_some_and(|batch| batch.through.is_some());
+        let may_postpone = writes_log && !self.shared.reads.are_waiting();
         if self.wake_ups.should_wake_after_turn(may_postpone) {
             self.shared.execution.changed.notify_one();
         }
@@ -195,7 +197,7 @@ impl Driver {
         if let Some(reason) = self.drain_mailbox() {
             return TurnOutcome::stop(reason);
         }
-        if self.paused {
+        if self.is_paused_by_application {
             let now = self.shared.clock.now();
             self.node.paused_turn(now, &mut self.actions);
             return self.perform(now);
@@ -291,10 +293,10 @@ impl Driver {
                 }
             }
             LoopMessage::Pause(paused, done) => {
-                if self.paused == paused {
+                if self.is_paused_by_application == paused {
                     tracing::warn!(paused, "pause or resume ignored: the replica is in this state already");
                 }
-                self.paused = paused;
+                self.is_paused_by_application = paused;
                 let _ = done.send(());
             }
             LoopMessage::Stop(reason) => return Some(reason),

@@ -45,14 +45,14 @@ impl AddressCheck {
     pub(crate) fn check_peers(
         &mut self,
         now: Instant,
-        members: &Configuration,
+        configuration: &Configuration,
         elsewhere: BTreeMap<MemberId, Ipv4Addr>,
         resolver: &Resolver,
     ) {
-        for (member, from) in elsewhere {
-            let Some(node) = members.members.get(member) else { continue };
-            resolver.heard_from(node.clone(), from);
-            let from = crate::net::address::real_ip(from);
+        for (member, seen) in elsewhere {
+            let Some(node) = configuration.members.get(member) else { continue };
+            resolver.heard_from(node.clone(), seen);
+            let from = crate::net::address::real_ip(seen);
 
             self.mismatches.retain(|_, mismatch| now.since(mismatch.last_seen) < FORGET_AFTER);
             let mismatch =
@@ -76,7 +76,7 @@ impl AddressCheck {
     pub(crate) fn check_self(
         &mut self,
         now: Instant,
-        members: &Configuration,
+        configuration: &Configuration,
         own: &Node,
         lacks_inbound_peers: bool,
     ) {
@@ -89,8 +89,8 @@ impl AddressCheck {
             return;
         }
         let Some(left_out) = self.own_warnings.allows(now, ()) else { return };
-        let known = members.members.get(own.id).filter(|known| has_other_address(known, own));
-        let known = known.map_or_else(|| "another address".to_owned(), describe_address);
+        let differing_entry = configuration.members.get(own.id).filter(|known| has_other_address(known, own));
+        let known = differing_entry.map_or_else(|| "another address".to_owned(), describe_address);
         tracing::warn!(
             left_out,
             "this replica runs at {}; its peers answer it, but none connects to it: their configuration seems to have \

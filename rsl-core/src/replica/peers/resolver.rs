@@ -54,6 +54,7 @@ pub(crate) struct Resolver {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The peers that need a look-up. An entry stays until a look-up succeeds.
     pending: BTreeMap<MemberId, PendingLookUp>,
     /// The scheduled look-ups, as (time, peer). An entry is stale if `pending` does not have the same time
     /// for that peer.
@@ -68,7 +69,8 @@ struct State {
     pauses: usize,
     /// Limits the warnings about each peer.
     warnings: LogLimit<MemberId>,
-    started: Option<Instant>,
+    /// When the first look-up failed. `warnings` measures its time from then.
+    first_failure_at: Option<Instant>,
     stopped: bool,
 }
 
@@ -102,8 +104,9 @@ pub(crate) struct PeerAddresses {
     configured: Ipv4Addr,
     /// The address in use.
     ip: Ipv4Addr,
-    /// Whether `ip` is the only address that may be used.
-    is_final: bool,
+    /// Whether `ip` is the only address that may be used. That is so if the peer has no host name, or the
+    /// application has replaced its configured address.
+    has_no_alternative: bool,
     /// When `ip` last replaced another address.
     changed_at: Option<Instant>,
     /// The addresses of the peer's host name, as far as they are known.
@@ -124,9 +127,7 @@ impl Resolver {
         let mut state = self.state.lock();
         let mut kept = self.kept.lock();
         // A promotion or a demotion does not change the address of a member.
-        kept.retain(|_, result| {
-            members.iter().any(|node| node.voting(true) == result.configured.voting(true))
-        });
+        kept.retain(|_, result| members.iter().any(|node| as_voter(node) == as_voter(&result.configured)));
 
         let mut restored = Vec::new();
         for (id, result) in kept.iter() {
@@ -155,11 +156,16 @@ impl Resolver {
         self.schedule(node, Cause::Closed);
     }
 
-    /// Returns all known addresses of a peer.
+    /// Returns all addresses among which the resolver chooses for a peer. The list is empty if it has no
+    /// choice.
     pub(crate) fn addresses(&self, member: MemberId) -> Vec<Ipv4Addr> {
         let state = self.state.lock();
-        let found = state.found.get(&member).filter(|found| !found.is_final);
-        found.map(|found| candidate_addresses(found.configured, &found.name_addresses)).unwrap_or_default()
+        match state.found.get(&member) {
+            Some(found) if !found.has_no_alternative => {
+                candidate_addresses(found.configured, &found.name_addresses)
+            }
+            Some(_) | None => Vec::new(),
+        }
     }
 
     /// Reports that a message from the peer `node` came from the unexpected address `seen`. The resolver then
@@ -182,6 +188,7 @@ impl Resolver {
         let at = Instant::now();
         state.timetable.insert((at, node.id));
         let replaced = state.pending.insert(node.id, PendingLookUp { node, at, cause });
+        // If the old look-up has the same time, its entry in the timetable is the one just inserted.
         if let Some(old) = replaced
             && old.at != at
         {
@@ -213,6 +220,7 @@ impl Resolver {
             let ip = state.found.get(&configured.id).map_or(configured.ip, |found| found.ip);
             Node { ip, ..configured.clone() }
         });
+        // An IPv6 address is represented by a stand-in, which would mean nothing to the application.
         let ip = if real_ip(node.ip).is_ipv6() { configured.ip } else { node.ip };
         Node { ip, learn_port: node.effective_learn_port(), ..node }
     }
@@ -223,11 +231,11 @@ impl Resolver {
         self.changed.notify_one();
     }
 
-    /// The main function of the resolver thread. On a shared worker thread, it returns false instead of
-    /// waiting for work.
+    /// The main function of the resolver thread. Returns true when the resolver has stopped. On a shared
+    /// worker thread, it returns false instead of waiting for work.
     pub(crate) fn run(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox) -> bool {
         loop {
-            let (node, cause) = match self.next() {
+            let (node, cause) = match self.wait_for_due_peer() {
                 Next::Work(due) => due,
                 Next::Nothing => return false,
                 Next::End => return true,
@@ -276,6 +284,7 @@ impl Resolver {
             return;
         }
         state.pending.remove(&node.id);
+        // The application may change any field of the entry, but the id must stay.
         resolved.id = node.id;
         self.kept.lock().insert(
             node.id,
@@ -289,7 +298,8 @@ impl Resolver {
 
     fn warn(&self, node: &Node, failure: Option<String>) {
         let mut state = self.state.lock();
-        let now = crate::types::Instant(0) + state.started.get_or_insert_with(Instant::now).elapsed();
+        let now =
+            crate::types::Instant(0) + state.first_failure_at.get_or_insert_with(Instant::now).elapsed();
         let Some(left_out) = state.warnings.allows(now, node.id) else { return };
         drop(state);
         let host = String::from_utf8_lossy(node.host());
@@ -304,14 +314,14 @@ impl Resolver {
         node: &Node,
         cause: Cause,
     ) -> Option<(Node, PeerAddresses)> {
-        let (resolved, looked_up) = ask_with_all_addresses(machine, node)?;
+        let (resolved, built_in_addresses) = ask_with_all_addresses(machine, node)?;
         let previous = self.state.lock().found.get(&node.id).cloned();
         let was_resolved_before = previous.is_some();
         let has_only_name = node.ip.is_unspecified();
         let initial = PeerAddresses {
             configured: node.ip,
             ip: resolved.ip,
-            is_final: false,
+            has_no_alternative: false,
             changed_at: None,
             name_addresses: Vec::new(),
             name_looked_up_at: None,
@@ -319,24 +329,26 @@ impl Resolver {
 
         let is_overridden_by_application = !has_only_name && resolved.ip != node.ip;
         if is_overridden_by_application || node.host().is_empty() {
-            return Some((resolved, PeerAddresses { is_final: true, ..initial }));
+            return Some((resolved, PeerAddresses { has_no_alternative: true, ..initial }));
         }
 
+        // Continue from the previous result, so that the address in use is remembered.
         let mut found = match previous {
-            Some(previous) if !previous.is_final => previous,
+            Some(previous) if !previous.has_no_alternative => previous,
             _ => initial,
         };
         // The built-in look-up finds all addresses of the name. If the application used its own name service
         // instead, only one address is known.
-        let knows_all_addresses = has_only_name && looked_up.contains(&resolved.ip);
+        let knows_all_addresses = has_only_name && built_in_addresses.contains(&resolved.ip);
         if has_only_name {
-            found.name_addresses = if knows_all_addresses { looked_up } else { vec![resolved.ip] };
+            found.name_addresses = if knows_all_addresses { built_in_addresses } else { vec![resolved.ip] };
         }
 
-        // Look up the name separately if a peer with a configured address has failed, or any peer was seen
-        // elsewhere.
+        // Decide whether to look up the name separately from the call above.
         let needs_name = match cause {
             Cause::Configured => false,
+            // For a peer with a configured address, the call above has only repeated that address. The name
+            // gets its turn after the address has been tried.
             Cause::Closed | Cause::Unreachable => was_resolved_before && !has_only_name,
             Cause::Seen(_) => true,
         };
@@ -348,10 +360,15 @@ impl Resolver {
             }
         }
 
-        // Try another address only after a fresh look-up of the name. `Configured` keeps the one in use.
+        // Try another address only after a fresh look-up of the name. If the peer has only a name, the first
+        // call was such a look-up.
         let may_switch = refreshes_name || (was_resolved_before && has_only_name);
-        let cause = if may_switch { cause } else { Cause::Configured };
-        let ip = choose_address(&candidate_addresses(node.ip, &found.name_addresses), found.ip, cause);
+        let candidates = candidate_addresses(node.ip, &found.name_addresses);
+        let ip = if may_switch {
+            choose_address(&candidates, found.ip, cause)
+        } else {
+            keep_if_listed(&candidates, found.ip)
+        };
         if ip != found.ip {
             found.ip = ip;
             found.changed_at = Some(Instant::now());
@@ -361,15 +378,17 @@ impl Resolver {
 
     /// Waits until it is time to look up a peer's address. Returns that peer, and schedules a retry of the
     /// look-up.
-    fn next(&self) -> Next<(Node, Cause)> {
+    fn wait_for_due_peer(&self) -> Next<(Node, Cause)> {
         let mut state = self.state.lock();
         loop {
             if state.stopped {
                 return Next::End;
             }
             let now = Instant::now();
-            let first = if state.pauses == 0 { state.timetable.first() } else { None };
-            let Some(&(at, member)) = first else {
+            let is_paused = state.pauses > 0;
+            let earliest = if is_paused { None } else { state.timetable.first() };
+            let Some(&(at, member)) = earliest else {
+                // A task on a shared worker cannot wait. It returns, and runs again after the next signal.
                 let has_waited = self.changed.wait(&mut state);
                 if !has_waited {
                     return Next::Nothing;
@@ -379,6 +398,7 @@ impl Resolver {
 
             let State { pending, timetable, .. } = &mut *state;
             let Some(pending) = pending.get_mut(&member).filter(|pending| pending.at == at) else {
+                // The entry is stale.
                 timetable.pop_first();
                 continue;
             };
@@ -388,32 +408,48 @@ impl Resolver {
                 pending.at = now + RETRY_INTERVAL;
                 return Next::Work((pending.node.clone(), pending.cause));
             }
-            if !self.changed.wait_until(&mut state, at) {
+            let has_waited = self.changed.wait_until(&mut state, at);
+            if !has_waited {
                 return Next::Nothing;
             }
         }
     }
 }
 
+/// The entry without the suffix that marks a non-voting member in its host name.
+fn as_voter(node: &Node) -> Node {
+    node.voting(true)
+}
+
 /// The addresses in `name_addresses`, followed by the configured address if there is one, without duplicates.
 fn candidate_addresses(configured: Ipv4Addr, name_addresses: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
-    let mut seen = BTreeSet::from([Ipv4Addr::UNSPECIFIED]);
-    name_addresses.iter().copied().chain([configured]).filter(|ip| seen.insert(*ip)).collect()
+    let mut candidates = Vec::new();
+    for &ip in name_addresses.iter().chain([&configured]) {
+        if !ip.is_unspecified() && !candidates.contains(&ip) {
+            candidates.push(ip);
+        }
+    }
+    candidates
 }
 
 /// Chooses the next address to use from `all` addresses of a peer. `used` is the address in use so far.
 fn choose_address(all: &[Ipv4Addr], used: Ipv4Addr, cause: Cause) -> Ipv4Addr {
-    let chosen = match cause {
-        Cause::Seen(seen) if all.contains(&seen) => Some(seen),
-        _ if !all.contains(&used) => all.first().copied(),
+    match cause {
+        Cause::Seen(seen) if all.contains(&seen) => seen,
         // Take the next higher address, or else the lowest. The order is numerical, because a name server may
         // list the addresses in a different order each time.
-        Cause::Unreachable => all.iter().copied().min_by_key(|ip| (*ip <= used, *ip)),
-        // Keep the current address. An earlier match arm has already adopted a message's source address if it
-        // is one of the peer's known addresses.
-        Cause::Seen(_) | Cause::Configured | Cause::Closed => None,
-    };
-    chosen.unwrap_or(used)
+        Cause::Unreachable if all.contains(&used) => {
+            let next_higher = all.iter().copied().filter(|ip| *ip > used).min();
+            let lowest = all.iter().copied().min();
+            next_higher.or(lowest).unwrap_or(used)
+        }
+        Cause::Seen(_) | Cause::Unreachable | Cause::Configured | Cause::Closed => keep_if_listed(all, used),
+    }
+}
+
+/// Keeps the address in use, unless it is no longer among `all` addresses of the peer and there is another.
+fn keep_if_listed(all: &[Ipv4Addr], used: Ipv4Addr) -> Ipv4Addr {
+    if all.contains(&used) { used } else { all.first().copied().unwrap_or(used) }
 }
 
 /// Like [`ask_application`], but also returns all addresses of the host name if the application has used the
@@ -434,11 +470,13 @@ fn addresses_of_name(
 ) -> Vec<Ipv4Addr> {
     let from_application = ask_application(machine, &Node { ip: Ipv4Addr::UNSPECIFIED, ..node.clone() });
     let mut all = LookUps::take_last();
+    // The application has not used the built-in look-up, or that has found nothing.
     if all.is_empty() {
         all = addresses(node);
     }
     match from_application {
         Some(resolved) => all.push(resolved.ip),
+        // The peer has only a name, so the application's earlier answer is an address of that name too.
         None if node.ip.is_unspecified() => all.push(resolved_ip),
         None => {}
     }
@@ -448,7 +486,7 @@ fn addresses_of_name(
 /// Asks the application for the address of `node`. Uses the built-in resolver if there is no `machine`.
 fn ask_application(machine: Option<&dyn StateMachine>, node: &Node) -> Option<Node> {
     // Pass the effective learn port to the application, which may change it.
-    let mut resolved = Node { learn_port: node.effective_learn_port(), ..node.voting(true) };
+    let mut resolved = Node { learn_port: node.effective_learn_port(), ..as_voter(node) };
     let usable = match machine {
         Some(machine) => machine.resolve_node(&mut resolved),
         None => default_resolve(&mut resolved),

@@ -179,6 +179,7 @@ impl Mailbox {
         if inbox.closed {
             return;
         }
+        // A report that asks for a checkpoint neither replaces another nor is replaced.
         match inbox.messages.last_mut() {
             Some(LoopMessage::Engine(last @ Event::Executed { save_state: false, .. })) if !save_state => {
                 *last = report
@@ -193,9 +194,8 @@ impl Mailbox {
 
     /// Wakes the loop, unless another thread has already done so.
     pub(crate) fn wake(&self) {
-        if !self.signalled.swap(true, Ordering::AcqRel)
-            && let Some(wake) = self.wake.get()
-        {
+        let was_signalled = self.signalled.swap(true, Ordering::AcqRel);
+        if !was_signalled && let Some(wake) = self.wake.get() {
             wake();
         }
     }

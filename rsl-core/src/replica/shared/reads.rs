@@ -20,6 +20,9 @@ use crate::types::Decree;
 /// size limit also bounds the number of tiny reads.
 const READ_OVERHEAD: u64 = 128;
 
+/// The decree that a consistent read needs until the engine has determined it. No state reaches this decree.
+const UNKNOWN_READ_INDEX: Decree = Decree(u64::MAX);
+
 /// How a read is answered when the state is new enough, or when the read times out.
 pub(crate) enum ReadCompletion {
     /// The read is answered by calling the application's callback with this payload and cookie.
@@ -49,8 +52,8 @@ impl fmt::Debug for ReadCompletion {
 /// A read request that the replica has accepted but not yet run.
 #[derive(Debug)]
 struct Read {
-    /// The decree whose state the read needs.
-    at: Decree,
+    /// The decree whose state the read needs, or [`UNKNOWN_READ_INDEX`].
+    needed: Decree,
     /// Whether the read must wait until its decree is completely executed. A fast read may run as soon as
     /// that execution has begun.
     needs_complete_decree: bool,
@@ -94,15 +97,16 @@ impl Queue {
         if deadline > Instant::now() {
             return None;
         }
-        let at = earliest.remove();
+        let needed = earliest.remove();
         self.fast
-            .remove(&(at, number))
-            .or_else(|| self.consistent.remove(&(at, number)))
+            .remove(&(needed, number))
+            .or_else(|| self.consistent.remove(&(needed, number)))
             .or_else(|| self.awaiting_read_index.remove(&number))
     }
 
     /// Removes the deadline of a read that is no longer waiting, and returns the read.
-    fn stop_waiting(&mut self, ((_, number), read): ((Decree, u64), Read)) -> Read {
+    fn stop_waiting(&mut self, entry: ((Decree, u64), Read)) -> Read {
+        let ((_, number), read) = entry;
         self.deadlines.remove(&(read.deadline, number));
         read
     }
@@ -126,6 +130,7 @@ const fn charged_size(len: usize) -> u64 {
     len as u64 + READ_OVERHEAD
 }
 
+/// The end of a timeout that begins now. One that the clock cannot represent counts as more than a century.
 fn deadline(timeout: Duration) -> Instant {
     let now = Instant::now();
     now.checked_add(timeout).unwrap_or(now + Duration::from_secs(u64::from(u32::MAX)))
@@ -170,19 +175,19 @@ impl FastReads {
         if (1..=self.max_len).contains(&(len as u64)) { Ok(()) } else { Err(Refused::InvalidParameter) }
     }
 
-    /// Whether a read of `len` bytes that needs decree `at` would be accepted now.
-    pub(crate) fn admits(&self, at: Decree, len: usize, timeout: Duration) -> Result<(), Refused> {
-        self.check(&self.queue.lock(), at, len, timeout).map(drop)
+    /// Whether a read of `len` bytes that waits for the decree `needed` would be accepted now.
+    pub(crate) fn admits(&self, needed: Decree, len: usize, timeout: Duration) -> Result<(), Refused> {
+        self.check(&self.queue.lock(), needed, len, timeout).map(drop)
     }
 
     /// Checks whether a fast read can be accepted. Returns the number of decrees that must still be executed
     /// before the read can run.
-    fn check(&self, queue: &Queue, at: Decree, len: usize, timeout: Duration) -> Result<u64, Refused> {
+    fn check(&self, queue: &Queue, needed: Decree, len: usize, timeout: Duration) -> Result<u64, Refused> {
         self.check_len(len)?;
         if queue.closed {
             return Err(Refused::ShuttingDown);
         }
-        let distance = at.0.saturating_sub(self.progress.executed().0);
+        let distance = needed.0.saturating_sub(self.progress.executed().0);
         // The legacy library treats the distance as signed. So it accepts a read that is 2^63 or more decrees
         // ahead, and aborts that read at its deadline [HARD-562].
         let is_ahead = distance.cast_signed() > 0;
@@ -202,51 +207,54 @@ impl FastReads {
         }
     }
 
-    /// Queues a read that needs the state of decree `at`, or returns the reason for refusing it [API-75].
+    /// Queues a read of the state after the decree `needed`, or returns the reason for refusing it [API-75].
     pub(crate) fn submit(
         &self,
-        at: Decree,
+        needed: Decree,
         payload: Bytes,
         cookie: Cookie,
         timeout: Duration,
     ) -> Result<(), Refused> {
         let queue = self.queue.lock();
-        let distance = self.check(&queue, at, payload.len(), timeout)?;
-        self.push(queue, distance == 0, at, ReadCompletion::Callback { payload, cookie }, timeout)
+        let distance = self.check(&queue, needed, payload.len(), timeout)?;
+        let is_ready = distance == 0;
+        self.push(queue, is_ready, needed, ReadCompletion::Callback { payload, cookie }, timeout)
     }
 
     /// Like [`submit`](Self::submit), for a read that arrives while the state is being restored. The
     /// staleness check is deferred until the reader threads have started.
     pub(crate) fn submit_early(
         &self,
-        at: Decree,
+        needed: Decree,
         payload: Bytes,
         cookie: Cookie,
         timeout: Duration,
     ) -> Result<(), Refused> {
         let queue = self.queue.lock();
+        // Every state has reached decree zero, so this does not refuse the read for being ahead.
         self.check(&queue, Decree::ZERO, payload.len(), timeout)?;
-        self.push(queue, at == Decree::ZERO, at, ReadCompletion::Callback { payload, cookie }, timeout)
+        let is_ready = needed == Decree::ZERO;
+        self.push(queue, is_ready, needed, ReadCompletion::Callback { payload, cookie }, timeout)
     }
 
     fn push(
         &self,
         mut queue: MutexGuard<'_, Queue>,
         is_ready: bool,
-        at: Decree,
+        needed: Decree,
         completion: ReadCompletion,
         timeout: Duration,
     ) -> Result<(), Refused> {
         queue.ready.try_reserve(1).map_err(|_| Refused::QueueFull)?;
         queue.bytes += charged_size(completion.payload_len());
-        let read = Read { at, needs_complete_decree: false, completion, deadline: deadline(timeout) };
+        let read = Read { needed, needs_complete_decree: false, completion, deadline: deadline(timeout) };
         if is_ready {
             queue.ready.push_back(read);
         } else {
             queue.last_number += 1;
             let number = queue.last_number;
-            queue.deadlines.insert((read.deadline, number), at);
-            queue.fast.insert((at, number), read);
+            queue.deadlines.insert((read.deadline, number), needed);
+            queue.fast.insert((needed, number), read);
             self.update_lowest_awaited(&queue);
         }
         drop(queue);
@@ -269,13 +277,13 @@ impl FastReads {
         queue.last_number += 1;
         let number = queue.last_number;
         let read = Read {
-            at: Decree(u64::MAX),
+            needed: UNKNOWN_READ_INDEX,
             needs_complete_decree: true,
             completion,
             deadline: deadline(timeout),
         };
-        let has_earliest_deadline = queue.wakes_at.is_none_or(|at| read.deadline < at);
-        queue.deadlines.insert((read.deadline, number), read.at);
+        let has_earliest_deadline = queue.wakes_at.is_none_or(|wakes_at| read.deadline < wakes_at);
+        queue.deadlines.insert((read.deadline, number), read.needed);
         queue.awaiting_read_index.insert(number, read);
         drop(queue);
         if has_earliest_deadline {
@@ -292,7 +300,7 @@ impl FastReads {
         let mut queue = self.queue.lock();
         while let Some(first) = queue.awaiting_read_index.first_entry().filter(|first| *first.key() <= last) {
             let (number, mut read) = first.remove_entry();
-            read.at = decree;
+            read.needed = decree;
             if let ReadCompletion::Index(asker) = &read.completion {
                 // The asker may have stopped waiting.
                 let _ = asker.send(());
@@ -301,6 +309,7 @@ impl FastReads {
                 continue;
             }
             if !self.can_run(&read) {
+                // The read waits for the execution now. Its deadline must lead to its new place.
                 queue.deadlines.insert((read.deadline, number), decree);
                 queue.consistent.insert((decree, number), read);
                 continue;
@@ -334,7 +343,7 @@ impl FastReads {
     }
 
     fn can_run(&self, read: &Read) -> bool {
-        self.progress.is_readable(read.at, read.needs_complete_decree)
+        self.progress.is_readable(read.needed, read.needs_complete_decree)
     }
 
     /// Reports that `decree` was executed. Wakes the reader threads if a read waits for it [PROTO-181].
@@ -363,8 +372,11 @@ impl FastReads {
         let mut queue = self.queue.lock();
         assert!(queue.closed, "reads are drained after closing");
         let Queue { ready, fast, consistent, awaiting_read_index, .. } = std::mem::take(&mut *queue);
+        // `take` has reset this flag too.
         queue.closed = true;
         drop(queue);
+
+        // The waiting reads end in the order of their arrival.
         let mut by_number = awaiting_read_index;
         by_number.extend(fast.into_iter().chain(consistent).map(|((_, number), read)| (number, read)));
 
@@ -397,6 +409,7 @@ impl FastReads {
             let reached = self.can_run(&read);
             let (payload, cookie) = match read.completion {
                 ReadCompletion::Callback { payload, cookie } => (payload, cookie),
+                // It has expired without a read index. Dropping its channel tells the asker.
                 ReadCompletion::Index(_) => continue,
                 ReadCompletion::Call(call) => {
                     call(if reached { Ok(()) } else { Err(Refused::FastReadStale) });
@@ -437,6 +450,7 @@ impl FastReads {
             self.update_lowest_awaited(&queue);
 
             if let Some(read) = queue.ready.pop_front() {
+                // Another reader thread can take the next one meanwhile.
                 if !queue.ready.is_empty() {
                     self.changed.notify_one();
                 }
@@ -473,7 +487,7 @@ impl FastReads {
 
     fn update_lowest_awaited(&self, queue: &Queue) {
         let first = [&queue.fast, &queue.consistent].into_iter().filter_map(|reads| reads.first_key_value());
-        let lowest_awaited = first.map(|((at, _), _)| at.0).min().unwrap_or(u64::MAX);
+        let lowest_awaited = first.map(|((needed, _), _)| needed.0).min().unwrap_or(u64::MAX);
         self.lowest_awaited.store(lowest_awaited, Ordering::SeqCst);
     }
 }

@@ -209,7 +209,7 @@ pub(crate) fn spawn(
     start_all().map_err(|error| {
         // End the threads that were already started, so that the caller can try again [HARD-542].
         shared.mailbox.close();
-        threads.give_up();
+        threads.end_after_failed_start();
         shared.execution.change(ExecutionOrder::stop);
         shared.reads.close();
         groups.resolver.stop();

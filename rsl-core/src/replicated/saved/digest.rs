@@ -4,6 +4,9 @@
 //! [`SCHEME`](super::SCHEME). In general, values with the same JSON have the same digest. The exception is
 //! the order of a sequence, which is hashed only if the state stores the sequence in a standard list, such as
 //! a `Vec`. Any other sequence may come from a hash table, whose order differs between processes.
+//!
+//! A `Serialize` implementation may also collect a hash table into a temporary `Vec`. So the pass tracks
+//! which values the state itself stores, and recognizes a temporary by its address on the stack.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -45,8 +48,9 @@ pub(super) struct Survey {
 impl Survey {
     #[inline(never)]
     pub(super) fn of(state: &impl Serialize, max_depth: u32) -> Result<Survey, Error> {
-        let anchor = 0u8;
-        let pass = Pass { stack_start: address(black_box(&anchor)), max_depth, found: Cell::default() };
+        // This function and `run` are never inlined, so all temporaries of the pass lie beyond this variable.
+        let stack_marker = 0u8;
+        let pass = Pass { stack_start: address(black_box(&stack_marker)), max_depth, found: Cell::default() };
         let hash = pass.run(state)?;
         Ok(Survey { hash, ..pass.found.get() })
     }
@@ -58,6 +62,7 @@ struct Pass {
     /// a temporary.
     stack_start: usize,
     max_depth: u32,
+    /// What the pass has found so far. The hash is added at the end.
     found: Cell<Survey>,
 }
 
@@ -65,10 +70,11 @@ fn address<T: ?Sized>(value: &T) -> usize {
     std::ptr::from_ref(value).addr()
 }
 
+/// An address beyond the stack frame of the caller.
 #[inline(never)]
 fn end_of_stack() -> usize {
-    let last = 0u8;
-    address(black_box(&last))
+    let stack_marker = 0u8;
+    address(black_box(&stack_marker))
 }
 
 impl Pass {
@@ -81,23 +87,25 @@ impl Pass {
             type_name: "",
             is_stored: true,
             is_buffered: false,
-            is_some: false,
+            is_inside_some: false,
         };
         Ok(root.hash_child(state)?.hash)
     }
 
     fn is_temporary<T: ?Sized>(&self, value: &T) -> bool {
+        // The stack may grow in either direction.
         let end = end_of_stack();
         (end.min(self.stack_start)..end.max(self.stack_start)).contains(&address(value))
     }
 
-    fn needs(&self, form: Form) {
+    /// Notes that the state needs at least this format.
+    fn require_form(&self, form: Form) {
         self.found.update(|found| Survey { form: found.form.max(form), ..found });
     }
 }
 
 /// If the type name starts with one of the prefixes in `types`, returns the rest of the name.
-fn strip_any<'a>(name: &'a str, types: &[&str]) -> Option<&'a str> {
+fn strip_any_prefix<'a>(name: &'a str, types: &[&str]) -> Option<&'a str> {
     types.iter().find_map(|known| name.strip_prefix(known))
 }
 
@@ -109,17 +117,16 @@ fn generic_prefix<T>() -> &'static str {
 /// The name of a type without the pointers, options and locks around it.
 fn without_wrappers(mut name: &str) -> &str {
     static WRAPPERS: LazyLock<[&str; 6]> = LazyLock::new(|| {
-        let locks = [generic_prefix::<Mutex<()>>(), generic_prefix::<RwLock<()>>()];
         [
             "&",
             generic_prefix::<Option<()>>(),
             generic_prefix::<Box<()>>(),
             generic_prefix::<Arc<()>>(),
-            locks[0],
-            locks[1],
+            generic_prefix::<Mutex<()>>(),
+            generic_prefix::<RwLock<()>>(),
         ]
     });
-    while let Some(inner) = strip_any(name, &*WRAPPERS) {
+    while let Some(inner) = strip_any_prefix(name, &*WRAPPERS) {
         name = inner;
     }
     name
@@ -134,13 +141,13 @@ fn is_list(name: &str) -> bool {
             generic_prefix::<LinkedList<()>>(),
         ]
     });
-    strip_any(without_wrappers(name), &*LISTS).is_some()
+    strip_any_prefix(without_wrappers(name), &*LISTS).is_some()
 }
 
 fn is_map(name: &str) -> bool {
     static MAPS: LazyLock<[&str; 2]> =
         LazyLock::new(|| [generic_prefix::<HashMap<(), ()>>(), generic_prefix::<BTreeMap<(), ()>>()]);
-    strip_any(without_wrappers(name), &*MAPS).is_some()
+    strip_any_prefix(without_wrappers(name), &*MAPS).is_some()
 }
 
 /// The kind of JSON value that a value is written as.
@@ -161,6 +168,12 @@ struct Hashed {
     kind: Kind,
 }
 
+/// The first arguments of `mix` that keep different kinds of value apart. They are part of the algorithm.
+const VARIANT_SALT: u64 = 1;
+const UNORDERED_ITEM_SALT: u64 = 1;
+const SOME_NULL_SALT: u64 = 2;
+const FLOAT_SALT: u64 = 4;
+
 const NULL: Hashed = Hashed { hash: 0, kind: Kind::Null };
 
 /// Adds a word to a hash. This step has to be cheap, because strings and lists have many words.
@@ -174,9 +187,14 @@ const fn append(hash: u64, word: u64) -> u64 {
 #[inline]
 fn text_hash(text: &str) -> u64 {
     let (words, tail) = text.as_bytes().as_chunks();
-    let step = |(next, other), word: &[u8; 8]| (other, append(next, u64::from_le_bytes(*word)));
-    let (next, other) = words.iter().fold((text.len() as u64, 1), step);
-    mix(append(next, tail.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))), other)
+    let mut next_hash = text.len() as u64;
+    let mut other_hash = 1;
+    for word in words {
+        next_hash = append(next_hash, u64::from_le_bytes(*word));
+        std::mem::swap(&mut next_hash, &mut other_hash);
+    }
+    let tail_word = tail.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+    mix(append(next_hash, tail_word), other_hash)
 }
 
 #[inline]
@@ -184,6 +202,7 @@ fn text(text: &str) -> Hashed {
     Hashed { hash: if text.is_empty() { 0 } else { text_hash(text) }, kind: Kind::Text }
 }
 
+/// Hashes an integer. One that fits into a byte is its own hash, so that [`ListHash`] can pack it.
 #[inline]
 const fn integer(bits: u128) -> Hashed {
     #[expect(clippy::cast_possible_truncation, reason = "both halves count")]
@@ -205,6 +224,7 @@ struct ListHash {
 impl ListHash {
     const EMPTY: ListHash = ListHash { hash: 0, packed: 1 };
 
+    /// Mixes the packed items into the hash, and returns the hash.
     #[inline]
     const fn flush(&mut self) -> u64 {
         if self.packed > 1 {
@@ -221,7 +241,8 @@ impl ListHash {
             return;
         }
         self.packed = self.packed << 8 | item;
-        if self.packed >= 1 << 56 {
+        let has_seven_items = self.packed >= 1 << 56;
+        if has_seven_items {
             self.flush();
         }
     }
@@ -243,29 +264,32 @@ struct Hasher<'a> {
     /// Serde buffers such values when it deserializes them.
     is_buffered: bool,
     /// The value is directly inside a `Some`.
-    is_some: bool,
+    is_inside_some: bool,
 }
 
 impl<'a> Hasher<'a> {
+    /// Hashes a part of the current value, and finds out whether that part is stored in the state.
     fn hash_child<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         // Treat a slice as a temporary. A field cannot have a slice type, so the slice comes from a
-        // `Serialize` implementation, which may have just built it on the heap.
+        // `Serialize` implementation, which may have just built it on the heap. A reference to a slice is
+        // wider than an address.
         let is_slice = size_of::<&T>() != size_of::<usize>();
         let is_stored = self.is_stored && !is_slice && !self.pass.is_temporary(value);
-        Hasher { is_stored, ..self }.hash_unchecked(value)
+        Hasher { is_stored, ..self }.hash_value(value)
     }
 
-    /// Hashes a value like `hash_child`, but does not check whether the value is a temporary made by a
-    /// `Serialize` implementation. That check would misjudge the items of a collection, which `serde` passes
-    /// through temporary references.
+    /// Hashes a value, and takes `is_stored` as given. The items of a collection come here directly, because
+    /// `serde` passes them through temporary references, which `hash_child` would misjudge.
     #[inline]
-    fn hash_unchecked<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
+    fn hash_value<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         if self.depth > self.pass.max_depth {
+            // `deeper` has set `too_deep`, so the caller knows that the hash is incomplete.
             return Ok(NULL);
         }
         value.serialize(Hasher { type_name: type_name::<T>(), ..self })
     }
 
+    /// The hasher for the next level of nesting. Records the depth if no other value has reached it.
     fn deeper(self) -> Hasher<'a> {
         let depth = self.depth + 1;
         let found = self.pass.found.get();
@@ -273,7 +297,7 @@ impl<'a> Hasher<'a> {
             let too_deep = (depth > self.pass.max_depth).then_some(self.field);
             self.pass.found.set(Survey { depth, too_deep, ..found });
         }
-        Hasher { depth, is_some: false, ..self }
+        Hasher { depth, is_inside_some: false, ..self }
     }
 
     /// Begins a compound value. JSON wraps a variant in a map, which adds a level.
@@ -291,17 +315,17 @@ impl<'a> Hasher<'a> {
             sum: 0,
             key_hash: 0,
             is_key_a_field: false,
-            stores_items: true,
+            is_standard_collection: true,
         })
     }
 
     fn float(self, number: f64) -> Hashed {
         if !number.is_finite() {
-            self.pass.needs(Form::Binary);
+            self.pass.require_form(Form::Binary);
         }
         // Hash all NaNs alike, because their bit patterns differ between processors.
         let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
-        Hashed { hash: if bits == 0 { 0 } else { mix(4, bits) }, kind: Kind::Scalar }
+        Hashed { hash: if bits == 0 { 0 } else { mix(FLOAT_SALT, bits) }, kind: Kind::Scalar }
     }
 
     /// Hashes the number as `serde_json` would have read it without the feature `arbitrary_precision`.
@@ -322,7 +346,9 @@ impl<'a> Hasher<'a> {
 
 /// Hashes a compound value, such as a struct, a list or a map, one element at a time.
 struct CompoundDigest<'a> {
+    /// The hasher for the elements.
     inner: Hasher<'a>,
+    /// The name of the variant, if the value is one of an enum.
     variant: Option<&'static str>,
     order: Order,
     /// The combined hash of the value's elements, if their order matters. Otherwise `sum` holds that hash.
@@ -330,14 +356,16 @@ struct CompoundDigest<'a> {
     sum: u64,
     /// The hash of the map key whose value comes next.
     key_hash: u64,
+    /// Whether that key is the name of a field of a struct with `#[serde(flatten)]`.
     is_key_a_field: bool,
     /// Whether the value is a collection of the standard library. If such a collection is part of the state
     /// rather than a temporary (`is_stored`), so are its items.
-    stores_items: bool,
+    is_standard_collection: bool,
 }
 
+/// Combines the name of a variant with the hash of its content.
 fn in_variant(variant: &str, hash: u64) -> Hashed {
-    Hashed { hash: mix(1, mix(text_hash(variant), hash)), kind: Kind::Compound }
+    Hashed { hash: mix(VARIANT_SALT, mix(text_hash(variant), hash)), kind: Kind::Compound }
 }
 
 impl CompoundDigest<'_> {
@@ -346,22 +374,25 @@ impl CompoundDigest<'_> {
         if self.order == Order::Significant {
             self.list.add(hash);
         } else {
-            self.sum = self.sum.wrapping_add(mix(1, hash));
+            self.sum = self.sum.wrapping_add(mix(UNORDERED_ITEM_SALT, hash));
         }
     }
 
+    /// Hashes an item of a sequence, or a key or a value of a map.
     #[inline]
-    fn item(&self, item: &(impl Serialize + ?Sized)) -> Result<Hashed, Error> {
-        Hasher { is_stored: self.inner.is_stored && self.stores_items, ..self.inner }.hash_unchecked(item)
+    fn hash_item(&self, item: &(impl Serialize + ?Sized)) -> Result<Hashed, Error> {
+        Hasher { is_stored: self.inner.is_stored && self.is_standard_collection, ..self.inner }
+            .hash_value(item)
     }
 
-    fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
+    fn add_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
         // No real field can have the type `str`, so a `str` value must be the tag that `serde` adds for an
         // enum.
         self.inner.is_buffered |= type_name::<T>() == "str";
         let value =
             Hasher { field: name, ..self.inner }.hash_child(value).map_err(|error| error.in_field(name))?;
         if name == JSON_NUMBER {
+            // The struct only wraps a number, so it has the hash of that number.
             self.sum = value.hash;
         } else if value.hash != 0 {
             self.add(mix(text_hash(name), value.hash));
@@ -371,8 +402,10 @@ impl CompoundDigest<'_> {
 
     fn finish(mut self) -> Result<Hashed, Error> {
         let hash = if self.order == Order::Significant { self.list.flush() } else { self.sum };
-        let whole = Hashed { hash, kind: Kind::Compound };
-        Ok(self.variant.map_or(whole, |variant| in_variant(variant, hash)))
+        Ok(match self.variant {
+            Some(variant) => in_variant(variant, hash),
+            None => Hashed { hash, kind: Kind::Compound },
+        })
     }
 }
 
@@ -433,14 +466,14 @@ impl<'a> ser::Serializer for Hasher<'a> {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Hashed, Error> {
         // Directly nested options count towards the depth, because they too can nest without limit.
-        let inner = if self.is_some { self.deeper() } else { self };
-        let value = Hasher { is_some: true, ..inner }.hash_child(value)?;
-        // JSON writes `Some(x)` as `x`, so it cannot tell `Some(None)` from `None`.
+        let inner = if self.is_inside_some { self.deeper() } else { self };
+        let value = Hasher { is_inside_some: true, ..inner }.hash_child(value)?;
         if value.kind != Kind::Null {
             return Ok(value);
         }
-        self.pass.needs(Form::Binary);
-        Ok(Hashed { hash: mix(2, value.hash), kind: Kind::Null })
+        // JSON writes `Some(x)` as `x`, so it cannot tell `Some(None)` from `None`.
+        self.pass.require_form(Form::Binary);
+        Ok(Hashed { hash: mix(SOME_NULL_SALT, value.hash), kind: Kind::Null })
     }
 
     fn serialize_unit(self) -> Result<Hashed, Error> {
@@ -476,7 +509,7 @@ impl<'a> ser::Serializer for Hasher<'a> {
     fn serialize_seq(self, _: Option<usize>) -> Result<CompoundDigest<'a>, Error> {
         let is_stored_list = self.is_stored && is_list(self.type_name);
         let order = if is_stored_list { Order::Significant } else { Order::Ignored };
-        Ok(CompoundDigest { stores_items: is_stored_list, ..self.begin_compound(None, order)? })
+        Ok(CompoundDigest { is_standard_collection: is_stored_list, ..self.begin_compound(None, order)? })
     }
 
     fn serialize_tuple(self, _: usize) -> Result<CompoundDigest<'a>, Error> {
@@ -499,7 +532,7 @@ impl<'a> ser::Serializer for Hasher<'a> {
 
     fn serialize_map(self, _: Option<usize>) -> Result<CompoundDigest<'a>, Error> {
         Ok(CompoundDigest {
-            stores_items: is_map(self.type_name),
+            is_standard_collection: is_map(self.type_name),
             ..self.begin_compound(None, Order::Ignored)?
         })
     }
@@ -542,7 +575,7 @@ macro_rules! impl_compound {
     (structs: $($trait:ident),*) => {
         impl_compound!($($trait {
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-                self.field(name, value)
+                self.add_field(name, value)
             }
         })*);
     };
@@ -554,19 +587,20 @@ impl_compound!(structs: SerializeStruct, SerializeStructVariant);
 impl_compound!(SerializeSeq {
     #[inline]
     fn serialize_element<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
-        self.item(item).map(|item| self.add(item.hash))
+        self.hash_item(item).map(|item| self.add(item.hash))
     }
 });
 impl_compound!(SerializeMap {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        let key = self.hash_item(key)?;
         // `serde` passes a struct with `#[serde(flatten)]` as a map, so a `str` key is a field name.
-        let key = self.item(key)?;
         let is_field = type_name::<T>() == "str";
-        // The keys of JSON are strings. A number survives as one only if its type is known at the load.
+        // The keys of JSON are strings. A number survives as one only if its type is known at the load,
+        // which is certain only for a standard map that `serde` does not buffer.
         match key.kind {
-            Kind::Null | Kind::Compound => self.inner.pass.needs(Form::Binary),
-            Kind::Scalar if self.inner.is_buffered || !self.stores_items => {
-                self.inner.pass.needs(Form::JsonIfVerified);
+            Kind::Null | Kind::Compound => self.inner.pass.require_form(Form::Binary),
+            Kind::Scalar if self.inner.is_buffered || !self.is_standard_collection => {
+                self.inner.pass.require_form(Form::JsonIfVerified);
             }
             Kind::Scalar | Kind::Text => {}
         }
@@ -577,7 +611,7 @@ impl_compound!(SerializeMap {
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        let value = if self.is_key_a_field { self.inner.hash_child(value)? } else { self.item(value)? };
+        let value = if self.is_key_a_field { self.inner.hash_child(value)? } else { self.hash_item(value)? };
         let is_default_field = self.is_key_a_field && value.hash == 0;
         if !is_default_field {
             self.add(mix(self.key_hash, value.hash));

@@ -28,10 +28,13 @@ struct Place {
     parent: PlaceId,
     /// `None` for the root, and for the items of a collection.
     name: Option<Box<str>>,
+    /// The places of the named parts of this value.
     fields: BTreeMap<Box<str>, PlaceId>,
+    /// The place of all its other parts: the items of a list, and the keys and values of a map.
     items: Option<PlaceId>,
     /// How often the checkpoint has this name here, minus how often the loaded state has it.
     surplus: i64,
+    /// The type that was loaded has said that it ignores this value.
     is_ignored: bool,
     /// `serde` has buffered this value, or a part of it.
     is_buffered: bool,
@@ -55,17 +58,17 @@ impl Names {
         self.places.len() - 1
     }
 
-    /// Moves to the next part of `parent`. That part counts as an item until it gets a [name](Self::name).
+    /// Moves to the next part of `parent`. That part counts as an item, unless
+    /// [`enter_field`](Self::enter_field) follows because its key turns out to be a name.
     #[inline]
-    pub(super) fn enter(&mut self, parent: PlaceId) {
+    pub(super) fn enter_item(&mut self, parent: PlaceId) {
         let items = self.places[parent].items.unwrap_or_else(|| self.add(parent, None));
         self.places[parent].items = Some(items);
         self.current = items;
     }
 
     /// Moves from the current item to the field `name` of the same parent, and counts that name.
-    /// `is_buffered` also marks all places around the field.
-    pub(super) fn name(&mut self, name: &str, is_buffered: bool) {
+    pub(super) fn enter_field(&mut self, name: &str) {
         let parent = self.places[self.current].parent;
         if let Some(known) = self.places[parent].fields.get(name) {
             self.current = *known;
@@ -74,14 +77,11 @@ impl Names {
             self.places[parent].fields.insert(name.into(), self.current);
         }
         self.places[self.current].surplus += 1;
-
-        if is_buffered {
-            self.mark_buffered();
-        }
     }
 
-    /// Marks the current place and all places around it.
-    fn mark_buffered(&mut self) {
+    /// Marks the current place and all its ancestors as buffered.
+    pub(super) fn mark_buffered(&mut self) {
+        // The root is its own parent, so the loop ends there at the latest.
         let mut place = self.current;
         while !self.places[place].is_buffered {
             self.places[place].is_buffered = true;
@@ -94,7 +94,7 @@ impl Names {
         self.places[self.current].surplus -= 1;
     }
 
-    pub(super) fn ignore(&mut self) {
+    pub(super) fn mark_ignored(&mut self) {
         self.places[self.current].is_ignored = true;
     }
 
@@ -126,14 +126,23 @@ impl Names {
         // If `Serialize` fails, the names that it has not reached remain unknown.
         let _ = write_to(loaded, NameSubtractor { places: &mut self.places, open: Vec::new() });
 
+        // A place is missing if the loaded state lacks its name, or the name of an ancestor.
         let mut is_missing = vec![false; self.places.len()];
         for (id, place) in self.places.iter().enumerate() {
-            is_missing[id] = place.surplus > 0 || is_missing[place.parent];
-            // The parts of a buffered value are missing with it, so only the outermost name is reported.
-            let is_suspect = place.is_ignored || (place.is_buffered && !is_missing[place.parent]);
-            if place.surplus > 0 && is_suspect && unknown.len() < MAX_REPORTED {
+            let lacks_name = place.surplus > 0;
+            is_missing[id] = lacks_name || is_missing[place.parent];
+            if !lacks_name {
+                continue;
+            }
+
+            // A name that is neither ignored nor buffered was read into a field, for example as an alias. The
+            // parts of a buffered value are missing with it, so only the outermost name is reported.
+            let is_outermost_buffered = place.is_buffered && !is_missing[place.parent];
+            let is_dropped = place.is_ignored || is_outermost_buffered;
+            if is_dropped && unknown.len() < MAX_REPORTED {
                 let path = self.path(id);
-                if !removed.iter().any(|name| ends_with_field(&path, name)) {
+                let is_meant_to_go = removed.iter().any(|name| ends_with_field(&path, name));
+                if !is_meant_to_go {
                     unknown.insert(path);
                 }
             }
@@ -147,47 +156,65 @@ fn ends_with_field(path: &str, name: &str) -> bool {
     path.strip_suffix(name).is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.'))
 }
 
-/// Subtracts the names that the loaded state saves.
+/// Receives the loaded state as a stream of CBOR items, and subtracts each name in it from the `surplus` of
+/// its place.
 struct NameSubtractor<'a> {
     places: &'a mut [Place],
     /// The lists and maps that have begun and not ended, the innermost last.
     open: Vec<Compound>,
 }
 
-/// A list or a map that is being written. It can have several places, because the key of a map looks like
-/// the name of a field.
+/// A list or a map that is being written.
 struct Compound {
+    /// The places that it may stand for. There can be several, because the stream does not say whether a key
+    /// is the name of a field or the key of an ordinary map.
     places: Vec<PlaceId>,
     is_map: bool,
-    /// After a key, the places of its value.
+    /// Between a key and its value, the places of that value.
     value_places: Option<Vec<PlaceId>>,
 }
 
-impl NameSubtractor<'_> {
-    /// Returns the places of the next key or value. `text` is what JSON has for it if it is a key.
-    fn next(&mut self, text: Option<&str>) -> Vec<PlaceId> {
-        let Some(outer) = self.open.last_mut() else { return vec![ROOT] };
-        if let Some(places) = outer.value_places.take() {
-            return places;
-        }
-        let items = Vec::from_iter(outer.places.iter().filter_map(|place| self.places[*place].items));
-        // This is a key. Its value belongs to the items, and to any field of that name.
-        if outer.is_map {
-            let value_places = outer.value_places.insert(items.clone());
-            for place in &outer.places {
-                if let Some(&field) = text.and_then(|text| self.places[*place].fields.get(text)) {
-                    self.places[field].surplus -= 1;
-                    value_places.push(field);
-                }
-            }
-        }
-        items
+impl Compound {
+    const fn expects_key(&self) -> bool {
+        self.is_map && self.value_places.is_none()
     }
 }
 
+impl NameSubtractor<'_> {
+    /// Advances over the next key, value or list item, and returns its places. If it is a key, `key_text` is
+    /// its form in JSON, and is subtracted from the fields of that name.
+    fn advance(&mut self, key_text: Option<&str>) -> Vec<PlaceId> {
+        let Some(outer) = self.open.last_mut() else { return vec![ROOT] };
+        // After a key comes its value.
+        if let Some(places) = outer.value_places.take() {
+            return places;
+        }
+
+        let item_places = Vec::from_iter(outer.places.iter().filter_map(|place| self.places[*place].items));
+        if !outer.is_map {
+            return item_places;
+        }
+
+        // This is a key. Its value belongs to the items, and to any field of that name.
+        let mut value_places = item_places.clone();
+        for place in &outer.places {
+            if let Some(name) = key_text
+                && let Some(&field) = self.places[*place].fields.get(name)
+            {
+                self.places[field].surplus -= 1;
+                value_places.push(field);
+            }
+        }
+        outer.value_places = Some(value_places);
+        item_places
+    }
+}
+
+/// The text that JSON writes for a key that is a number or a boolean.
 fn key_in_json(key: Header) -> Option<String> {
     match key {
         Header::Positive(number) => Some(number.to_string()),
+        // CBOR stores a negative number with its bits inverted.
         Header::Negative(bits) => Some((!i128::from(bits)).to_string()),
         Header::Float(number) => Some(format!("{number:?}")),
         Header::Simple(value @ (simple::FALSE | simple::TRUE)) => Some((value == simple::TRUE).to_string()),
@@ -197,31 +224,34 @@ fn key_in_json(key: Header) -> Option<String> {
 
 impl Sink for NameSubtractor<'_> {
     fn header(&mut self, header: Header) -> io::Result<()> {
-        let is_key = self.open.last().is_some_and(|outer| outer.is_map && outer.value_places.is_none());
         match header {
+            // A tag only describes the item that follows.
             Header::Tag(_) => {}
-            Header::Break => drop(self.open.pop()),
-            Header::Array(_) | Header::Map(_) => {
-                let places = self.next(None);
-                self.open.push(Compound {
-                    places,
-                    is_map: matches!(header, Header::Map(_)),
-                    value_places: None,
-                });
+            // The innermost list or map ends.
+            Header::Break => {
+                self.open.pop();
             }
-            _ if is_key => drop(self.next(key_in_json(header).as_deref())),
-            _ => drop(self.next(None)),
+            Header::Array(_) | Header::Map(_) => {
+                let places = self.advance(None);
+                let is_map = matches!(header, Header::Map(_));
+                self.open.push(Compound { places, is_map, value_places: None });
+            }
+            scalar => {
+                let is_key = self.open.last().is_some_and(Compound::expects_key);
+                let key_text = if is_key { key_in_json(scalar) } else { None };
+                self.advance(key_text.as_deref());
+            }
         }
         Ok(())
     }
 
     fn string(&mut self, text: &str) -> io::Result<()> {
-        self.next(Some(text));
+        self.advance(Some(text));
         Ok(())
     }
 
     fn wide(&mut self, _: u128) -> io::Result<()> {
-        self.next(None);
+        self.advance(None);
         Ok(())
     }
 }
