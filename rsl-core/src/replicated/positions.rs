@@ -34,7 +34,9 @@ impl SetHash {
     /// Encodes this hash of the set's identity into `position`. Returns the position unchanged if its numbers
     /// leave no room for the hash.
     pub(super) fn encode_into(self, position: Position) -> Position {
-        if position.decree.0 == 0 || position.index >> INDEX_BITS != 0 {
+        let has_previous_decree = position.decree.0 > 0;
+        let index_fits = position.index < 1 << INDEX_BITS;
+        if !has_previous_decree || !index_fits {
             return position;
         }
         Position {
@@ -48,7 +50,8 @@ impl SetHash {
     pub(super) fn split(position: Position) -> (Position, Option<SetHash>) {
         let hash = (position.index & !HAS_SET_HASH) >> INDEX_BITS;
         let is_encoded = position.index >= HAS_SET_HASH && hash != HASH_COUNT;
-        if !is_encoded || position.decree.0 == u64::MAX {
+        let has_next_decree = position.decree.0 < u64::MAX;
+        if !is_encoded || !has_next_decree {
             return (position, None);
         }
         (

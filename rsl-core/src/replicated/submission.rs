@@ -56,7 +56,8 @@ impl<A: Replicable> Replicated<A> {
                 Err(why) => return Ok(Err(why)),
             }
         };
-        encode(kind, time, command, self.inner.budget.longest_command, !core.has_versions())
+        let wants_seal = !core.has_versions();
+        encode(kind, time, command, self.inner.budget.longest_command, wants_seal)
             .map(Ok)
             .map_err(WriteError::Invalid)
     }
@@ -119,6 +120,7 @@ impl<A: Replicable> Replicated<A> {
                 });
             }
 
+            // Sleep on the library's own timer, by waiting for a future that never completes.
             with_deadline(deadline.min(now + pause), pending::<()>()).await;
             pause = MAX_RETRY_PAUSE.min(2 * pause);
         }

@@ -30,6 +30,7 @@ pub(super) struct Watchers {
 impl Watchers {
     pub(super) fn add(&self, source: &watch::Sender<Progress>) -> watch::Receiver<Progress> {
         let Some(thread) = self.thread.get_or_init(|| self.start_thread(source)) else {
+            // Without the thread, the watcher has to share the member's own channel.
             return source.subscribe();
         };
 
@@ -86,6 +87,7 @@ impl Shared {
     fn forward(&self, source: &watch::Sender<Progress>) {
         let mut senders = Vec::new();
         loop {
+            // Read this first, so that the final progress is still forwarded.
             let is_last = self.is_closed.load(Ordering::SeqCst);
             senders.append(&mut self.added.lock());
             senders.retain(|sender| !sender.is_closed());
@@ -93,7 +95,11 @@ impl Shared {
             self.is_watched.store(!senders.is_empty(), Ordering::SeqCst);
             let progress = *source.borrow();
             for sender in &senders {
-                sender.send_if_modified(|known| std::mem::replace(known, progress) != progress);
+                sender.send_if_modified(|known| {
+                    let has_changed = *known != progress;
+                    *known = progress;
+                    has_changed
+                });
             }
             if is_last {
                 return;

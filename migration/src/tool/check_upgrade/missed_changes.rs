@@ -49,21 +49,28 @@ impl Others {
     /// Compares the newest configuration in the directory of `own` with those of the other members.
     pub(super) fn compare(&self, own: &Identity, configuration: &Configuration) -> Missed {
         let nodes = &configuration.members.nodes;
+        // Each address to ask, and the member that is expected there if the files name one.
         let asked: Vec<(String, Option<MemberId>)> = if self.ask.is_empty() {
             let others = nodes.iter().filter(|node| node.id != own.member);
             others.map(|node| (ask::learn_address(node), Some(node.id))).collect()
         } else {
             self.ask.iter().map(|address| (address.clone(), None)).collect()
         };
-        if asked.is_empty() && nodes.is_empty() {
+        if nodes.is_empty() && asked.is_empty() {
             return Missed::unknown("the files list no members, so name one with --ask");
-        } else if asked.is_empty() {
+        }
+        let is_only_member = asked.is_empty();
+        if is_only_member {
             return Missed::Nothing;
-        } else if self.offline {
+        }
+        if self.offline {
             return Missed::unknown("--offline is given");
-        } else if let Err(why) = self.tls.apply_with_environment() {
+        }
+        if let Err(why) = self.tls.apply_with_environment() {
             return Missed::unknown(&why);
         }
+
+        // An answer counts only if it comes from the expected member and set.
         let answers = ask::for_all(&asked, |(address, id)| {
             let (_, answer) = ask::find(address, TIMEOUT)?;
             let is_other_member = id.is_some_and(|id| id != answer.status.header.member);

@@ -5,7 +5,7 @@ mod missed_changes;
 
 use std::fs;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -256,19 +256,19 @@ fn members_unknown_to_legacy(dir: &WorkingDir, start: &PlannedStart) -> Option<S
     let proposes_unknown_list =
         |vote: &Vote| vote.reconfiguration().is_some_and(|members| is_unknown_to_legacy(members));
     let saved = start.checkpoint.map(|checkpoint| checkpoint.decree);
-    let mut is_found = false;
+    let mut has_unknown_list = false;
     if let Some(decree) = saved
         && let Ok(reader) = CheckpointReader::open(&ToolDisk::InPlace, &dir.checkpoint(decree.0))
     {
-        is_found = reader.header().configuration.iter().any(|own| is_unknown_to_legacy(&own.members));
+        has_unknown_list = reader.header().configuration.iter().any(|own| is_unknown_to_legacy(&own.members));
     }
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
     let end = read_chosen(&disk, &dir.path, saved.unwrap_or_default(), Decree(u64::MAX), &mut |vote| {
-        is_found |= proposes_unknown_list(vote)
+        has_unknown_list |= proposes_unknown_list(vote)
     });
     let why = if members.wish(*number).is_some() {
         "the set has an unfinished change of the members: let it end, or run `rsl member cancel`"
-    } else if is_found || end.unproved.iter().any(proposes_unknown_list) {
+    } else if has_unknown_list || end.unproved.iter().any(proposes_unknown_list) {
         "the log or the checkpoint has a list of members that only this library understands: start this library again, and run \
          `rsl checkpoint MEMBER --on ID` for this member while it is a secondary, or the only voter"
     } else {
@@ -311,14 +311,19 @@ fn explain_guard_file(dir: &WorkingDir, start: Option<&PlannedStart>) -> Option<
 /// program takes no lock.
 fn is_in_use(dir: &WorkingDir) -> bool {
     let is_locked = |lock: fs::File| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
+    if fs::File::open(dir.path.join(LOCK_FILE)).is_ok_and(is_locked) {
+        return true;
+    }
+    let Some(newest_log) = dir.logs.last() else { return false };
+    dir.log(*newest_log).canonicalize().is_ok_and(|log| is_open_in_any_process(&log))
+}
+
+/// Searches the file descriptors that `/proc` shows.
+fn is_open_in_any_process(file: &Path) -> bool {
     let entries =
         |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_open = |log: PathBuf| {
-        let mut descriptors = entries("/proc".into()).flat_map(|process| entries(process.join("fd")));
-        descriptors.any(|descriptor| fs::read_link(descriptor).is_ok_and(|file| file == log))
-    };
-    fs::File::open(dir.path.join(LOCK_FILE)).is_ok_and(is_locked)
-        || dir.logs.last().is_some_and(|log| dir.log(*log).canonicalize().is_ok_and(is_open))
+    let mut descriptors = entries("/proc".into()).flat_map(|process| entries(process.join("fd")));
+    descriptors.any(|descriptor| fs::read_link(descriptor).is_ok_and(|target| target == file))
 }
 
 /// Says what becomes of the directory if its set has another identity by now. Only the other members can show
@@ -341,12 +346,15 @@ fn identity_note(record: &DirectoryRecord) -> Option<String> {
 /// lost.
 fn ends_at_checkpoint(start: &PlannedStart) -> Option<String> {
     let checkpoint = start.checkpoint.as_ref()?.decree.0;
-    (checkpoint > 0 && start.accepted.decree().0 <= checkpoint + 1).then(|| {
-        format!(
-            "no log continues after checkpoint {checkpoint}: normal right after a copy, otherwise the votes accepted \
-             since then are lost"
-        )
-    })
+    // A checkpoint itself holds the vote for the next decree.
+    let has_later_votes = start.accepted.decree().0 > checkpoint + 1;
+    if checkpoint == 0 || has_later_votes {
+        return None;
+    }
+    Some(format!(
+        "no log continues after checkpoint {checkpoint}: normal right after a copy, otherwise the votes accepted \
+         since then are lost"
+    ))
 }
 
 /// Lists the dangers of a message limit that is too small [HARD-558] [HARD-559].

@@ -58,6 +58,7 @@ impl ResendBuffer {
         let offset = self.end;
         self.end += chunk.len() as u64;
         self.chunks.push_back((offset, chunk));
+        // The oldest chunk ends where the second one starts.
         while self.chunks.get(1).is_some_and(|(start, _)| start + RESEND_BUFFER_LEN < offset) {
             self.chunks.pop_front();
         }
@@ -208,7 +209,11 @@ impl LastTransfer {
         let last = self.0.lock();
         let stream = if last.receiver == receiver { last.stream.upgrade() } else { None };
         drop(last);
-        stream.map_or(Ok(()), |stream| stream.send(offset, into))
+        match stream {
+            Some(stream) => stream.send(offset, into),
+            // There is nothing to resume, so the connection ends without data.
+            None => Ok(()),
+        }
     }
 }
 

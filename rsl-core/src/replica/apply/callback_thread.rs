@@ -242,7 +242,8 @@ impl CallbackThread {
             // ShutDown [DEC-13].
             if shared.request_queue.is_open() {
                 shared.request_queue.ended();
-                machine.notify(Notification::Status(false));
+                let is_primary = false;
+                machine.notify(Notification::Status(is_primary));
             }
             groups.internal.join();
             return reload.run(&shared, &reason);
@@ -269,8 +270,10 @@ fn ask_application(
     match ask {
         Question::CanBecomePrimary => {
             let mut sink = CookieSink::with_limit(shared.request_queue.max_cookie_len());
-            if machine.is_some_and(|machine| !machine.can_become_primary(&mut sink)) {
-                return Answer::MayLead(None);
+            let refusal = Answer::MayLead(None);
+            let agrees = machine.is_none_or(|machine| machine.can_become_primary(&mut sink));
+            if !agrees {
+                return refusal;
             }
             let cookie = sink.into_bytes().inspect_err(|len| {
                 tracing::error!(
@@ -279,7 +282,7 @@ fn ask_application(
                      [HARD-522]"
                 );
             });
-            let Ok(cookie) = cookie else { return Answer::MayLead(None) };
+            let Ok(cookie) = cookie else { return refusal };
             shared.request_queue.set_cookie_len(cookie.len() as u64);
             Answer::MayLead(Some(cookie.into()))
         }

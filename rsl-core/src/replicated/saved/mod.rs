@@ -11,6 +11,7 @@ mod load;
 mod macros;
 mod names;
 mod read;
+mod std_types;
 #[cfg(test)]
 mod tests;
 mod watched;

@@ -23,11 +23,8 @@ pub(super) fn read<T: Serialize + DeserializeOwned + Send>(
 ) -> Result<(), Error> {
     let mut reader = Reader::new(from, depth);
     loader.read(&mut reader)?;
-    if reader.from.read(&mut [0])? > 0 {
-        Err(Error::custom("further bytes follow the state"))
-    } else {
-        Ok(())
-    }
+    let has_more_bytes = reader.from.read(&mut [0])? > 0;
+    if has_more_bytes { Err(Error::custom("further bytes follow the state")) } else { Ok(()) }
 }
 
 /// Overwrites a state with its own `saved` bytes, but empties each list that `serde` reads in place. Any
@@ -42,7 +39,9 @@ struct Reader<R> {
     peeked: Option<Header>,
     /// The bytes of the string that was read last.
     bytes: Vec<u8>,
+    /// How many more levels of nesting the saved depth allows.
     levels_left: u32,
+    /// Whether the lists that are read in place get no items; see [`empty_lists`].
     empties_lists: bool,
 }
 
@@ -134,7 +133,10 @@ impl<'de, R: Read> de::SeqAccess<'de> for CompoundReader<'_, R> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
-        self.has_next()?.then(|| seed.deserialize(&mut *self.reader)).transpose()
+        if !self.has_next()? {
+            return Ok(None);
+        }
+        seed.deserialize(&mut *self.reader).map(Some)
     }
 }
 
@@ -156,6 +158,7 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.pull()? {
             Header::Positive(number) => visitor.visit_u64(number),
+            // CBOR stores a negative number with its bits inverted.
             Header::Negative(bits) => match i64::try_from(bits) {
                 Ok(bits) => visitor.visit_i64(!bits),
                 Err(_) => visitor.visit_i128(!i128::from(bits)),
@@ -177,7 +180,9 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         // A visitor that reads in place returns nothing.
-        if self.empties_lists && type_name::<V::Value>() == type_name::<()>() {
+        let reads_in_place = || type_name::<V::Value>() == type_name::<()>();
+        if self.empties_lists && reads_in_place() {
+            // Skip the saved items, and present an empty list.
             self.deserialize_any(IgnoredAny)?;
             return visitor.visit_seq(SeqDeserializer::new(std::iter::empty::<()>()));
         }

@@ -101,9 +101,10 @@ pub(super) fn open_checkpoint(path: &Path, is_reference_host: bool) -> Result<Lo
                 checkpoint.size, saved.size
             )));
         }
-        let last = checkpoint.size.wrapping_sub(next.header_len) % u64::from(block_size);
-        if (1..=8).contains(&last) {
-            return Err(refused(format!("the last block has {last} bytes")));
+        // A block must be longer than its checksum of eight bytes.
+        let last_block_len = checkpoint.size.wrapping_sub(next.header_len) % u64::from(block_size);
+        if (1..=8).contains(&last_block_len) {
+            return Err(refused(format!("the last block has {last_block_len} bytes")));
         }
     }
     if checkpoint.state_saved() {

@@ -83,13 +83,15 @@ pub fn restart(dir: &WorkingDir, members_passed: bool) -> io::Result<LegacyResta
         }
         Err(name) => Err(BadFile::Fails(format!("no number in the name {name}")).into()),
     };
-    let (outcome, why) = result.err().map(explain).unzip();
-    reader.notes.extend(why);
-    Ok(LegacyRestart {
-        outcome: outcome.unwrap_or(Outcome::Started),
-        notes: reader.notes,
-        state: restart.state().clone(),
-    })
+    let outcome = match result {
+        Ok(()) => Outcome::Started,
+        Err(stop) => {
+            let (outcome, why) = explain(stop);
+            reader.notes.push(why);
+            outcome
+        }
+    };
+    Ok(LegacyRestart { outcome, notes: reader.notes, state: restart.state().clone() })
 }
 
 fn explain(stop: Stop<BadFile>) -> (Outcome, String) {
