@@ -60,6 +60,17 @@ pub(crate) fn check(steps: &mut Steps) {
     }
 }
 
+/// Flags with which `cc` takes the linker that comes with Rust, or none if there is none. GNU's linker needs
+/// five seconds for each program with the unoptimised static library.
+fn quick_linker() -> Result<String> {
+    let printed = Command::new("rustc").args(["--print", "target-libdir"]).output().context("rustc")?;
+    let directory = Path::new(String::from_utf8(printed.stdout)?.trim()).with_file_name("bin/gcc-ld");
+    let directory = directory.to_string_lossy();
+    // The flags are split at spaces.
+    let is_usable = Path::new(&*directory).is_dir() && !directory.contains(' ');
+    Ok(if is_usable { format!("-B{directory} -fuse-ld=lld") } else { String::new() })
+}
+
 /// How the samples are built.
 #[derive(Clone, Copy)]
 enum Way {
@@ -75,8 +86,10 @@ impl Way {
         }
     }
 
-    /// Builds the installed samples into `out`, as a service would.
+    /// Builds the installed samples into `out`, as a service would. The sample in C always has the system's
+    /// linker, which minds the order of the libraries.
     fn build(self, prefix: &Path, out: &Path, is_static: bool) -> Result<()> {
+        let linker = if is_static { quick_linker()? } else { String::new() };
         match self {
             Way::PkgConfig => {
                 let samples = prefix.join("share/rsl/samples");
@@ -93,7 +106,7 @@ impl Way {
                      [ -e $sample.o ] || c++ -std=c++17 -c \"$1/replicated/$sample.cc\" $cflags\n\
                      done\n\
                      for object in *.o; do\n\
-                     c++ $object -o ${{object%.o}} $flags -Wl,-rpath,\"$3\"\n\
+                     c++ {linker} $object -o ${{object%.o}} $flags -Wl,-rpath,\"$3\"\n\
                      done\n\
                      cc -std=c11 \"$1/counter_c.c\" -o counter_c $flags -Wl,-rpath,\"$3\"",
                     version = contents::VERSION,
@@ -102,7 +115,10 @@ impl Way {
                 shell.args(["-c", &script, "sh"]).arg(&samples).arg(out).arg(prefix.join("lib"));
                 native::run(shell.env("PKG_CONFIG_PATH", prefix.join("lib/pkgconfig")))
             }
-            Way::CMake => cmake(prefix, out, is_static, &[]),
+            Way::CMake => {
+                // CMake puts these "libraries" on the link line alone, so the objects stay valid.
+                cmake(prefix, out, is_static, &[&format!("-DCMAKE_CXX_STANDARD_LIBRARIES={linker}")])
+            }
         }
     }
 }
