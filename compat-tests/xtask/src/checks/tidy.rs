@@ -1,4 +1,4 @@
-//! `cargo xtask tidy`: what rustc and clippy cannot see. Also run as a test.
+//! `cargo xtask tidy`: what rustc and clippy cannot see.
 //!
 //! 1. Line 1 of every Rust file says what the file is (`//! ...`).
 //! 2. A file over 600 lines says why in a comment that begins with `Long file:`; 1,000 lines are too many.
@@ -434,13 +434,6 @@ mod tests {
     fn findings(path: &str, text: &str) -> Vec<String> {
         let source = Source { path: path.to_owned(), text: text.to_owned() };
         check(&[source]).unwrap().iter().map(ToString::to_string).collect()
-    }
-
-    #[test]
-    fn the_repository_is_tidy() {
-        let found = check_repository().unwrap();
-        let text: Vec<String> = found.iter().map(ToString::to_string).collect();
-        assert!(text.is_empty(), "{}", text.join("\n"));
     }
 
     #[test]
