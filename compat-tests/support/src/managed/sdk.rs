@@ -108,6 +108,22 @@ impl Sdk {
         command
     }
 
+    /// [`Sdk::dotnet`] for a command that builds a project. MSBuild and the compiler end after seconds, so
+    /// optimising their own code costs more than it saves.
+    #[must_use]
+    pub fn msbuild(&self) -> Command {
+        let mut command = self.dotnet();
+        command.envs([
+            ("DOTNET_TieredCompilation", "1"),
+            ("DOTNET_TieredPGO", "0"),
+            // Hexadecimal milliseconds before anything is optimised.
+            ("DOTNET_TC_CallCountingDelayMs", "fffff"),
+            ("DOTNET_EnableWriteXorExecute", "0"),
+            ("DOTNET_gcServer", "0"),
+        ]);
+        command
+    }
+
     /// The C# compiler against the reference assembly of .NET Standard 2.0, every warning an error.
     pub fn compiler(&self) -> Command {
         let mut csc = self.dotnet();

@@ -82,14 +82,16 @@ impl Program {
 
     /// The same for the project `csharp-bindings/Replicated/NAME`.
     fn csharp(name: &str, sdk: &Sdk, library: &Path) -> Result<Program> {
-        let (mut dotnet, out) = (sdk.dotnet(), library.join("languages/dotnet"));
+        let out = library.join("languages/dotnet");
+        let mut build = sdk.msbuild();
         let sources = root().join("compat-tests/toolchain/offline/NuGet.Config");
-        dotnet.arg("build").arg(root().join("csharp-bindings/Replicated").join(name));
+        build.arg("build").arg(root().join("csharp-bindings/Replicated").join(name));
         // The step of the package runs the analyzers.
-        dotnet.args(["-nologo", "-v:q", "-c", "Release", "-p:RunAnalyzers=false", "-o"]).arg(&out);
-        dotnet.arg(format!("-p:RslOutput={}/languages/", compat_support::managed::output().display()));
-        native::run(dotnet.arg(format!("-p:RestoreConfigFile={}", sources.display())))?;
+        build.args(["-nologo", "-v:q", "-c", "Release", "-p:RunAnalyzers=false", "-o"]).arg(&out);
+        build.arg(format!("-p:RslOutput={}/languages/", compat_support::managed::output().display()));
+        native::run(build.arg(format!("-p:RestoreConfigFile={}", sources.display())))?;
         std::fs::copy(library.join("librsl.so"), out.join("librsl.so"))?;
+        let dotnet = sdk.dotnet();
         let variables =
             dotnet.get_envs().filter_map(|(name, value)| Some((name.into(), value?.into()))).collect();
         Ok(Program {

@@ -58,7 +58,7 @@ fn pack(sdk: &Sdk, natives: &[(&str, PathBuf)], feed: &Path) -> Result<()> {
     if package.exists() {
         fs::remove_file(&package)?;
     }
-    let mut pack = sdk.dotnet();
+    let mut pack = sdk.msbuild();
     pack.arg("pack").arg(root().join(SOURCES).join("Library"));
     pack.args(["-v:q", "-warnaserror", "-c", "Release"]).arg(format!("-p:Version={version}"));
     pack.arg(format!("-p:SourceRevisionId={}", managed::commit()));
@@ -110,8 +110,7 @@ impl<'a> User<'a> {
         self.home.path().join(below)
     }
 
-    fn dotnet(&self) -> Command {
-        let mut dotnet = self.sdk.dotnet();
+    fn at_home(&self, mut dotnet: Command) -> Command {
         // The shared cache may have an older package of this version, and cargo names directories with
         // another librsl.so.
         dotnet.env("NUGET_PACKAGES", self.path("packages")).env_remove("LD_LIBRARY_PATH");
@@ -120,7 +119,7 @@ impl<'a> User<'a> {
     }
 
     fn msbuild(&self, verb: &str, project: &str) -> Command {
-        let mut command = self.dotnet();
+        let mut command = self.at_home(self.sdk.msbuild());
         command.args([verb, project, "-v:q", "-c", "Release", "-warnaserror"]);
         command.arg("-p:AnalysisLevel=10-recommended");
         command.arg(format!("-p:RestoreSources={}", self.feed.display()));
@@ -129,7 +128,7 @@ impl<'a> User<'a> {
     }
 
     fn program(&self, project: &str) -> Command {
-        let mut command = self.dotnet();
+        let mut command = self.at_home(self.sdk.dotnet());
         command.arg(self.path(project).join(format!("bin/Release/net10.0/{}.dll", name(project))));
         command
     }
