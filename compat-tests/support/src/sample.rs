@@ -35,6 +35,12 @@ impl Sample {
         Ok(Sample { name, child, lines })
     }
 
+    /// The id of its process.
+    #[must_use]
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Types a line.
     ///
     /// # Errors
@@ -53,7 +59,7 @@ impl Sample {
     }
 
     /// The next line as wanted, if it comes in time; the lines before it are forgotten.
-    fn line(&mut self, patience: Duration, wanted: impl Fn(&str) -> bool) -> Option<String> {
+    pub fn line(&mut self, patience: Duration, wanted: impl Fn(&str) -> bool) -> Option<String> {
         let end = Instant::now() + patience;
         loop {
             let line = self.lines.recv_timeout(end.saturating_duration_since(Instant::now())).ok()?;
@@ -70,6 +76,8 @@ impl Sample {
     pub fn end(mut self) -> Result<()> {
         drop(self.child.stdin.take());
         while self.lines.recv_timeout(LINE_TIMEOUT).is_ok() {}
+        let has_closed_output = self.lines.try_recv() == Err(mpsc::TryRecvError::Disconnected);
+        ensure!(has_closed_output, "{} does not end", self.name);
         let status = self.child.wait()?;
         ensure!(status.success(), "{}: {status}", self.name);
         Ok(())

@@ -80,6 +80,7 @@ pub(crate) fn release(only: Vec<String>) -> Result<bool> {
     prerequisites::for_tests(false)?;
     let mut steps = Steps::only(only);
     steps.run("get .NET", get_dotnet);
+    crate::suites::earlier::add_steps(&mut steps);
     windows::add_steps(&mut steps, true);
     steps.run("managed bindings, everywhere", || Ok(Outcome::check(dotnet::run(dotnet::Args::thorough())?)));
     arm::add_steps(&mut steps);

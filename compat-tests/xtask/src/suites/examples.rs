@@ -99,7 +99,7 @@ fn member_manifest(text: &str) -> Result<Table> {
 }
 
 /// The packages of all lock files. Cargo keeps their versions, and finds their dependencies again.
-fn joint_lock(locks: &[&str]) -> Result<Table> {
+pub(super) fn joint_lock(locks: &[&str]) -> Result<Table> {
     let mut packages = BTreeMap::new();
     for lock in locks {
         let listed = lock.parse::<Table>()?.remove("package").context("a lock file has no packages")?;

@@ -3,6 +3,7 @@
 pub(crate) mod coverage;
 pub(crate) mod cpp;
 pub(crate) mod dotnet;
+pub(crate) mod earlier;
 pub(crate) mod examples;
 pub(crate) mod instructions;
 pub(crate) mod mutants;

@@ -1,0 +1,180 @@
+//! The release check "earlier releases": a program gives the same answers with this library as with its own.
+//!
+//! For each service and each earlier release, three sets go through the same [`course`] with the same
+//! requests. The first has only the earlier library, and its answers are the reference. The second has only
+//! this library. The third is upgraded from the earlier library to this one, and goes back.
+
+mod course;
+mod member;
+mod other_builds;
+mod releases;
+mod rust_build;
+mod services;
+
+use std::thread;
+
+use anyhow::{Result, ensure};
+
+use self::course::{Exchange, Program};
+use self::releases::{CURRENT, EARLIER, Release, V1_1, V1_2};
+use self::services::{CONVERSIONS, SKIPPED_FIELDS, Service};
+use crate::base::steps::{Outcome, Steps};
+
+/// A difference from release 1.1.0 that the changelog or its details in `docs/spec/releases.md` name. The
+/// check fails if it is absent.
+struct Expected {
+    services: &'static [&'static str],
+    /// Whether a later library has given the answer that is meant.
+    matches: fn(&Exchange) -> bool,
+    reason: &'static str,
+}
+
+const STALE_INDEX: Expected = Expected {
+    services: &[SKIPPED_FIELDS.name],
+    matches: |exchange| exchange.request == "find early" && exchange.answer == "false",
+    reason: "a load of `json_state!` keeps a skipped field from the factory",
+};
+
+const REORDERED_COMMAND: Expected = Expected {
+    services: &[SKIPPED_FIELDS.name, CONVERSIONS.name],
+    matches: |exchange| exchange.request.ends_with(" bob anna") && exchange.answer.parse::<u64>().is_ok(),
+    reason: "`write_with_key` takes a command whose list has another order for a repeat",
+};
+
+impl Expected {
+    fn of(service: &Service, old: Release) -> Vec<Expected> {
+        let applies = |expected: &Expected| old == V1_1 && expected.services.contains(&service.name);
+        [STALE_INDEX, REORDERED_COMMAND].into_iter().filter(applies).collect()
+    }
+
+    fn covers(&self, difference: &Difference) -> bool {
+        difference.exchange.library != V1_1 && (self.matches)(&difference.exchange)
+    }
+}
+
+/// An answer that is not the one of the reference.
+struct Difference {
+    exchange: Exchange,
+    reference_answer: String,
+}
+
+/// The differences that one set has shown.
+struct Comparison {
+    set: String,
+    answers: usize,
+    differences: Vec<Difference>,
+}
+
+/// One step for each service, and one which shows that the check finds the fault of release 1.2.0.
+pub(crate) fn add_steps(steps: &mut Steps) {
+    steps.run("earlier releases: the fault of 1.2.0 is found", find_known_fault);
+    for service in &services::ALL {
+        steps.run(&format!("earlier releases: {}", service.name), || check(service));
+    }
+}
+
+/// The control: between 1.1.0 and 1.2.0, the check must fail unless the stale index is expected.
+fn find_known_fault() -> Result<Outcome> {
+    let mut outcome = Outcome::none();
+    for comparison in compare(&SKIPPED_FIELDS, V1_1, V1_2)? {
+        let passes = judge(&comparison, &[REORDERED_COMMAND]);
+        let has_stale_index = comparison.differences.iter().any(|difference| STALE_INDEX.covers(difference));
+        outcome = outcome.and(Outcome::check(!passes && has_stale_index));
+    }
+    Ok(outcome)
+}
+
+fn check(service: &Service) -> Result<Outcome> {
+    let mut outcome = Outcome::none();
+    for release in EARLIER {
+        let expected = Expected::of(service, release);
+        for comparison in compare(service, release, CURRENT)? {
+            outcome = outcome.and(Outcome::check(judge(&comparison, &expected)));
+        }
+    }
+    Ok(outcome)
+}
+
+/// Runs the three sets for the service of the release `old`, beside each other.
+fn compare(service: &Service, old: Release, new: Release) -> Result<[Comparison; 2]> {
+    let on_old = service.build(old, old)?;
+    let on_new = service.build(old, new)?;
+    let sets: [(&Program, &Program); 3] = [(&on_old, &on_old), (&on_new, &on_new), (&on_old, &on_new)];
+    let [reference, only_new, upgraded] = thread::scope(|scope| {
+        let threads = sets.map(|(first, second)| scope.spawn(move || course::run(service, first, second)));
+        threads.map(|thread| thread.join().expect("a course does not panic"))
+    });
+    let reference = reference?;
+    let comparison = |set: String, exchanges: Vec<Exchange>| {
+        ensure!(exchanges.len() == reference.len(), "{set}: the sets got different requests");
+        Ok(Comparison { set, answers: exchanges.len(), differences: differences(&reference, exchanges) })
+    };
+    Ok([
+        comparison(format!("{} in place of {}", new.name, old.name), only_new?)?,
+        comparison(format!("from {} to {} and back", old.name, new.name), upgraded?)?,
+    ])
+}
+
+fn differences(reference: &[Exchange], exchanges: Vec<Exchange>) -> Vec<Difference> {
+    let mut differences = Vec::new();
+    for (reference, exchange) in reference.iter().zip(exchanges) {
+        if exchange.answer != reference.answer {
+            differences.push(Difference { exchange, reference_answer: reference.answer.clone() });
+        }
+    }
+    differences
+}
+
+/// Prints the differences. True if they are exactly the expected ones.
+fn judge(comparison: &Comparison, expected: &[Expected]) -> bool {
+    let Comparison { set, answers, differences } = comparison;
+    println!("{set}: {} of {answers} answers differ", differences.len());
+    let mut is_sound = true;
+    for expected in expected {
+        let count = differences.iter().filter(|difference| expected.covers(difference)).count();
+        if count == 0 {
+            println!("  MISSING is the expected difference that {}", expected.reason);
+            is_sound = false;
+        } else {
+            println!("  {count} are expected, because {}", expected.reason);
+        }
+    }
+    for difference in differences {
+        if !expected.iter().any(|expected| expected.covers(difference)) {
+            let Exchange { stage, request, answer, library } = &difference.exchange;
+            let reference = &difference.reference_answer;
+            println!("  {stage}: `{request}` at {} gives `{answer}`, and not `{reference}`", library.name);
+            is_sound = false;
+        }
+    }
+    is_sound
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn comparison(answers: &[(&str, &str, Release)]) -> Comparison {
+        let exchange = |&(request, answer, library): &(&str, &str, Release)| Exchange {
+            stage: String::new(),
+            request: request.to_owned(),
+            answer: answer.to_owned(),
+            library,
+        };
+        let reference: Vec<_> =
+            answers.iter().map(|(request, ..)| exchange(&(request, "true", V1_1))).collect();
+        let differences = differences(&reference, answers.iter().map(exchange).collect());
+        Comparison { set: String::new(), answers: answers.len(), differences }
+    }
+
+    #[test]
+    fn only_the_expected_difference_passes_and_it_must_be_there() {
+        let expected = [STALE_INDEX];
+        let stale = ("find early", "false", CURRENT);
+        assert!(judge(&comparison(&[stale, ("show", "true", CURRENT)]), &expected));
+        assert!(!judge(&comparison(&[stale]), &[]));
+        assert!(!judge(&comparison(&[("find early", "true", CURRENT)]), &expected));
+        assert!(!judge(&comparison(&[stale, ("show", "false", CURRENT)]), &expected));
+        assert!(!judge(&comparison(&[stale, ("find early", "false", V1_1)]), &expected));
+    }
+}

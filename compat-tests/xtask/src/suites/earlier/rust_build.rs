@@ -1,0 +1,214 @@
+//! Builds `librsl` and the Rust programs against the library of one release.
+//!
+//! Each library gets a workspace of generated manifests, which name the unchanged sources. The workspaces
+//! have the same lock file and target directory, so they share the crates of others. Every package has a name
+//! of its own, because cargo would write programs of the same name to the same file.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+
+use anyhow::{Context as _, Result};
+use compat_support::native::{self, cargo, root};
+use toml::{Table, Value, toml};
+
+use super::releases::{CURRENT, EARLIER, Release, directory};
+use crate::suites::examples::joint_lock;
+
+/// The examples that are projects of their own.
+const PROJECTS: [&str; 4] = ["http-store", "job-queue", "locks", "sqlite"];
+const LEDGER: &str = "compat-tests/earlier/rust/main.rs";
+
+/// The example `name` of the release `examples`, after [`build`].
+pub(super) fn example(name: &str, examples: Release, library: Release) -> Command {
+    Command::new(built().join(example_package(name, examples, library)))
+}
+
+/// The program of `compat-tests/earlier/rust`, after [`build`].
+pub(super) fn ledger(library: Release) -> Command {
+    Command::new(built().join(package_name("ledger", library)))
+}
+
+/// Builds everything in Rust for this library, once in a process, and links `librsl.so` into its output.
+pub(super) fn build(library: Release) -> Result<()> {
+    static BUILT: Mutex<Vec<Release>> = Mutex::new(Vec::new());
+    let mut already_built = BUILT.lock().expect("nothing panics under this lock");
+    if already_built.contains(&library) {
+        return Ok(());
+    }
+    fs::create_dir_all(library.output())?;
+    // Another run of the check must not write the workspace while cargo reads it.
+    let lock = File::create(directory().join("build.lock"))?;
+    lock.lock()?;
+    for release in EARLIER {
+        release.extract()?;
+    }
+
+    let workspace = directory().join("workspaces").join(library.name);
+    write_workspace(&workspace, library)?;
+    native::run(Command::new("rustfmt").args(["--check", "--edition=2024", LEDGER]).current_dir(root()))?;
+    let mut command = cargo();
+    command.args(["build", "--quiet", "--bins", "--examples", "--target-dir"]).arg(directory().join("build"));
+    // Clippy is the compiler, because `cargo clippy` would check all dependencies a second time.
+    native::run(command.current_dir(workspace).env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver"))?;
+
+    let shared_library = built().join(format!("examples/lib{}.so", package_name("rsl", library)));
+    link(&shared_library, &library.output())?;
+    already_built.push(library);
+    Ok(())
+}
+
+/// Makes this file the `librsl.so` of a directory.
+pub(super) fn link(shared_library: &Path, directory: &Path) -> Result<()> {
+    // A program that runs keeps the file that it has mapped.
+    let stage = tempfile::tempdir_in(directory)?;
+    fs::hard_link(shared_library, stage.path().join("librsl.so"))?;
+    Ok(fs::rename(stage.path().join("librsl.so"), directory.join("librsl.so"))?)
+}
+
+fn built() -> PathBuf {
+    directory().join("build/debug")
+}
+
+fn package_name(program: &str, library: Release) -> String {
+    format!("{program}_on_{}", library.name).replace(['.', '-'], "_")
+}
+
+fn example_package(name: &str, examples: Release, library: Release) -> String {
+    package_name(&format!("{name}_{}", examples.name), library)
+}
+
+fn text(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
+}
+
+fn read_manifest(directory: &Path) -> Result<Table> {
+    let file = directory.join("Cargo.toml");
+    Ok(fs::read_to_string(&file).with_context(|| text(&file))?.parse()?)
+}
+
+fn write_workspace(workspace: &Path, library: Release) -> Result<()> {
+    let mut packages = vec![shared_library_package(library)?, ledger_package(library)];
+    for examples in library.runs_examples_of() {
+        packages.push(counter_package(examples, library));
+        for project in PROJECTS {
+            packages.push(project_package(project, examples, library)?);
+        }
+    }
+    let mut members = Vec::new();
+    for Package { name, mut manifest } in packages {
+        manifest.extend(toml! { package = { name = (name.clone()), edition = "2024" } });
+        // The sources of a release were linted with its own rules.
+        manifest.entry("lints").or_insert(toml! { clippy.all = "allow" }.into());
+        fs::create_dir_all(workspace.join(&name))?;
+        write_if_changed(&workspace.join(&name).join("Cargo.toml"), &manifest.to_string())?;
+        members.push(name);
+    }
+    fs::write(workspace.join("Cargo.toml"), workspace_manifest(members, library)?.to_string())?;
+    fs::write(workspace.join("Cargo.lock"), lock_of_all_releases()?.to_string())?;
+    // Otherwise clippy finds the rules for the engine in a directory above.
+    write_if_changed(&workspace.join("clippy.toml"), "")
+}
+
+/// Clippy compiles a package again if its manifest or its rules have a later time.
+fn write_if_changed(file: &Path, contents: &str) -> Result<()> {
+    if fs::read_to_string(file).is_ok_and(|present| present == contents) {
+        return Ok(());
+    }
+    fs::write(file, contents).with_context(|| text(file))
+}
+
+/// It has the shared dependencies of the library's own workspace, to which `rsl-ffi` refers.
+fn workspace_manifest(members: Vec<String>, library: Release) -> Result<Table> {
+    let original = read_manifest(&library.sources())?;
+    let mut dependencies: Table = original["workspace"]["dependencies"].clone().try_into()?;
+    for (_, dependency) in &mut dependencies {
+        if let Some(Value::String(path)) = dependency.get_mut("path") {
+            *path = text(&library.sources().join(&*path));
+        }
+    }
+    Ok(toml! {
+        [workspace]
+        resolver = "3"
+        members = (members)
+        dependencies = (dependencies)
+        [profile.dev]
+        debug = false
+        incremental = false
+        package.crc-fast.opt-level = 2
+    })
+}
+
+fn lock_of_all_releases() -> Result<Table> {
+    let mut locks = Vec::new();
+    for release in EARLIER.into_iter().chain([CURRENT]) {
+        for project in PROJECTS {
+            let project = release.sources().join("rsl-core/examples").join(project);
+            locks.push(fs::read_to_string(project.join("Cargo.lock"))?);
+        }
+        locks.push(fs::read_to_string(release.sources().join("Cargo.lock"))?);
+    }
+    joint_lock(&locks.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+struct Package {
+    name: String,
+    /// Without the table `package`.
+    manifest: Table,
+}
+
+impl Package {
+    /// A program that uses `rsl-core` with its default features.
+    fn program(name: String, main: &Path, mut dependencies: Table, library: Release) -> Package {
+        dependencies.extend(toml! { rsl-core.path = (text(&library.sources().join("rsl-core"))) });
+        let manifest = toml! {
+            bin = [{ name = (name.clone()), path = (text(main)) }]
+            dependencies = (dependencies)
+        };
+        Package { name, manifest }
+    }
+}
+
+/// `rsl-ffi`, as an example. With `--lib`, cargo would write the libraries of two job queues to one file.
+fn shared_library_package(library: Release) -> Result<Package> {
+    let name = package_name("rsl", library);
+    let sources = library.sources().join("rsl-ffi");
+    let mut manifest = read_manifest(&sources)?;
+    manifest.retain(|key, _| ["dependencies", "target", "features"].contains(&key));
+    let source = text(&sources.join("src/lib.rs"));
+    manifest
+        .extend(toml! { example = [{ name = (name.clone()), path = (source), crate-type = ["cdylib"] }] });
+    Ok(Package { name, manifest })
+}
+
+fn ledger_package(library: Release) -> Package {
+    let dependencies = toml! {
+        serde = { version = "1", features = ["derive"] }
+        serde_json = "1"
+        tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+        tracing-subscriber = { version = "0.3", default-features = false, features = ["fmt"] }
+    };
+    let mut package =
+        Package::program(package_name("ledger", library), &root().join(LEDGER), dependencies, library);
+    package.manifest.extend(toml! { lints.rust.warnings = "deny" });
+    package
+}
+
+fn counter_package(examples: Release, library: Release) -> Package {
+    let main = examples.sources().join("rsl-core/examples/counter.rs");
+    Package::program(example_package("counter", examples, library), &main, toml! { bytes = "1" }, library)
+}
+
+fn project_package(project: &str, examples: Release, library: Release) -> Result<Package> {
+    let sources = examples.sources().join("rsl-core/examples").join(project);
+    let dependencies = read_manifest(&sources)?["dependencies"].clone().try_into()?;
+    let name = example_package(project, examples, library);
+    let mut package = Package::program(name, &sources.join("src/main.rs"), dependencies, library);
+    let own_library = sources.join("src/lib.rs");
+    if own_library.exists() {
+        let crate_name = project.replace('-', "_");
+        package.manifest.extend(toml! { lib = { name = (crate_name), path = (text(&own_library)) } });
+    }
+    Ok(package)
+}
