@@ -1,4 +1,5 @@
 // A ledger that is written against the interface of release 1.1.0. ../rust/main.rs describes its settings and lines.
+// It also takes the line `cache`, which says whether the cached balance of all payments is right.
 using System.Globalization;
 using System.Text.Json;
 using System.Text.Json.Serialization;
@@ -41,6 +42,8 @@ async Task<object> Answer(string[] words)
             return await member.ReadAsync(ledger => ledger.Data.Show());
         case ["find", string name]:
             return await member.ReadAsync(ledger => ledger.Data.Find(name));
+        case ["cache"]:
+            return await member.ReadAsync(ledger => ledger.Data.HasRightTotal ? "right" : "stale");
         case ["checkpoint"]:
             await member.CheckpointAsync();
             return 0;
@@ -74,7 +77,9 @@ sealed class Account
 
     public Size Last { get; private set; }
 
-    public long Balance => cachedBalance ?? amounts.Sum();
+    public long Sum => amounts.Sum();
+
+    public long Balance => cachedBalance ?? Sum;
 
     public void Pay(long amount)
     {
@@ -101,6 +106,8 @@ sealed class Books : IJsonOnDeserialized
     [JsonIgnore]
     private HashSet<string> index = [];
 
+    public bool HasRightTotal => total.Balance == total.Sum;
+
     public void OnDeserialized() => index = [.. accounts.Keys];
 
     public bool Find(string name) => index.Contains(name);
@@ -126,7 +133,7 @@ sealed class Books : IJsonOnDeserialized
     public string Show()
     {
         string balances = string.Join(' ', accounts.Select(entry => $"{entry.Key} {entry.Value.Balance} {entry.Value.Last}"));
-        return string.Create(CultureInfo.InvariantCulture, $"{balances} {total.Balance} {vouchers.Count} {steps.Count} {greeting ?? "none"} {turnover} {thirds}");
+        return string.Create(CultureInfo.InvariantCulture, $"{balances} {total.Sum} {vouchers.Count} {steps.Count} {greeting ?? "none"} {turnover} {thirds}");
     }
 
     /// <summary>An account whose cache is filled, so a load that keeps the initializer's object shows.</summary>

@@ -17,7 +17,7 @@ use anyhow::{Result, ensure};
 
 use self::course::{Exchange, Program};
 use self::releases::{CURRENT, EARLIER, Release, V1_1, V1_2};
-use self::services::{CONVERSIONS, SKIPPED_FIELDS, Service};
+use self::services::{CONVERSIONS, CSHARP_LEDGER, SKIPPED_FIELDS, Service};
 use crate::base::steps::{Outcome, Steps};
 
 /// A difference from release 1.1.0 that the changelog or its details in `docs/spec/releases.md` name. The
@@ -36,9 +36,9 @@ const STALE_INDEX: Expected = Expected {
 };
 
 const REORDERED_COMMAND: Expected = Expected {
-    services: &[SKIPPED_FIELDS.name, CONVERSIONS.name],
+    services: &[SKIPPED_FIELDS.name, CONVERSIONS.name, CSHARP_LEDGER.name],
     matches: |exchange| exchange.request.ends_with(" bob anna") && exchange.answer.parse::<u64>().is_ok(),
-    reason: "`write_with_key` takes a command whose list has another order for a repeat",
+    reason: "a write with a key takes a command whose list has another order for a repeat",
 };
 
 impl Expected {

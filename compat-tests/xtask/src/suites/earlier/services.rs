@@ -174,6 +174,13 @@ pub(super) const SKIPPED_FIELDS: Service =
 pub(super) const CONVERSIONS: Service =
     Service { name: "Rust ledger with conversions", code: Code::RustLedger("converted"), ..LEDGER };
 
+pub(super) const CSHARP_LEDGER: Service = Service {
+    name: "C# ledger",
+    code: Code::Dotnet("compat-tests/earlier/csharp"),
+    reads: &["show", "find early", "cache"],
+    ..LEDGER
+};
+
 pub(super) const ALL: [Service; 16] = [
     SKIPPED_FIELDS,
     CONVERSIONS,
@@ -257,7 +264,7 @@ pub(super) const ALL: [Service; 16] = [
         arguments: "data {ports}",
         ..COUNTER
     },
-    Service { name: "C# ledger", code: Code::Dotnet("compat-tests/earlier/csharp"), ..LEDGER },
+    CSHARP_LEDGER,
     Service {
         name: "C# KeyValue over HTTP",
         code: Code::Dotnet("csharp-bindings/Replicated/Samples/KeyValue"),
