@@ -1,12 +1,13 @@
-//! Any bytes as a message: no panic, and what decodes can be written and reads as the same again.
+//! Any bytes as a message: no panic, and what decodes can be written and reads as the same again. Also any
+//! bytes as the list of wanted members at the end of a cookie.
 
 #![no_main]
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use rsl_core::types::ProtocolVersion;
+use rsl_core::types::{MemberSet, ProtocolVersion};
 use rsl_core::wire::{
-    CookieLimit, EncodeError, Message, RawHeader, Vote, decode_member_set, encode_member_set,
+    CookieLimit, EncodeError, Message, RawHeader, Vote, checksum, decode_member_set, encode_member_set,
 };
 
 fuzz_target!(|data: &[u8]| {
@@ -23,6 +24,7 @@ fuzz_target!(|data: &[u8]| {
     if let Ok(vote) = Vote::decode_own(&bytes) {
         check_vote(&vote, &bytes);
     }
+    check_wanted_members(&bytes);
     for version in ProtocolVersion::ALL {
         if let Ok((set, size)) = decode_member_set(&bytes, version, CookieLimit::OwnLog) {
             let mut again = bytes::BytesMut::new();
@@ -48,5 +50,26 @@ fn check_vote(vote: &Vote, bytes: &Bytes) {
             }
             Err(error) => assert!(matches!(error, EncodeError::IdNotNumeric { .. }), "{error}"),
         }
+    }
+}
+
+/// The list counts only in its own configuration, and the application gets its own cookie back.
+fn check_wanted_members(list: &Bytes) {
+    const CONFIGURATION: u32 = 1;
+    const OWN_COOKIE: &[u8] = b"own";
+    let with_cookie = |cookie: Bytes| MemberSet { nodes: Vec::new(), cookie };
+    if let Some(without) = with_cookie(list.clone()).without_wish() {
+        assert!(list.starts_with(&without.cookie));
+    }
+    let length = (list.len() as u32).to_le_bytes();
+    let sum = checksum(&[&CONFIGURATION.to_le_bytes(), &list[..]].concat()).to_le_bytes();
+    let members = with_cookie([OWN_COOKIE, list, &length, &sum, b"RSLWISH1"].concat().into());
+    let without = members.without_wish().expect("the cookie ends with a list");
+    assert_eq!(without.cookie, OWN_COOKIE);
+    assert_eq!(members.wish(CONFIGURATION + 1), None);
+    let Some(wanted) = members.wish(CONFIGURATION) else { return };
+    assert_eq!(wanted.cookie, OWN_COOKIE);
+    if let Some(again) = without.with_wish(CONFIGURATION, &wanted.nodes) {
+        assert_eq!(again.wish(CONFIGURATION), Some(wanted));
     }
 }

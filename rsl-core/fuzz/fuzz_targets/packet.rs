@@ -31,10 +31,10 @@ fuzz_target!(|data: &[u8]| {
         // A bad message is an error, never more.
         let _ = Message::decode_packet_payload(message);
     }
-    if let Some(prefix) = stream.first_chunk::<PREFIX_SIZE>() {
-        if let Ok(length) = learn::message_length(*prefix, learn::MAX_REQUEST) {
-            assert!(length <= learn::MAX_REQUEST as usize);
-        }
+    if let Some(prefix) = stream.first_chunk::<PREFIX_SIZE>()
+        && let Ok(length) = learn::message_length(*prefix, learn::MAX_REQUEST)
+    {
+        assert!(length <= learn::MAX_REQUEST as usize);
     }
 });
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use rsl_core::format::{
-    DirectoryRecord, ExecutionNote, FileName, Identity, JournalMark, LegacyName, Progress, Promise, Repairs,
-    copy_mark, parse_copy_mark,
+    DirectoryRecord, ExecutionNote, FileName, Identity, JournalMark, LegacyName, Lineage, Progress, Promise,
+    Repairs, copy_mark, parse_copy_mark,
 };
 use rsl_core::storage::{
     CheckpointReader, CheckpointWriter, Directory, MemDisk, NewCheckpoint, StoredPosition,
@@ -27,6 +27,7 @@ fuzz_target!(|data: &[u8]| {
         check_file(&file, |bytes| Promise::decode(bytes).ok(), Promise::encode);
         check_file(&file, |bytes| Identity::decode(bytes).ok(), Identity::encode);
         check_file(&file, |bytes| DirectoryRecord::decode(bytes).ok(), DirectoryRecord::encode);
+        check_file(&file, |bytes| Lineage::decode(bytes).ok().flatten(), Lineage::encode);
         check_file(&file, |bytes| JournalMark::decode(bytes).ok(), JournalMark::encode);
         check_file(&file, Repairs::decode, Repairs::encode);
     }

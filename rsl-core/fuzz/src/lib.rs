@@ -1,5 +1,7 @@
 //! What the fuzz targets share.
 
+pub mod state;
+
 use bytes::Bytes;
 use rsl_core::wire::{MAGIC, checksum, message_checksum};
 

@@ -46,6 +46,7 @@ fn main() -> Result<()> {
         streams.push(encode_packet(message)?.to_vec());
     }
     messages.retain(|seed| seed.len() <= LONGEST);
+    messages.push(own::wanted_members()?);
     write(&here.join("corpus/message"), &messages)?;
     // The first byte of the others makes the target set checksums right when it is odd; for packets it is the
     // size of the pieces in which they arrive.

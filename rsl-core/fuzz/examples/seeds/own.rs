@@ -4,18 +4,21 @@ use std::net::Ipv4Addr;
 
 use bytes::Bytes;
 use rsl_core::format::{
-    ExecutionNote, FileNote, Identity, JournalBlock, JournalKey, JournalMark, Progress, Promise, Repairs,
+    ExecutionNote, FileNote, Identity, JournalBlock, JournalKey, JournalMark, Lineage, Progress, Promise,
+    Repairs,
 };
 use rsl_core::node::files::send_state;
 use rsl_core::node::replicated::{Clients, Kind, RequestId, Time};
+use rsl_core::replicated::Application as _;
 use rsl_core::storage::StoredPosition;
-use rsl_core::types::{Ballot, Decree, DirectoryId, MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core::types::{Ballot, Decree, DirectoryId, MemberId, MemberSet, Node, ProtocolVersion, SetId};
 use rsl_core::wire::admin::{Answer, Description, Edit, Request};
 use rsl_core::wire::{
     Announcement, BatchId, Doubt, Forward, Header, InquiryResponse, LaneAddress, LogRange, Message, Named,
     Placement, ReadIndexResponse, StatusResponse, offer_lane,
 };
 use rsl_core_fuzz::NOTE_SEPARATOR;
+use rsl_core_fuzz::state::State;
 
 use super::Result;
 
@@ -25,7 +28,7 @@ const IP: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const DIRECTORY: DirectoryId = DirectoryId::from_bytes([1; 16]).expect("it is not zero");
 
 /// Each target with its seeds.
-pub fn all() -> Result<[(&'static str, Seeds); 7]> {
+pub fn all() -> Result<[(&'static str, Seeds); 10]> {
     Ok([
         ("named", [named(ProtocolVersion::V3)?, named(ProtocolVersion::V6)?].concat()),
         ("admin", admin()?),
@@ -34,6 +37,9 @@ pub fn all() -> Result<[(&'static str, Seeds); 7]> {
         ("journal", journal()),
         ("replicated", replicated()?),
         ("settings", settings()),
+        ("saved_state", saved_state()?),
+        ("json_command", json_command()),
+        ("trunk", trunk()),
     ])
 }
 
@@ -99,7 +105,9 @@ fn admin() -> Result<Seeds> {
     ];
     let frames =
         changes.iter().chain(&requests).map(Request::encode).chain(answers.iter().map(Answer::encode));
-    frames.map(|frame| Ok(frame?.to_vec())).collect()
+    let mut seeds = frames.map(|frame| Ok(frame?.to_vec())).collect::<Result<Seeds>>()?;
+    seeds.push(b"\\\\.\\pipe\\rsl-admin-0a1b\nS-1-5-18\n".to_vec());
+    Ok(seeds)
 }
 
 fn state_transfer() -> Result<Seeds> {
@@ -123,6 +131,8 @@ fn side_files() -> Result<Seeds> {
         [Progress::default().encode(), promise.encode(), identity.encode(), mark.encode(), repairs.encode()]
             .map(unsealed)
             .to_vec();
+    let set = |byte| SetId::from_bytes([byte; 16]).expect("it is not zero");
+    seeds.push(unsealed(Lineage { set: set(1), forks: Vec::new() }.fork(set(2), Decree(9)).encode()));
     seeds.push(ExecutionNote::default().encode().into_bytes());
     seeds.extend(["12.log", "12.codex", "12.copied"].map(Vec::from));
     let mut pointer = Vec::new();
@@ -156,6 +166,8 @@ fn replicated() -> Result<Seeds> {
     let mut seeds = vec![plain, with_forgotten, with_time, with_key];
     seeds.iter().try_for_each(|seed| Clients::load(&mut &seed[..]).map(drop))?;
     seeds.push(notes);
+    // A digest in the log, and the position of a subscription.
+    seeds.extend([numbers(&[9, 7, 2 << 32 | 1, 3 << 32 | 1]), numbers(&[9, 0x8001_0002])]);
     let id = RequestId { client: 1, number: 2 };
     for kind in [Kind::Command, Kind::Numbered(id), Kind::Checked(id), Kind::Checkpoint, Kind::Alarm] {
         seeds.extend([None, Some(Time(7))].map(|time| [&kind.bare(time)[..], b"command"].concat()));
@@ -166,6 +178,9 @@ fn replicated() -> Result<Seeds> {
 fn settings() -> Seeds {
     let mut seeds =
         ["1=127.0.0.1:7000", "a=[::1]:7000", "b=localhost:7000", "listen=[::1]:7000"].map(Vec::from).to_vec();
+    seeds.extend(["17.3", "0x1f", "dir:certs", "1@127.0.0.1:4000, 2@[::1]:4010;3@host:4020"].map(Vec::from));
+    let fingerprint = format!("SHA1 Fingerprint={}", ["AB"; 20].join(":"));
+    seeds.extend(["1f".repeat(16), "1f".repeat(20), "1f".repeat(32), fingerprint].map(Vec::from));
     for (name, rest) in [("election_delay", "s 1000ms"), ("queue_limit", ".9"), ("max_logs", "")] {
         seeds.push(format!("{name}={}{rest}", u64::MAX).into());
     }
@@ -174,4 +189,39 @@ fn settings() -> Seeds {
         seeds.extend(setting.other_name.map(|name| format!("{name}=10").into()));
     }
     seeds
+}
+
+fn saved_state() -> Result<Seeds> {
+    let mut seeds = Vec::new();
+    for state in [State::default(), State::for_json(), State::for_cbor(), State::deep()] {
+        let mut saved = Vec::new();
+        state.save(&mut saved)?;
+        seeds.push(saved);
+    }
+    Ok(seeds)
+}
+
+fn json_command() -> Seeds {
+    [
+        r#"{"amount":1,"by":{}}"#,
+        r#"{"sum":340282366920938463463374607431768211455,"limit":0.5,"nested":3,"later":null} "#,
+        r#"{"parts":[{"amount":2},{"amount":3,"tip":false}],"names":["a","b:\"c"],"steps":[{"key":1}]} "#,
+        r#"{"by":{"a":{"kind":"Cash","number":2},"b":{"kind":"Card","number":1}}} "#,
+    ]
+    .map(Vec::from)
+    .to_vec()
+}
+
+/// The first byte is the size of the pieces in which the rest arrives.
+fn trunk() -> Seeds {
+    let header = |length: u32| [&[5; 16][..], &length.to_le_bytes()].concat();
+    vec![[&b"\x03RSLTRUNK"[..], &[1; 8], &header(2), b"ab", &header(0), &header(u32::MAX)].concat()]
+}
+
+/// A list of members as a cookie holds it.
+pub fn wanted_members() -> Result<Vec<u8>> {
+    let id = MemberId::from_number(1);
+    let node = Node { id, ip: IP, rsl_port: 1, learn_port: 2, app_port: 0, host_name: "host".into() };
+    let nobody = MemberSet { nodes: Vec::new(), cookie: Bytes::new() };
+    Ok(nobody.with_wish(1, &[node]).ok_or("the cookie has no room")?.cookie.to_vec())
 }
