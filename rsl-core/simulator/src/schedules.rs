@@ -12,6 +12,7 @@ use crate::checks::excuses::Excuse;
 use crate::checks::soundness::{Soundness, voters_of};
 use crate::world::disk::{Harm, Loss};
 use crate::world::service::Flaw;
+use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{ProtocolVersion, RareBranch};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -233,6 +234,20 @@ fn newcomers_with_another_list_delay_the_founding() {
     let plan = Plan::new(9_101_528, Profile::Swarm);
     reach(std::iter::once(plan), |world| {
         world.checker.excuses.contains(Excuse::WrongList) && world.checker.acknowledged() > 0
+    });
+}
+
+/// A primary commits a change of the members, and then its log no longer reaches the others. They must elect a
+/// primary in spite of its invitations [XFER-53].
+#[test]
+fn a_set_serves_beside_an_inviter_that_sends_nothing() {
+    let plan = Plan::new(9_202_135, Profile::Swarm);
+    reach(std::iter::once(plan), |world| {
+        let status = |node| world.process_at(node).map(|process| process.node.status());
+        let is_ahead = status(0).is_some_and(|inviter| inviter.configuration == 2);
+        let is_elected =
+            |node| status(node).is_some_and(|own| own.configuration == 1 && own.role == Role::Primary);
+        is_ahead && (1..world.nodes.len()).any(is_elected)
     });
 }
 

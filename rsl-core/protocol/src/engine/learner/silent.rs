@@ -31,10 +31,7 @@ pub(super) struct SilentSources {
     queue: Vec<SilentSource>,
     /// When a member was last added to the queue.
     added_at: Option<Instant>,
-    /// The last source whose fetch was cancelled for an election, until it is asked again. It has not timed
-    /// out, so its invitations are still accepted.
-    cancelled: Option<MemberId>,
-    /// Like `cancelled`, but never cleared. It shows whether the same source is cancelled twice in a row.
+    /// The last source whose fetch was cancelled for an election.
     last_cancelled: Option<MemberId>,
     wait: Wait,
 }
@@ -80,7 +77,6 @@ impl SilentSources {
     /// Like `add`, for a source whose fetch was cancelled for an election.
     pub(super) fn add_cancelled(&mut self, cx: &Context, member: MemberId) {
         self.add(cx, member);
-        self.cancelled = Some(member);
         // `member` may just have had no time to reply, so it moves to the front of the queue. After a second
         // cancellation in a row, it stays at the back.
         if self.last_cancelled != Some(member) {
@@ -90,12 +86,12 @@ impl SilentSources {
     }
 
     /// Whether to ignore an invitation (Join message) from `member`, which would start another fetch from it.
-    /// After a timeout, the other members get a chance to invite this replica first. That wait is short,
-    /// because `member` may be the only one that invites it.
+    /// The other members get a chance to invite this replica first, or to finish their election. That wait is
+    /// short, because `member` may be the only one that invites it.
     pub(super) fn ignores_invitation_from(&self, cx: &Context, member: MemberId) -> bool {
         let wait_for_others = 2 * cx.election_delay.max(cx.settings.join_messages_interval);
         let is_recent = self.added_at.is_some_and(|at| cx.now.since(at) < wait_for_others);
-        is_recent && self.avoids(cx, member) && self.cancelled != Some(member)
+        is_recent && self.avoids(cx, member)
     }
 
     pub(super) fn contains(&self, member: MemberId) -> bool {
@@ -111,9 +107,6 @@ impl SilentSources {
     /// Removes `member` from the queue, because a new fetch from it begins.
     pub(super) fn remove(&mut self, member: MemberId) {
         self.queue.retain(|source| source.member != member);
-        if self.cancelled == Some(member) {
-            self.cancelled = None;
-        }
         self.reset_wait();
     }
 

@@ -81,15 +81,35 @@ fn a_transfer_gives_way_to_a_candidate_that_does_without_its_source() {
     }
 }
 
+/// This member invites the replica to configuration 2.
+fn invite(replica: &mut TestReplica, member: u64) -> Option<(FetchId, u8, Option<u64>)> {
+    let header = Header { configuration: 2, ..header(at(20, 0, 0), member) };
+    replica.receive(member, Message::Join(Join { header, learn_port: 1, log: LogRange::default() }));
+    fetch(replica)
+}
+
+/// A primary commits a change of the members, and can then send no log. If its invitations drew the others
+/// into one fetch after another, they would never finish an election [XFER-53].
+#[test]
+fn an_inviter_that_sends_nothing_does_not_prevent_an_election() {
+    let (mut replica, held) = (behind(false), at(5, 2, 2));
+    let Parameters { election_delay, .. } = settings(1);
+    invite(&mut replica, 2).unwrap();
+    replica.wait(election_delay);
+    replica.receive(3, prepare(at(5, 3, 3), 3));
+    assert_eq!(invite(&mut replica, 2), None);
+    replica.receive(3, answer(held, held, 3, 0, 0));
+    replica.receive(3, prepare(at(5, 3, 3), 3));
+    assert_eq!(replica.engine.status().promised, ballot(3, 3));
+    assert_eq!(invite(&mut replica, 2), None, "the candidate still needs a majority for its first vote");
+    replica.wait(9 * election_delay / 4);
+    assert!(invite(&mut replica, 2).is_some(), "it may be the only inviter");
+}
+
 /// [XFER-53]
 #[test]
 fn an_inviter_that_went_silent_hides_no_other() {
     let mut replica = behind(false);
-    let invite = |replica: &mut TestReplica, member| {
-        let header = Header { configuration: 2, ..header(at(20, 0, 0), member) };
-        replica.receive(member, Message::Join(Join { header, learn_port: 1, log: LogRange::default() }));
-        fetch(replica)
-    };
     let (id, ..) = invite(&mut replica, 2).unwrap();
     replica.wait(Duration::from_secs(5));
     replica.give(vec![Event::SourceSilent(id), ended(id)]);
