@@ -55,6 +55,8 @@ pub(crate) struct IncidentState {
     position: Option<Position>,
     /// When the operator last began to wait for the members to fail at the command.
     since: Instant,
+    /// A primary has accepted the operator's `rsl check`.
+    has_ordered_check: bool,
     /// The members that stay down until the command is skipped.
     left_out: Vec<usize>,
     /// The version of the build to which the operator goes back.
@@ -373,6 +375,7 @@ impl World<'_> {
         // Repair the next member, a stopped one first. Prefer a source with the right state.
         let differing = nodes.clone().filter(|node| reports_difference(*node));
         let Some(node) = differing.max_by_key(|node| (has_stopped(*node), has_strayed(*node))) else {
+            self.order_overdue_check();
             return false;
         };
         let can_give_state = |source: usize| !has_stopped(source) && has_executed(source);
@@ -384,6 +387,17 @@ impl World<'_> {
             self.order(0, Order::ChooseState);
         }
         false
+    }
+
+    /// Runs `rsl check` once if no routine digest has revealed the difference in half of the time limit. A slow
+    /// digest is taken too seldom for that.
+    fn order_overdue_check(&mut self) {
+        if self.incident_state.is_calm
+            && !self.incident_state.has_ordered_check
+            && let Some(primary) = self.serving_primaries().pop()
+        {
+            self.incident_state.has_ordered_check = self.order(primary.node, Order::Check);
+        }
     }
 
     /// A new source for the repair of `node`, if it needs one. The node or its source may have stopped since
