@@ -35,6 +35,12 @@ const STALE_INDEX: Expected = Expected {
     reason: "a load of `json_state!` keeps a skipped field from the factory",
 };
 
+const STALE_CACHE: Expected = Expected {
+    services: &[CSHARP_LEDGER.name],
+    matches: |exchange| exchange.request == "cache" && exchange.answer == "stale",
+    reason: "a load of `JsonState` keeps an ignored field of an object that an initializer has made",
+};
+
 const REORDERED_COMMAND: Expected = Expected {
     services: &[SKIPPED_FIELDS.name, CONVERSIONS.name, CSHARP_LEDGER.name],
     matches: |exchange| exchange.request.ends_with(" bob anna") && exchange.answer.parse::<u64>().is_ok(),
@@ -44,7 +50,7 @@ const REORDERED_COMMAND: Expected = Expected {
 impl Expected {
     fn of(service: &Service, old: Release) -> Vec<Expected> {
         let applies = |expected: &Expected| old == V1_1 && expected.services.contains(&service.name);
-        [STALE_INDEX, REORDERED_COMMAND].into_iter().filter(applies).collect()
+        [STALE_INDEX, STALE_CACHE, REORDERED_COMMAND].into_iter().filter(applies).collect()
     }
 
     fn covers(&self, difference: &Difference) -> bool {
