@@ -237,8 +237,8 @@ fn newcomers_with_another_list_delay_the_founding() {
     });
 }
 
-/// A primary commits a change of the members, and then its log no longer reaches the others. They must elect a
-/// primary in spite of its invitations [XFER-53].
+/// A primary commits a change of the members, and then its log no longer reaches the others. They must elect
+/// a primary in spite of its invitations [XFER-53].
 #[test]
 fn a_set_serves_beside_an_inviter_that_sends_nothing() {
     let plan = Plan::new(9_202_135, Profile::Swarm);

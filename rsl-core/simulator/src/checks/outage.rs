@@ -292,8 +292,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Lowers the load if it explains why the set has answered nothing since `decree`. Returns whether the set
-    /// gets more time.
+    /// Lowers the load if it explains why the set has answered nothing since `decree`. Returns whether the
+    /// set gets more time.
     fn relieve_overload(&mut self, decree: Decree) -> bool {
         let has_backlog = self.checker.has_executed_abandoned_after(decree);
         self.load = match self.load {

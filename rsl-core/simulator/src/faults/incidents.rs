@@ -389,8 +389,8 @@ impl World<'_> {
         false
     }
 
-    /// Runs `rsl check` once if no routine digest has revealed the difference in half of the time limit. A slow
-    /// digest is taken too seldom for that.
+    /// Runs `rsl check` once if no routine digest has revealed the difference in half of the time limit. A
+    /// slow digest is taken too seldom for that.
     fn order_overdue_check(&mut self) {
         if self.incident_state.is_calm
             && !self.incident_state.has_ordered_check

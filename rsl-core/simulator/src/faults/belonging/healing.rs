@@ -144,7 +144,8 @@ impl World<'_> {
         self.excuse_for_outage().is_none()
     }
 
-    /// Whether a host has lost nothing and has not forked, so that it counts for the majority that must serve.
+    /// Whether a host has lost nothing and has not forked, so that it counts for the majority that must
+    /// serve.
     fn has_lost_nothing(&self, host: usize) -> bool {
         let account = &self.account;
         let machine = &self.nodes[host];

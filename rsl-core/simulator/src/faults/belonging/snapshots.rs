@@ -58,7 +58,8 @@ impl World<'_> {
         // A tool copies in the order of the directory, which may be any.
         pending.sort_by_cached_key(|_| self.rng.bits());
         let observed = &machine.observed;
-        // A founder has the right to vote before the set has acknowledged anything, and its copy keeps that right.
+        // A founder has the right to vote before the set has acknowledged anything, and its copy keeps that
+        // right.
         let is_empty = observed.has_empty_directory() && observed.first_election_at.is_none();
         let configuration = if is_empty { None } else { observed.configuration.as_ref() };
         let ballot = if pause.is_none() { machine.newest_ballot() } else { None };
