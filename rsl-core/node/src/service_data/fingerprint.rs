@@ -23,8 +23,13 @@ const MAX_DEPTH: usize = 128;
 /// The byte that precedes the value of an encoded `Some`.
 const SOME_TAG: u8 = 1;
 
-/// The hashes of a command. A comparison may miss a difference between two commands, but never reports a
-/// false difference.
+/// The hashes of a command. A comparison may miss a difference between two commands.
+///
+/// It can also report a false difference, if a repeat comes from a build that has added or dropped a field:
+/// - The first fingerprint was loaded from a saved state, so only the stored hashes can be compared. The
+///   repeat is then tolerated only if it contains something that the loose hash ignores.
+/// - The field is not empty, and its name collides with another in the 64-bit filter of names.
+/// - The command is not JSON, so every change of its bytes counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     /// The hash that is saved in checkpoints and stores. Their formats have no room for the other fields of
@@ -77,7 +82,7 @@ impl Fingerprint {
         }
     }
 
-    /// Whether `repeat` is certainly another command than this one, the first with that number.
+    /// Whether `repeat` counts as another command than this one, the first with that number.
     pub(crate) fn contradicts(self, repeat: Fingerprint) -> bool {
         if self.stored == repeat.stored {
             return false;
