@@ -8,12 +8,12 @@
 //! 3. Send a message with `after` only when that append is durable; [`Outbox`](super::Outbox) does this for
 //!    both drivers. Send a message without `after` before the log write of the turn starts [DEC-11].
 //! 4. Stop the replica for good when an append fails: the engine has no event for a failed append [PROTO-30].
-//! 5. Queue the `Apply` effects for the application in order (FIFO). Three of them take effect before the
-//!    queue: `Save` and `Release` directly after the decree that they name; `Hold` and `Status { is_primary:
-//!    true }` before the next decree starts.
+//! 5. Queue the `Apply` effects for the application in order (FIFO). Four of them bypass the queue:
+//!    - `Save` and `Release` take effect directly after the decree that they name.
+//!    - `Hold` and `Status { is_primary: true }` take effect before the next decree starts.
 //! 6. Late answers to questions and late results of transfers do no harm: the engine drops them by their id.
-//! 7. If [`Engine::return_mark`](super::Engine::return_mark) has changed in a turn, record that durably
-//!    in the directory before performing the effects of the turn.
+//! 7. The [return mark](super::Engine::return_mark) says that the replica has lost log entries and must fetch
+//!    them again. If it has changed in a turn, store it durably before performing the effects of the turn.
 //! 8. Write [`Output::progress`](super::Output::progress) after the appends of the turn are durable.
 
 use std::net::SocketAddrV4;

@@ -138,11 +138,12 @@ pub enum Event {
     HandOver(MemberId),
     /// Saves a checkpoint of this decree or a later one at this replica, unless such a checkpoint exists.
     SaveCheckpoint(Decree),
-    /// An operator's [`SaveCheckpoint`](Event::SaveCheckpoint), which waits only briefly for its
-    /// turn [XFER-57].
+    /// Like [`SaveCheckpoint`](Event::SaveCheckpoint), but ordered by an operator. The members take turns to
+    /// save, and this save waits only briefly for its turn [XFER-57].
     OrderCheckpoint(Decree),
-    /// Sets what this replica offers in place of damaged files, until its next checkpoint. If that is not its
-    /// newest checkpoint, the engine replaces the newest one [XFER-56].
+    /// Sets the checkpoint and log range that this replica offers to other members in place of damaged files.
+    /// The offer lasts until the replica's next checkpoint. If it does not name the newest checkpoint, that
+    /// one is damaged, and the engine replaces it [XFER-56].
     Substitutes(Option<LogRange>),
     /// Disk space is low, so the engine stops keeping log files for other members.
     DiskFull,

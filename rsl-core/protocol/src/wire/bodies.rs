@@ -142,9 +142,12 @@ bodies! {
         /// The members from which the sender receives `MemberNote` messages, each with the last `round`
         /// received.
         pub heard: Vec<(MemberId, u64)>,
-        /// The `MemberNote` messages that the primary confirms, each given by its sender and `round`. A
-        /// confirmation means that, ever since the confirmed message, a majority has followed the primary in
-        /// this configuration and no change has been in progress. Only the primary fills this list.
+        /// The `MemberNote` messages that the primary confirms, each given by its sender and `round`. Only
+        /// the primary fills this list. It confirms a message if, after that message, a majority has followed
+        /// it in this configuration and no change was in progress.
+        ///
+        /// The confirmed member then knows that its configuration is the latest. Only then may it apply a
+        /// caller's edit to the list of members, and send the result as its `offer`.
         pub confirmed: Vec<(MemberId, u64)>,
     }
 
@@ -194,18 +197,20 @@ bodies! {
         /// The last decree at which the sender's digest matched the digest in the log, or 0 if none has
         /// matched. `None` if the sender computes no digests.
         pub reproduced: Option<Decree>,
-        /// Asks for a digest to be computed at a decree later than this one. At this decree, the sender took
-        /// its newest checkpoint or skipped a digest.
+        /// A decree after which the sender needs a digest of the state, even if the set is idle. For example,
+        /// it is the decree of the sender's newest checkpoint, or of a digest that it has skipped. `None` if
+        /// the sender needs no digest.
         pub wants_digest_after: Option<Decree>,
-        /// The reason why the sender's last checkpoint failed. The failure occurred either in the
-        /// application's `save` or while the saved checkpoint was verified.
+        /// The error text of the sender's last checkpoint, if that checkpoint failed. Either the
+        /// application's `save` failed, or the *proof* did: the trial load that verifies a saved checkpoint.
         pub failed_proof: Option<Bytes>,
         /// What the sender knows about its state. Releases before 1.2.0 do not send this field.
         pub state: Option<StateReport>,
         /// How long the sender took to compute its last digest [V7-65].
         pub digest_took: Option<Duration>,
-        /// How far the state with which the sender began to follow the set is checked. Releases before 1.3.0
-        /// do not send this field.
+        /// The result of comparing the sender's state with the digests in the log: `Matched`, `Contradicted`,
+        /// still `Unchecked`, or impossible (`NoDigest` or `NotComparable`). Releases before 1.3.0 do not
+        /// send this field.
         pub checked: Option<Checked>,
         /// Why the sender's last digest has failed.
         pub failed_digest: Option<Bytes>,
@@ -224,9 +229,11 @@ bodies! {
         /// Identifies the algorithm with which a helper type of this library computes the digest for the
         /// application. It is 0 if no such helper computes the digest.
         pub digest_scheme: u32,
-        /// The sender has a state, and nothing has been found wrong with that state.
+        /// The sender's application has a state, and no check has found that state to differ. This says
+        /// nothing about the sender's log, which is what *sound* describes elsewhere.
         pub is_sound: bool,
-        /// An operator has declared the sender's state the right one.
+        /// An operator has picked the sender's state as the correct one, so its digest outranks those of a
+        /// majority. Here *chosen* does not mean committed.
         pub is_chosen: bool,
         /// The sender's log shows that the commands up to this decree are readable, so they need not be
         /// checked for fields that the application does not know [V7-53].
@@ -251,8 +258,9 @@ bodies! {
         pub incarnation: u64,
         /// The highest directory generation that the receiver has announced (see `Summary::generation`).
         pub generation: u64,
-        /// A committed decree that the receiver is known to have stored while its directory had the
-        /// generation number `generation`.
+        /// A committed decree that the receiver has reported as stored in that `generation`. The receiver
+        /// compares it with the log that it had *at startup*. If that log was shorter, the directory is an
+        /// old copy. Ignored if `held_in_this_run` is set.
         pub held: Decree,
         /// The reason why the sender refuses the receiver. `None` if the message only reports `generation` to
         /// a receiver whose directory is new or may have lost data.
@@ -261,11 +269,12 @@ bodies! {
         /// receiver's hashes.
         pub statement: Option<Statement>,
         /// The ballot that the receiver reported together with `held`, encoded as a sortable number (its
-        /// [rank](super::Reach::rank)).
+        /// [rank](super::Reach::rank)). It applies to `held_in_this_run` too.
         pub ballot: Option<u64>,
-        /// Sent instead of `held` if the receiver reported the decree after its last restart. A receiver of
-        /// an earlier release compares `held` with the log that it had at startup. Given a later decree in
-        /// `held`, it would wrongly conclude that its directory is a stale copy.
+        /// Replaces `held` if the receiver has reported the decree since its last start, and its directory is
+        /// not in doubt. The receiver compares this decree with its *present* log, which may have grown since
+        /// startup. It is a separate field because earlier releases always compare `held` with the log at
+        /// startup, and would take a grown log for an old copy.
         pub held_in_this_run: Option<Decree>,
         /// True if the identity of the sender's set is not final yet, and the sender's history extends the
         /// receiver's history. Present only if `refusal` is `OtherSet` [V7-48].

@@ -34,7 +34,8 @@ pub struct Findings {
 }
 
 /// The fields that were added to `ServiceReport` after release 1.1.0. That release expects other fields
-/// directly after the report, so these go at the end of the answer. `digest_took` is not sent.
+/// directly after the report, so the report is encoded without these. They follow at the end of the answer,
+/// except `digest_took`, which tools do not get.
 const LATER_FIELDS: &[&str] = &["state", "digest_took", "checked", "failed_digest"];
 
 impl Findings {
@@ -44,6 +45,7 @@ impl Findings {
         for flag in [self.has_digest, self.has_stopped, self.is_under_repair] {
             flag.put(out);
         }
+        // The report has the encoding of an `Option`, but without its `LATER_FIELDS`.
         out.put_u8(self.service.is_some().into());
         if let Some(report) = &self.service {
             report.put_without(LATER_FIELDS, out);
@@ -52,6 +54,8 @@ impl Findings {
             flag.put(out);
         }
         put_text(&self.release, out);
+
+        // The `LATER_FIELDS`. A report without `state` has the form of release 1.1.0, which ends here.
         if let Some(report) = &self.service
             && report.state.is_some()
         {
@@ -68,14 +72,13 @@ impl Findings {
             has_digest: Field::read(reader)?,
             has_stopped: Field::read(reader)?,
             is_under_repair: Field::read(reader)?,
-            service: (reader.u8("presence of a report")? != 0)
-                .then(|| ServiceReport::read_without(LATER_FIELDS, reader))
-                .transpose()?,
+            service: read_report(reader)?,
             // An answer from release 1.0.0 ends here, so the following fields are optional.
             knows_position: Field::read(reader).unwrap_or_default(),
             is_time_ahead: Field::read(reader).unwrap_or_default(),
             release: read_text(reader).unwrap_or_default(),
         };
+        // The `LATER_FIELDS` are `Option`s, which decode as `None` if the answer has ended.
         if let Some(report) = &mut findings.service {
             report.state = Field::read(reader)?;
             report.checked = Field::read(reader)?;
@@ -83,4 +86,13 @@ impl Findings {
         }
         Ok(findings)
     }
+}
+
+/// Reads the optional report, without its `LATER_FIELDS`.
+fn read_report(reader: &mut Reader<'_>) -> Result<Option<ServiceReport>, DecodeError> {
+    let is_present = reader.u8("presence of a report")? != 0;
+    if !is_present {
+        return Ok(None);
+    }
+    Ok(Some(ServiceReport::read_without(LATER_FIELDS, reader)?))
 }
