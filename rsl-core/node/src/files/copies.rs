@@ -92,12 +92,15 @@ impl Files {
         if !request.version.has_string_ids() {
             return (from, size);
         }
-        let is_useful = after.map_or(partial.decree == request.decree, |last| partial.decree > last);
+        let is_same_checkpoint = partial.decree == request.decree;
+        let is_useful = after.map_or(is_same_checkpoint, |after| partial.decree > after);
         // Return to the partial copy's source if it answered the last attempt. Another source can continue
         // the copy only if it offers the same checkpoint.
-        let source_and_size = if is_useful && std::mem::take(is_source_alive) {
+        let source_and_size = if is_useful && *is_source_alive {
+            // The source has to answer this attempt too, or the next one goes elsewhere.
+            *is_source_alive = false;
             (partial.source, partial.size)
-        } else if partial.decree == request.decree {
+        } else if is_same_checkpoint {
             (from, size)
         } else {
             return (from, size);
@@ -142,9 +145,9 @@ impl Files {
         let info = copied?;
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.copied += 1;
-        checkpoints.made(&info, &*self.timer, started);
+        checkpoints.note_new(&info, &*self.timer, started);
         drop(checkpoints);
-        self.alert(&info);
+        self.alert_about_size(&info);
         Ok(info)
     }
 
@@ -166,7 +169,8 @@ impl Files {
         if !is_asked {
             return None;
         }
-        continuation(file, u64::from(request.configuration) << 32 | u64::from(request.ballot.id)).ok()
+        let offset = u64::from(request.configuration) << 32 | u64::from(request.ballot.id);
+        continuation(file, offset).ok()
     }
 
     /// Protects a checkpoint from deletion while it is sent, and for a while after an interrupted transfer.

@@ -72,10 +72,11 @@ impl Files {
     /// Whether a member that fetches the votes from this decree on would meet known damage.
     pub(super) fn has_damage_from(&self, decree: Decree) -> bool {
         let files = self.damage.lock().files.clone();
-        !files.is_empty()
-            && self
-                .logs_from(decree)
-                .any(|(name, range)| files.get(&name).is_some_and(|at| range.contains(at)))
+        if files.is_empty() {
+            return false;
+        }
+        self.logs_from(decree)
+            .any(|(name, range)| files.get(&name).is_some_and(|offset| range.contains(offset)))
     }
 
     /// Returns true once for each damaged log that a new log and a checkpoint have to replace.
@@ -99,17 +100,21 @@ impl Files {
         drop(damage);
         let current = self.current_checkpoint();
         let Ok(listing) = Listing::read(&**self.directory.disk(), self.directory.path()) else { return };
+
+        // The index also serves older logs that no restart needs. Stop serving those that are damaged.
         for name in files.keys() {
             if let FileName::Log(log) = *name {
                 self.index.drop_older(log);
             }
         }
         let substitute = current.and_then(|current| self.find_substitute(current, &listing));
+
         let mut damage = self.damage.lock();
-        // A checkpoint that has arrived meanwhile makes the result obsolete.
+        // New damage or a new checkpoint makes the result obsolete.
         if damage.files == files && self.current_checkpoint() == current {
             files.retain(|name, _| match name {
                 FileName::Log(log) => listing.logs.contains(log),
+                // The current checkpoint still needs a substitute if somebody has deleted it.
                 FileName::Checkpoint(decree) => {
                     listing.checkpoints.contains(decree) || Some(*decree) == current
                 }
@@ -137,6 +142,8 @@ impl Files {
             RareBranch::LogWithdrawn.reached();
             return Some(offer(Some(current), current.next()));
         }
+
+        // The current checkpoint is damaged, so the other members need the logs before it.
         RareBranch::CheckpointWithdrawn.reached();
         if self.index.first_served().is_none() {
             self.directory.serve_older_logs(&self.index);

@@ -81,6 +81,7 @@ pub struct Files {
     /// A neighbouring directory that may hold this replica's logs and checkpoints. Set only if the replica's
     /// own directory was empty at startup.
     pub(crate) history_beside: Option<PathBuf>,
+    /// How far the logs can be replayed if the current checkpoint is deleted.
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
     /// `Some` while files are kept for the rollback of an upgrade.
@@ -120,10 +121,14 @@ pub struct FileSettings {
 }
 
 impl FileSettings {
-    /// Whether a checkpoint of `size` bytes is too large, and whether the remaining `free` bytes are too few.
-    fn alerts(&self, size: u64, free: u64) -> (bool, bool) {
-        let wanted = u64::from(self.alert_space).saturating_mul(size);
-        (self.alert_size > 0 && size > self.alert_size, free < wanted)
+    /// Whether a checkpoint of `size` bytes deserves an alert.
+    const fn is_too_large(&self, size: u64) -> bool {
+        self.alert_size > 0 && size > self.alert_size
+    }
+
+    /// Whether the `free` bytes hold too few further checkpoints of `size` bytes.
+    fn has_too_little_space(&self, size: u64, free: u64) -> bool {
+        free < u64::from(self.alert_space).saturating_mul(size)
     }
 }
 
@@ -148,7 +153,7 @@ pub struct Checkpoints {
 
 impl Checkpoints {
     /// Records a new checkpoint in the statistics. `started` is the time at which the save or copy began.
-    fn made(&mut self, info: &CheckpointInfo, timer: &dyn Timer, started: Duration) {
+    fn note_new(&mut self, info: &CheckpointInfo, timer: &dyn Timer, started: Duration) {
         self.time += timer.elapsed().saturating_sub(started);
         self.newest = Some((info.decree, info.size, timer.date()));
     }
@@ -251,7 +256,8 @@ impl Files {
         let newer = |known: u64| (known == NO_CHECKPOINT || decree.0 > known).then_some(decree.0);
         let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
         let name = FileName::Checkpoint(decree);
-        // A newer build may have saved the file that replaces a damaged one. The next clean-up finds out.
+        // This file may replace a damaged rollback checkpoint of the same decree. If a newer build has saved
+        // it, it is useless for a rollback. So forget it until the next clean-up has read its version.
         if self.is_damaged(name) && self.way_back_checkpoint() == Some(decree) {
             self.set_way_back(None);
         }
@@ -319,6 +325,8 @@ impl Files {
     pub fn write_identity(&self) -> io::Result<()> {
         let _writing = self.writing_identity.lock();
         let Some(mut record) = self.identity.lock().clone() else { return Ok(()) };
+        // A provisional identity is tied to the current checkpoint, because the set may still return to the
+        // legacy library [V7-48].
         let bound_to = if record.is_provisional { self.current_checkpoint() } else { None };
         record.checkpoint =
             crate::storage::checkpoint_fingerprint(&**self.directory.disk(), self.directory.path(), bound_to);
@@ -335,7 +343,9 @@ impl Files {
     /// engine removes unneeded logs from the index first.
     pub fn clean_up(&self) {
         self.find_way_back();
-        let needed = if self.way_back.lock().is_some() { Decree::ZERO } else { self.index.oldest() };
+        // While a rollback is possible, all logs stay.
+        let oldest_needed_log =
+            if self.way_back.lock().is_some() { Decree::ZERO } else { self.index.oldest() };
         // Keep the current checkpoint explicitly, because it may not be the newest. After a rollback to an
         // older build, later checkpoints of the newer build may still exist.
         let mut kept = self.lent();
@@ -343,7 +353,8 @@ impl Files {
         kept.extend(self.way_back_checkpoint());
         let mut pacer = self.pacer();
         for failure in
-            self.directory.retain_beside(self.settings.retention, needed, &kept, &mut || pacer.pause())
+            self.directory
+                .retain_beside(self.settings.retention, oldest_needed_log, &kept, &mut || pacer.pause())
         {
             // A missing file is not an error, because a concurrent clean-up may have deleted it.
             if failure.error.kind() != io::ErrorKind::NotFound {
@@ -403,12 +414,11 @@ impl Files {
         writer.finish_temporary()
     }
 
-    fn alert(&self, info: &CheckpointInfo) {
+    fn alert_about_size(&self, info: &CheckpointInfo) {
         // If the file system does not report its free space, no alert is raised.
         let free = self.directory.free_space().unwrap_or(u64::MAX);
-        let (too_large, too_little_space) = self.settings.alerts(info.size, free);
         let decree = info.decree.0;
-        if too_large {
+        if self.settings.is_too_large(info.size) {
             tracing::warn!(
                 alert = true,
                 decree,
@@ -416,7 +426,7 @@ impl Files {
                 "the checkpoint is larger than the alert size"
             );
         }
-        if too_little_space {
+        if self.settings.has_too_little_space(info.size, free) {
             tracing::warn!(
                 alert = true,
                 decree,
@@ -430,10 +440,9 @@ impl Files {
 
     /// Writes the checkpoint of a bootstrap, which has no application state. Returns false if that fails.
     pub fn persist_members(&self, request: &SaveRequest) -> bool {
-        let written = match &request.next_vote {
-            Some(next_vote) => self.writer(request, next_vote, false).and_then(CheckpointWriter::finish),
-            None => return false,
-        };
+        let Some(next_vote) = &request.next_vote else { return false };
+        let state_saved = false;
+        let written = self.writer(request, next_vote, state_saved).and_then(CheckpointWriter::finish);
         written.inspect_err(|error| tracing::error!(%error, "the member set cannot be persisted")).is_ok()
     }
 
@@ -504,9 +513,8 @@ impl Files {
         draft: Draft,
         check: impl FnOnce(&mut CheckpointReader) -> io::Result<()>,
     ) -> Result<Draft, Saved> {
-        let Err(error) = draft.file.reader().and_then(|mut reader| Ok(check(&mut reader)?)) else {
-            return Ok(draft);
-        };
+        let checked = draft.file.reader().and_then(|mut reader| Ok(check(&mut reader)?));
+        let Err(error) = checked else { return Ok(draft) };
         let failed = self.failed_save(draft.decree, &error);
         self.discard(draft);
         Err(failed)
@@ -527,9 +535,9 @@ impl Files {
         };
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.saved += 1;
-        checkpoints.made(&info, &*self.timer, draft.started);
+        checkpoints.note_new(&info, &*self.timer, draft.started);
         drop(checkpoints);
-        self.alert(&info);
+        self.alert_about_size(&info);
         Saved::Done { size: info.size }
     }
 
@@ -563,13 +571,16 @@ mod tests {
             alert_space: 3,
             checkpoint_rate: 0,
         };
-        assert_eq!(settings.alerts(1000, 3000), (false, false));
-        assert_eq!(settings.alerts(1001, 3003), (true, false));
-        assert_eq!(settings.alerts(1000, 2999), (false, true));
+        let alerts = |settings: FileSettings, size, free| {
+            (settings.is_too_large(size), settings.has_too_little_space(size, free))
+        };
+        assert_eq!(alerts(settings, 1000, 3000), (false, false));
+        assert_eq!(alerts(settings, 1001, 3003), (true, false));
+        assert_eq!(alerts(settings, 1000, 2999), (false, true));
         assert_eq!(
-            FileSettings { alert_size: 0, alert_space: 0, ..settings }.alerts(5000, 0),
+            alerts(FileSettings { alert_size: 0, alert_space: 0, ..settings }, 5000, 0),
             (false, false)
         );
-        assert_eq!(settings.alerts(u64::MAX, u64::MAX), (true, false));
+        assert_eq!(alerts(settings, u64::MAX, u64::MAX), (true, false));
     }
 }

@@ -11,6 +11,9 @@ use rsl_core_storage::{Listing, Whereabouts};
 use super::Files;
 use crate::shared::NodeState;
 
+/// An empty checkpoint file counts as lost.
+const MIN_CHECKPOINT_LEN: u64 = 1;
+
 /// The result of a check of the directory.
 #[derive(Debug)]
 pub struct DirectoryCheck {
@@ -61,7 +64,7 @@ impl Files {
         let is_lost = |name: FileName, min_len| self.directory().has_lost(&name.to_string(), min_len);
         let mut lost = Vec::new();
         if let Some(name) = checkpoint.map(FileName::Checkpoint)
-            && is_lost(name, 1)
+            && is_lost(name, MIN_CHECKPOINT_LEN)
         {
             lost.push(name);
         }
@@ -78,7 +81,11 @@ impl Files {
         // checkpoint becomes current.
         let is_replaced =
             listing.checkpoints.iter().any(|later| *later > own && !self.skipped.contains(later));
-        if is_replaced || (lost.len() == 1 && self.can_replay_to(own, &listing)) { Vec::new() } else { lost }
+        if is_replaced {
+            return Vec::new();
+        }
+        let has_all_logs = lost.len() == 1;
+        if has_all_logs && self.can_replay_to(own, &listing) { Vec::new() } else { lost }
     }
 
     /// Returns whether a restart could reach `decree` by replaying the logs, starting from an older
@@ -86,18 +93,23 @@ impl Files {
     fn can_replay_to(&self, decree: Decree, listing: &Listing) -> bool {
         let from = listing.checkpoints.iter().copied().rfind(|older| *older < decree);
         let mut chain = self.chain.lock();
-        if chain.from != from || !chain.logs.iter().all(|log| listing.logs.contains(log)) {
+        let is_cache_valid = chain.from == from && chain.logs.iter().all(|log| listing.logs.contains(log));
+        if !is_cache_valid {
             *chain = Chain { from, to: from.unwrap_or_default(), logs: Vec::new() };
         }
-        let has_start =
-            from.is_some() || (self.given_members.is_some() && listing.logs.first() == Some(&Decree::ZERO));
-        if has_start && chain.to < decree {
+
+        // Without a checkpoint, a restart needs the first log, and the list of members from its caller.
+        let can_start_empty = self.given_members.is_some() && listing.logs.first() == Some(&Decree::ZERO);
+        if from.is_none() && !can_start_empty {
+            return false;
+        }
+        if chain.to < decree {
             let disk = self.directory().disk();
             let path = self.directory().path();
             chain.to = read_chosen(disk, path, chain.to, decree, &mut |_| {}).last;
             let first_needed = from.and_then(|from| listing.logs.iter().rposition(|log| *log <= from.next()));
             chain.logs = listing.logs[first_needed.unwrap_or(0)..].to_vec();
         }
-        has_start && chain.to >= decree
+        chain.to >= decree
     }
 }

@@ -41,6 +41,7 @@ impl Files {
     /// Wraps a checkpoint stream so that disk space is freed as needed while the data is written. The size of
     /// the checkpoint is not known in advance.
     pub(super) fn making_room<T>(&self, stream: T) -> MakingRoom<'_, T> {
+        // With this count, the first write checks the free space.
         MakingRoom { stream, files: self, unchecked: SPACE_CHECK_BYTES }
     }
 }
@@ -60,7 +61,11 @@ impl<T> MakingRoom<'_, T> {
             self.unchecked = 0;
             // Continue even if no space can be freed. A checkpoint may use the reserved space, because
             // completing it makes older files deletable.
-            while !self.files.make_room(bytes as u64) && self.files.delete_withdrawn_checkpoint() {}
+            while !self.files.make_room(bytes as u64) {
+                if !self.files.delete_withdrawn_checkpoint() {
+                    break;
+                }
+            }
         }
     }
 }

@@ -87,6 +87,7 @@ impl Files {
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
         let logs = self.index().older_files().into_iter().chain(self.index().files());
         let logs = logs.map(|log| (FileName::Log(log.name), log.len));
+        // A log is read up to its durable length. A checkpoint is read whole, so its length is unused.
         let checkpoints = listing.checkpoints.into_iter().map(|decree| (FileName::Checkpoint(decree), 0));
         let mut sink = SlowSink { timer: &*self.timer, is_running };
         let mut must_replace = false;
@@ -94,6 +95,7 @@ impl Files {
         for (name, durable_len) in logs.chain(checkpoints) {
             let Some(file) = self.open_from_device(name) else { continue };
             let was_damaged = self.is_damaged(name);
+            // Sending a file verifies it.
             let verified = match name {
                 FileName::Log(_) => send_log(&*file, 0..durable_len, &mut sink),
                 FileName::Checkpoint(decree) => send_checkpoint(&file, decree, 0, &mut sink),
@@ -107,8 +109,12 @@ impl Files {
                 // The file stays on offer, because the next read may succeed. But no restart should need it.
                 Err(SendError::Unreadable(error)) => {
                     self.alert_damage(name, &format!("reading failed: {error}"));
-                    unreadable += u64::from(!was_damaged);
+                    // A damaged file is already counted as such.
+                    if !was_damaged {
+                        unreadable += 1;
+                    }
                 }
+                // The replica is stopping.
                 Err(SendError::Receiver(_)) => return false,
             }
         }

@@ -102,6 +102,7 @@ impl Files {
         let started = self.timer.elapsed();
         // The file is opened first, so that it cannot disappear after the checks [HARD-366].
         let Ok(file) = self.open(name) else { return Ok(()) };
+        // A resumed copy may finish an older checkpoint. A new copy gets only one that is on offer.
         let from = if let Some((head, offset)) = self.resume_point(request, &*file) {
             into.write_all(&head)?;
             offset
@@ -183,6 +184,7 @@ pub(super) fn send_log(
     while scanner.offset() < range.end {
         let from = scanner.offset();
         let verified = verify_records(&mut scanner, range.end.min(from + PIECE_LEN));
+        // Send the intact records first, and only then report the damage after them.
         send_range(file, from..scanner.offset(), &mut buffer, into)?;
         verified?;
     }
@@ -220,18 +222,20 @@ pub(super) fn send_checkpoint(
         // A body without blocks has no checksums [STOR-47].
         return send_range(&**file, from..size, &mut buffer, into);
     };
-    let body = reader.header_len();
-    send_range(&**file, from..body, &mut buffer, into)?;
+    let body_start = reader.header_len();
+    send_range(&**file, from..body_start, &mut buffer, into)?;
     // Begin with the block that contains `from`. It is verified whole, but sent only from there on.
     let block_len = data_len + BLOCK_CHECKSUM;
-    let mut offset = body + from.saturating_sub(body) / block_len * block_len;
+    let mut offset = body_start + from.saturating_sub(body_start) / block_len * block_len;
     while offset < size {
         read(&**file, offset..size.min(offset + block_len), &mut buffer)?;
-        if buffer.split_last_chunk().is_none_or(|(data, sum)| checksum(data) != u64::from_le_bytes(*sum)) {
+        let is_intact =
+            buffer.split_last_chunk().is_some_and(|(data, sum)| checksum(data) == u64::from_le_bytes(*sum));
+        if !is_intact {
             return Err(SendError::Damaged { offset, reason: "a damaged block".to_owned() });
         }
-        let known = usize::try_from(from.saturating_sub(offset)).unwrap_or(usize::MAX);
-        send(buffer.get(known..).unwrap_or_default(), into)?;
+        let already_received = usize::try_from(from.saturating_sub(offset)).unwrap_or(usize::MAX);
+        send(buffer.get(already_received..).unwrap_or_default(), into)?;
         offset += block_len;
     }
     Ok(())

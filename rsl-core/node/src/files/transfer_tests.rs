@@ -1,4 +1,12 @@
 //! What a replica offers and sends: during an upgrade, and when its files are damaged.
+//!
+//! The service is being upgraded from its version 1 to its version 2, and the set is still at version 1.
+//! These are versions of the service, not of the protocol. The directory holds one checkpoint of each
+//! version, and the log entries 0 to 9.
+//!
+//! - A build of version 2 loads `NEWER`. It keeps `EARLIER` and the log for a rollback, and offers them to
+//!   other members. These files are the *way back*.
+//! - A build of version 1 runs after a rollback. It loads `EARLIER`, and skips the *withdrawn* `NEWER`.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -18,11 +26,23 @@ use crate::files::{FileSettings, Files, StoppedTimer, check_directory};
 use crate::service_data::saved_by;
 use crate::shared::{CallbackLock, NodeState, RequestQueue};
 
-/// The checkpoints that the builds of versions 1 and 2 have saved.
+/// The checkpoint that version 1 of the service has saved.
 const EARLIER: Decree = Decree(3);
+/// The checkpoint that version 2 has saved, and that version 1 cannot load.
 const NEWER: Decree = Decree(6);
 
-/// A build of this version.
+/// Each log entry in these tests is padded to one page, and so is the header of a checkpoint.
+const PAGE: usize = 512;
+
+// The places at which `flip` damages a file, as distances from its end.
+/// A byte in the checksum of the last log entry.
+const IN_LAST_ENTRY: usize = PAGE - 12;
+/// A byte in the checksum that ends a checkpoint's last block.
+const IN_BLOCK_CHECKSUM: usize = 3;
+/// The last byte of the state, which precedes that checksum of eight bytes.
+const IN_STATE: usize = 8 + 1;
+
+/// A build of the service, with the service's version.
 struct Build(u32);
 
 impl RestoreTarget for Build {
@@ -41,7 +61,7 @@ impl RestoreTarget for Build {
     }
 }
 
-/// Starts a build on both checkpoints and one log, in a set of version 1.
+/// Starts a build on both checkpoints and one log.
 fn start(build: Build) -> (MemDisk, Files) {
     start_on_logs(build, &[(0, 9)])
 }
@@ -71,8 +91,8 @@ fn start_on_logs(mut build: Build, logs: &[(u64, u64)]) -> (MemDisk, Files) {
         host_name: "host".into(),
     };
     let members = Arc::new(MemberSet { nodes: vec![node], ..MemberSet::default() });
-    let marked = [&SAVED_BY[..], &2_u32.to_le_bytes()[..]].concat();
-    for (executed, state) in [(EARLIER, b"an earlier state".to_vec()), (NEWER, marked)] {
+    let state_of_version_2 = [&SAVED_BY[..], &2_u32.to_le_bytes()[..]].concat();
+    for (executed, state) in [(EARLIER, b"an earlier state".to_vec()), (NEWER, state_of_version_2)] {
         let configuration =
             Configuration { number: 1, initial_decree: Decree(1), members: Arc::clone(&members) };
         let next_vote = vote(executed.next());
@@ -112,17 +132,27 @@ fn start_on_logs(mut build: Build, logs: &[(u64, u64)]) -> (MemDisk, Files) {
     };
     let loaded = restored.recovered.checkpoint.map(|info| info.decree);
     let files = Files::new(directory, index, settings, loaded, Arc::new(StoppedTimer));
-    files.keep_way_back((build.0 > 1).then_some(1));
+    let set_version = 1;
+    let rollback_version = if build.0 > set_version { Some(set_version) } else { None };
+    files.keep_way_back(rollback_version);
     files.find_way_back();
     (disk, files)
 }
 
-/// Deletes a file, and returns what the next check misses.
+/// Deletes a file, and returns all files that then count as lost. A missing file is lost only if a restart
+/// needs it, and no other file replaces it.
 fn delete(files: &Files, name: FileName) -> Vec<FileName> {
     files.directory.disk().remove(&files.directory.file(name)).unwrap();
     check_directory(files, &node_state()).lost
 }
 
+/// Scrubs all files. Returns whether that has found new damage, which a new checkpoint must replace.
+fn scrub_needs_checkpoint(files: &Files) -> bool {
+    let is_running = || true;
+    files.scrub(&is_running)
+}
+
+/// The checkpoint of the way back. Decree 0 stands for the whole log without a checkpoint.
 fn offered(files: &Files) -> Option<Decree> {
     files.offered().map(|range| range.checkpointed_decree)
 }
@@ -132,7 +162,7 @@ fn offered(files: &Files) -> Option<Decree> {
 fn a_deleted_checkpoint_is_not_offered() {
     let (_, files) = start(Build(2));
     assert_eq!(offered(&files), Some(EARLIER));
-    assert!(delete(&files, FileName::Checkpoint(EARLIER)).is_empty());
+    assert!(delete(&files, FileName::Checkpoint(EARLIER)).is_empty(), "a restart needs only NEWER");
     assert_eq!(offered(&files), Some(Decree::ZERO), "the log has the whole history");
 }
 
@@ -140,21 +170,23 @@ fn a_deleted_checkpoint_is_not_offered() {
 #[test]
 fn a_damaged_checkpoint_is_not_offered() {
     let (disk, files) = start(Build(2));
-    assert!(!files.scrub(&|| true));
+    assert!(!scrub_needs_checkpoint(&files));
     assert_eq!(offered(&files), Some(EARLIER));
     disk.put(&files.checkpoint_path(EARLIER), b"damaged");
-    assert!(!files.scrub(&|| true), "a newer checkpoint has replaced it already");
+    assert!(!scrub_needs_checkpoint(&files), "a newer checkpoint has replaced it already");
     assert_eq!(offered(&files), None);
 }
 
 /// [XFER-56]
 #[test]
 fn scrubs_replace_a_damaged_file_once() {
-    for (name, from_end) in [(FileName::Checkpoint(NEWER), 3), (FileName::Log(Decree::ZERO), 500)] {
+    for (name, from_end) in
+        [(FileName::Checkpoint(NEWER), IN_BLOCK_CHECKSUM), (FileName::Log(Decree::ZERO), IN_LAST_ENTRY)]
+    {
         let (disk, files) = start(Build(2));
         flip(&disk, &files, name, from_end);
-        assert!(files.scrub(&|| true), "{name}");
-        assert!(!files.scrub(&|| true), "{name}");
+        assert!(scrub_needs_checkpoint(&files), "{name}");
+        assert!(!scrub_needs_checkpoint(&files), "{name}");
         assert_eq!(files.checkpoints().damaged_files, 1);
     }
 }
@@ -163,6 +195,7 @@ fn scrubs_replace_a_damaged_file_once() {
 #[test]
 fn the_checkpoints_of_a_withdrawn_build_make_room_for_a_new_one() {
     let (disk, mut files) = start(Build(1));
+    // Two more checkpoints that the start has skipped. Only one is marked as saved by version 2.
     let (unmarked, marked) = (Decree(4), Decree(5));
     for (original, copy) in [(EARLIER, unmarked), (NEWER, marked)] {
         disk.put(&files.checkpoint_path(copy), &disk.get(&files.checkpoint_path(original)).unwrap());
@@ -174,7 +207,7 @@ fn the_checkpoints_of_a_withdrawn_build_make_room_for_a_new_one() {
     };
     assert_eq!(left_by_a_save(), [EARLIER, unmarked, marked, NEWER]);
     disk.set_full(true);
-    assert_eq!(left_by_a_save(), [EARLIER, unmarked, NEWER]);
+    assert_eq!(left_by_a_save(), [EARLIER, unmarked, NEWER], "the newest one always stays");
 }
 
 /// [HARD-399]
@@ -183,7 +216,7 @@ fn the_checkpoint_of_a_withdrawn_build_replaces_no_deleted_file() {
     let (_, files) = start(Build(1));
     let (checkpoint, log) = (FileName::Checkpoint(EARLIER), FileName::Log(Decree::ZERO));
     assert_eq!(delete(&files, log), [log]);
-    assert_eq!(delete(&files, checkpoint), [checkpoint, log]);
+    assert_eq!(delete(&files, checkpoint), [checkpoint, log], "version 1 cannot load NEWER");
 }
 
 fn node_state() -> NodeState {
@@ -197,7 +230,7 @@ fn fetch(files: &Files, request: fn(Header) -> Message, decree: Decree) -> Vec<u
     bytes
 }
 
-/// Flips a bit, and returns the bytes that the file had before.
+/// Flips a bit `from_end` bytes before the end of a file, and returns the bytes that the file had before.
 fn flip(disk: &MemDisk, files: &Files, name: FileName, from_end: usize) -> Vec<u8> {
     let path = files.directory.file(name);
     let good = disk.get(&path).unwrap();
@@ -207,7 +240,7 @@ fn flip(disk: &MemDisk, files: &Files, name: FileName, from_end: usize) -> Vec<u
     good
 }
 
-/// The checkpoint and the first vote that are offered in place of damaged files.
+/// The checkpoint (0 for none) and the first log entry that are offered in place of damaged files.
 fn substitute(files: &Files) -> Option<(Decree, Decree)> {
     check_directory(files, &node_state());
     files.substitute().map(|range| (range.checkpointed_decree, range.min_decree_in_log))
@@ -217,8 +250,9 @@ fn substitute(files: &Files) -> Option<(Decree, Decree)> {
 #[test]
 fn a_transfer_that_meets_damage_ends_the_way_back() {
     let (disk, files) = start_on_logs(Build(2), &[(0, 4), (5, 9)]);
-    flip(&disk, &files, FileName::Log(Decree::ZERO), 500);
-    assert_eq!(fetch(&files, Message::FetchVotes, NEWER.next()).len(), 3 * 512);
+    // Damage entry 4, which follows EARLIER. The entries 7 to 9, which follow NEWER, are in the other log.
+    flip(&disk, &files, FileName::Log(Decree::ZERO), IN_LAST_ENTRY);
+    assert_eq!(fetch(&files, Message::FetchVotes, NEWER.next()).len(), 3 * PAGE);
     assert_eq!(offered(&files), Some(EARLIER));
     assert!(fetch(&files, Message::FetchVotes, EARLIER.next()).is_empty());
     assert_eq!(offered(&files), None);
@@ -227,12 +261,15 @@ fn a_transfer_that_meets_damage_ends_the_way_back() {
 /// [XFER-56]
 #[test]
 fn an_older_checkpoint_stands_in_until_the_damaged_one_is_replaced() {
-    let (disk, mut files) = start(Build(1));
+    let (disk, files) = start(Build(1));
     files.set_checkpoint(NEWER);
     let whole = fetch(&files, Message::FetchCheckpoint, NEWER);
-    assert_eq!(flip(&disk, &files, FileName::Checkpoint(NEWER), 9), whole);
-    assert!(fetch(&files, Message::FetchCheckpoint, EARLIER).is_empty());
-    assert_eq!(fetch(&files, Message::FetchCheckpoint, NEWER), whole[..whole.len() / 512 * 512]);
+    assert_eq!(flip(&disk, &files, FileName::Checkpoint(NEWER), IN_STATE), whole);
+    assert!(fetch(&files, Message::FetchCheckpoint, EARLIER).is_empty(), "the damage is not known yet");
+
+    // The transfer finds the damage, and ends before the only block.
+    let header = &whole[..whole.len() / PAGE * PAGE];
+    assert_eq!(fetch(&files, Message::FetchCheckpoint, NEWER), header);
     assert_eq!(substitute(&files), Some((EARLIER, EARLIER.next())));
     assert_eq!(
         Some(fetch(&files, Message::FetchCheckpoint, EARLIER)),
@@ -240,23 +277,44 @@ fn an_older_checkpoint_stands_in_until_the_damaged_one_is_replaced() {
     );
     assert_eq!(files.checkpoints().damaged_files, 1);
 
-    files.starts_under_repair = true;
-    assert_eq!(substitute(&files), Some((Decree::ZERO, EARLIER.next())), "its state was given up");
-    files.starts_under_repair = false;
-    files.loaded = Some(NEWER);
-    assert_eq!(substitute(&files), Some((Decree::ZERO, NEWER.next())), "this run has never offered it");
-
+    // A new checkpoint replaces the damaged one.
     files.set_checkpoint(NEWER);
     assert_eq!(files.substitute(), None);
     assert_eq!(files.checkpoints().damaged_files, 0);
+}
+
+/// Starts on `EARLIER`, makes `NEWER` the current checkpoint, and lets a transfer find damage in it.
+fn start_with_damaged_checkpoint() -> Files {
+    let (disk, files) = start(Build(1));
+    files.set_checkpoint(NEWER);
+    flip(&disk, &files, FileName::Checkpoint(NEWER), IN_STATE);
+    fetch(&files, Message::FetchCheckpoint, NEWER);
+    files
+}
+
+/// [XFER-56]
+#[test]
+fn a_checkpoint_that_a_repair_has_given_up_does_not_stand_in() {
+    let mut files = start_with_damaged_checkpoint();
+    files.starts_under_repair = true;
+    assert_eq!(substitute(&files), Some((Decree::ZERO, EARLIER.next())));
+}
+
+/// [XFER-56]
+#[test]
+fn a_checkpoint_older_than_the_loaded_one_does_not_stand_in() {
+    let mut files = start_with_damaged_checkpoint();
+    files.loaded = Some(NEWER);
+    assert_eq!(substitute(&files), Some((Decree::ZERO, NEWER.next())));
 }
 
 /// [XFER-56]
 #[test]
 fn a_damaged_log_is_offered_until_a_checkpoint_leads_past_the_damage() {
     let (disk, files) = start(Build(1));
-    let good = flip(&disk, &files, FileName::Log(Decree::ZERO), 3 * 512 + 500);
-    assert_eq!(fetch(&files, Message::FetchVotes, Decree(4)), good[4 * 512..6 * 512]);
+    // Damage entry 6, the decree of NEWER. Three entries follow it.
+    let good = flip(&disk, &files, FileName::Log(Decree::ZERO), 3 * PAGE + IN_LAST_ENTRY);
+    assert_eq!(fetch(&files, Message::FetchVotes, Decree(4)), good[4 * PAGE..6 * PAGE]);
     assert!(files.take_need_for_new_log());
     assert!(fetch(&files, Message::FetchVotes, NEWER).is_empty());
     assert!(!files.take_need_for_new_log());
@@ -286,6 +344,7 @@ fn a_checkpoint_of_several_blocks_is_sent_from_any_offset() {
     let (disk, files) = start(Build(1));
     let path = files.checkpoint_path(EARLIER);
     let mut header = CheckpointReader::open(&disk, &path).unwrap().header().clone();
+    // Two full blocks of 512 bytes and a short one. Each ends with a checksum of eight bytes.
     let blocks = [&[1; 504][..], &[2; 504], &[3; 20]]
         .map(|data| [data, &checksum(data).to_le_bytes()].concat())
         .concat();

@@ -41,15 +41,15 @@ impl Files {
         let disk = &**self.directory.disk();
         let path = self.directory.path();
         let Ok(listing) = Listing::read(disk, path) else { return };
-        let is_of_newer_build = |decree: Decree| {
+        let suits_rollback = |decree: Decree| {
             let reader = CheckpointReader::open(disk, &self.checkpoint_path(decree));
-            reader.ok().and_then(|mut state| saved_by(&mut state).ok()).map(|build| build > version)
+            reader.is_ok_and(|mut state| saved_by(&mut state).is_ok_and(|build| build <= version))
         };
         for &decree in listing.checkpoints.iter().rev() {
             let is_known = self.way_back_checkpoint() == Some(decree);
             // Do not reread the current rollback checkpoint. Otherwise a read error would make it eligible
             // for deletion.
-            if is_known || is_of_newer_build(decree) == Some(false) {
+            if is_known || suits_rollback(decree) {
                 let size = listing.size(FileName::Checkpoint(decree));
                 return self.set_way_back(Some(CheckpointInfo { decree, size }));
             }
@@ -79,9 +79,10 @@ impl Files {
         let disk = &**self.directory.disk();
         for &decree in older.iter().filter(|decree| Some(**decree) > self.current_checkpoint()) {
             let path = self.checkpoint_path(decree);
-            let is_marked = CheckpointReader::open(disk, &path)
+            // A checkpoint that names no version was skipped for another reason than a rollback.
+            let names_version = CheckpointReader::open(disk, &path)
                 .is_ok_and(|mut state| saved_by(&mut state).is_ok_and(|build| build > 0));
-            if is_marked && disk.try_remove(&path).is_ok() {
+            if names_version && disk.try_remove(&path).is_ok() {
                 tracing::warn!(path = %path.display(), "the disk is nearly full: an old file was deleted early");
                 return disk.sync_dir(self.directory.path()).is_ok();
             }
@@ -103,8 +104,10 @@ impl Files {
     /// the newest checkpoint. Returns `None` if one of these files is damaged, or the logs do not reach back
     /// to the checkpoint.
     pub(crate) fn offered(&self) -> Option<LogRange> {
-        let CheckpointInfo { decree, size } =
-            (*self.way_back.lock())?.checkpoint.unwrap_or(CheckpointInfo { decree: Decree::ZERO, size: 0 });
+        let way_back = (*self.way_back.lock())?;
+        // Without a rollback checkpoint, the way back is the whole log.
+        let no_checkpoint = CheckpointInfo { decree: Decree::ZERO, size: 0 };
+        let CheckpointInfo { decree, size } = way_back.checkpoint.unwrap_or(no_checkpoint);
         if self.is_damaged(FileName::Checkpoint(decree)) || self.has_damage_from(decree.next()) {
             return None;
         }
