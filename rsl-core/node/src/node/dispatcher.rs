@@ -82,22 +82,28 @@ impl Dispatcher {
         events: &mut Vec<Event>,
         actions: &mut Vec<Action>,
     ) -> bool {
-        if let Some((request, written)) = written.members {
+        if let Some((request, is_persisted)) = written.members {
             self.is_persisting = false;
-            if written {
+            if is_persisted {
                 self.files.set_checkpoint(request.at);
                 *self.state.configuration.lock() = request.configuration.clone();
             }
-            events.push(Event::MembersPersisted { members: request.configuration.members, written });
+            events.push(Event::MembersPersisted {
+                members: request.configuration.members,
+                written: is_persisted,
+            });
         }
         metadata.written(written.metadata_writes);
+
         let Some(through) = written.through else { return false };
-        if !self.appends.written(through, &self.state.progress) {
+        let has_advanced = self.appends.written(through, &self.state.progress);
+        if !has_advanced {
             return false;
         }
         self.batch_delay.written(written.took);
         if self.state.stored.is_on() {
-            // Wake execution, because the next decree may have been waiting for its vote to become durable.
+            // A state on disk applies a decree only after its vote is durable. An empty `Apply` wakes the
+            // execution, which may be waiting for that.
             actions.push(Action::Apply(Vec::new()));
         }
         self.appends.outbox.release(through, |to, message| actions.push(Action::Send(to, message)));
@@ -107,7 +113,8 @@ impl Dispatcher {
     }
 
     /// Tells the engine the first decree that other members can still fetch from the logs. That decree
-    /// changes when old logs are deleted in the background [XFER-54].
+    /// changes when old logs are deleted in the background. Only a replica with a state on disk reports
+    /// it [XFER-54].
     pub(super) fn note_served_logs(&mut self, events: &mut Vec<Event>) {
         let first = if self.state.stored.is_on() { self.files.index().first_served() } else { None };
         if first != self.serves_from {
@@ -167,7 +174,8 @@ impl Dispatcher {
         lag.note(now, progress.is_stable(), core.passed, progress.finished());
         progress.set_version(core.version);
         progress.set_pipelining(core.is_pipelining);
-        if progress.set_role(role) {
+        let has_role_changed = progress.set_role(role);
+        if has_role_changed {
             tracing::info!(?role, "role");
             let own = self.own;
             let has_stepped_down = was_primary && core.promised.member == own;

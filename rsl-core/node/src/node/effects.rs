@@ -89,13 +89,14 @@ impl Dispatcher {
                         // Track the lowest decree, because in protocol version 7 a vote may replace earlier
                         // entries.
                         let decree = vote.decree();
-                        let owner = vote.ballot().member;
                         deferred.first_vote =
                             Some(deferred.first_vote.map_or(decree, |first| first.min(decree)));
+
                         // If this replica has just stepped down, do not report it as primary, even if it
                         // still logs an entry with its own ballot.
-                        let leads = owner != self.own || role == Role::Primary;
-                        self.hint_primary(if leads { owner } else { MemberId::EMPTY }, actions);
+                        let owner = vote.ballot().member;
+                        let has_stepped_down = owner == self.own && role != Role::Primary;
+                        self.hint_primary(if has_stepped_down { MemberId::EMPTY } else { owner }, actions);
                     }
                     // The next configuration starts without a primary [PROTO-126].
                     Record::Decision(_) => self.hint_primary(MemberId::EMPTY, actions),
@@ -124,7 +125,10 @@ impl Dispatcher {
             Effect::Ask { question, ask } => actions.push(Action::Ask(question, ask)),
             Effect::Apply(apply) => {
                 if let Apply::Execute { vote, tokens, .. } = &apply {
-                    if !tokens.is_empty() {
+                    // At a secondary, an entry has tokens if it contains requests that were forwarded from
+                    // here.
+                    let has_own_requests = !tokens.is_empty();
+                    if has_own_requests {
                         self.batch_delay.forwards_ended(now, &self.state.request_queue);
                     }
                     self.state.progress.set_passed(vote.decree());
@@ -166,6 +170,7 @@ impl Dispatcher {
         }
     }
 
+    /// Tells the driver which member is probably primary, unless it knows that already.
     pub(super) fn hint_primary(&mut self, primary: MemberId, actions: &mut Vec<Action>) {
         if self.primary.replace(primary) != Some(primary) {
             actions.push(Action::Observe(Observation::Primary(primary)));

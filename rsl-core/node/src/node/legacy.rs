@@ -101,6 +101,7 @@ pub struct LegacyNode {
     events: Vec<Event>,
     /// If true, the event loop runs again immediately, and passes the state of the connections to the core.
     wants_links: bool,
+    /// The replica refuses to become primary before this time.
     abstains_until: Instant,
     metadata: DirectoryMetadata,
     absences: Absences,
@@ -149,6 +150,7 @@ impl LegacyNode {
                 self.dispatcher.written(written, &mut self.metadata, &mut self.events, actions);
             }
             NodeEvent::Written(Err(error)) => actions.push(log_failed(&error)),
+            // The other events concern features that the legacy library lacks.
             _ => {}
         }
     }
@@ -197,7 +199,8 @@ impl LegacyNode {
             readiness::report(&mut self.absences, state, *own, &self.core.status(), unready, now);
         }
         self.order_effects(now, actions);
-        let promised = (!self.core.must_relearn()).then_some(self.core_state.promised);
+        // A member that must relearn its log may also have lost promises.
+        let promised = if self.core.must_relearn() { None } else { Some(self.core_state.promised) };
         self.dispatcher.publish_for_copies(promised, || self.core.status());
         now
     }
@@ -307,9 +310,11 @@ impl LegacyNode {
         Vec::new()
     }
 
+    /// The legacy library introduces nobody, so the list is empty. It is `None` until the core has seen the
+    /// replies that `introduce` has queued.
     pub(super) fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
-        (!has_answers).then(Vec::new)
+        if has_answers { None } else { Some(Vec::new()) }
     }
 }
 

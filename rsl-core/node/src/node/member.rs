@@ -34,6 +34,8 @@ const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
 /// A replica that has lost its identity file may not become primary for this long after startup, so that it
 /// can first hear from its set.
 const LOST_IDENTITY_DELAY: Duration = Duration::from_secs(1);
+/// The feature bits of a member that runs the legacy library: it announces none.
+const LEGACY_FEATURES: u64 = 0;
 
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -81,6 +83,8 @@ impl Member {
         if takes_state && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests) {
             identity.note_difference(None);
         }
+
+        // A replica that already abstains from elections keeps its own deadline.
         let may_lead_at_once = cx.abstains_until == now;
         let has_lost_identity = identity.belongs_to_no_set(&cx.core) && !cx.core.must_relearn();
         if has_lost_identity && may_lead_at_once {
@@ -135,9 +139,10 @@ impl Member {
         let has_legacy_peers = environment.has_legacy_peers();
         // A silent connection does not prove that a member runs the legacy library, because the operating
         // system also accepts connections for a frozen process. Only the member's messages count.
-        let has_heard_legacy = || identity.machine.features().any(|(_, features)| features == Some(0));
-        cx.reports
-            .check_legacy_members(now, has_legacy_peers && cx.core.is_pipelining() && has_heard_legacy());
+        let has_heard_legacy =
+            || identity.machine.features().any(|(_, features)| features == Some(LEGACY_FEATURES));
+        let excludes_legacy_member = has_legacy_peers && cx.core.is_pipelining() && has_heard_legacy();
+        cx.reports.check_legacy_members(now, excludes_legacy_member);
         if self.has_legacy_peers != has_legacy_peers {
             self.has_legacy_peers = has_legacy_peers;
             let interval = if has_legacy_peers { LEGACY_READ_INTERVAL } else { Duration::ZERO };
@@ -164,10 +169,10 @@ impl Member {
         if turn.is_periodic || self.wishes.deadline().is_some_and(|at| at <= turn.now) {
             cold_path();
             let is_ready = readiness::unready(cx, self.trouble(cx), turn.now).is_none();
-            let needed_checkpoint = self.wishes.needs_checkpoint();
+            let was_checkpoint_needed = self.wishes.needs_checkpoint();
             self.wishes.watch(cx, peers!(self), turn.now, is_ready, actions);
             // A `Summary` asks the secondaries for the checkpoint, so send one at once.
-            if self.wishes.needs_checkpoint() && !needed_checkpoint {
+            if self.wishes.needs_checkpoint() && !was_checkpoint_needed {
                 self.summaries.should_send = true;
             }
         }
@@ -204,10 +209,13 @@ impl Member {
         request: &mut Message,
         kind: &mut FetchKind,
     ) {
+        // The legacy request has no fields for this. So `checksum` carries the fingerprint of the set's
+        // identity, and `payload` a hash of the history.
         match request {
             Message::FetchVotes(header) => {
                 header.checksum = cx.state.fingerprint();
-                if header.checksum != 0 {
+                let has_identity = header.checksum != 0;
+                if has_identity {
                     header.payload = cx.state.history.lock().proof(header.decree);
                 }
             }
@@ -217,9 +225,12 @@ impl Member {
                     // the checkpoint, so it must be newer than their log.
                     let after = (cx.core.role() != Role::Primary).then(|| cx.core.accepted());
                     (*from, *size) = cx.files.resume(header, *from, *size, after);
+                    // A resumed copy may be of another checkpoint than the engine has asked for.
                     *decree = header.decree;
                 }
                 header.checksum = cx.state.fingerprint();
+                // The replica will skip the entries before the checkpoint, so it adopts a peer's hashes of
+                // them.
                 self.identity.copying = self.summaries.differences.peer_history_with(header.decree);
             }
             _ => {}
@@ -242,7 +253,8 @@ impl Member {
             return None;
         }
         // Without a state, the replica leads only to commit an agreed skip [V7-52].
-        let cookie = self.service.agreed_skip(cx).map(|_| Bytes::new());
+        // An empty cookie means yes, and no cookie means no.
+        let cookie = if self.service.agreed_skip(cx).is_some() { Some(Bytes::new()) } else { None };
         Some(Answer::MayLead(cookie))
     }
 
@@ -259,7 +271,9 @@ impl Member {
                 self.receive(cx, now, from, message, announcement.as_deref(), actions)
             }
             // The legacy library knows neither a handover nor the heartbeats with which one begins.
-            NodeEvent::Engine(Event::HandOver(member)) if self.identity.features_of(member) == Some(0) => {
+            NodeEvent::Engine(Event::HandOver(member))
+                if self.identity.features_of(member) == Some(LEGACY_FEATURES) =>
+            {
                 tracing::warn!(%member, "this member has not taken over: the legacy library knows no handover");
             }
             NodeEvent::Engine(event) => {
@@ -273,14 +287,17 @@ impl Member {
                 cx.events.push(event);
             }
             NodeEvent::DirectoryChecked(check) => {
-                if self.file_watch.take_check(cx, now, check, actions) {
+                let must_rewrite_metadata = self.file_watch.take_check(cx, now, check, actions);
+                if must_rewrite_metadata {
                     self.service.forget_written_repairs();
                 }
             }
             NodeEvent::ConnectionEnded(connection) => self.identity.machine.forget_connection(connection),
             NodeEvent::Reset(member) => self.links.ended(now, member),
             NodeEvent::IdentityStored(written) => {
-                let written = written.inspect_err(|error| cx.reports.tell_unwritten_identity(now, error));
+                if let Err(error) = &written {
+                    cx.reports.tell_unwritten_identity(now, error);
+                }
                 self.identity.stored(now, written.is_ok());
                 *cx.state.set_identity.lock() = self.identity.machine.settled();
                 actions.push(self.identity.announce(&cx.core));
@@ -451,6 +468,7 @@ impl Member {
         // and an earlier release gives its state to anybody.
         links.retain(|link| self.identity.machine.is_of_this_set(link.member));
         links.retain(|link| self.service.can_load_state_of(cx, link.member));
+        // If an operator has named a member as the source, nobody else is asked.
         if let Some(Repair::TakeState(source)) = cx.state.service.repairs.lock().pending
             && cx.members.contains(source)
         {

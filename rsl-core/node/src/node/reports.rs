@@ -1,5 +1,8 @@
 //! Logs the engine's reports for the operator. A peer can cause the same report with every message, so each
 //! report is logged at most once a minute per peer [HARD-101].
+//!
+//! A report that concerns no peer is limited under `MemberId::EMPTY`. The field `left_out` of a logged line
+//! counts the repeats that the limit has suppressed.
 
 use std::time::Duration;
 
@@ -38,10 +41,12 @@ const REFUSAL_MEMORY: Duration = Duration::from_secs(15);
 impl Reports {
     /// Logs an error if a legacy member is connected but cannot participate, because the set uses pipelining.
     pub(super) fn check_legacy_members(&mut self, now: Instant, is_excluded: bool) {
-        let since = *self.excluded_since.get_or_insert(now);
         if !is_excluded {
             self.excluded_since = None;
-        } else if now.since(since) >= LEGACY_ALERT_DELAY
+            return;
+        }
+        let since = *self.excluded_since.get_or_insert(now);
+        if now.since(since) >= LEGACY_ALERT_DELAY
             && self.rate_limits.allows(now, ("legacy member", MemberId::EMPTY)).is_some()
         {
             tracing::error!(
@@ -140,14 +145,16 @@ impl Reports {
     }
 
     pub(super) fn tell_difference(&mut self, now: Instant, finding: Finding) {
+        // The kinds are never printed. They only give each kind of alert a rate limit of its own.
         let (kind, member) = match finding.difference {
             Difference::Theirs(member, _) => ("it differs", member),
             Difference::Undecided(member, _) => ("both differ", member),
             Difference::Verdict { verdict, .. } if !verdict.stops => ("waits", MemberId::EMPTY),
             Difference::Own(_) | Difference::Verdict { .. } => ("differs", MemberId::EMPTY),
         };
-        if self.differences.allows(now, ((finding.subject, kind, finding.first.is_some()), member)).is_some()
-        {
+        let knows_position = finding.first.is_some();
+        let topic = (finding.subject, kind, knows_position);
+        if self.differences.allows(now, (topic, member)).is_some() {
             tracing::error!(alert = true, "{finding}");
         }
     }

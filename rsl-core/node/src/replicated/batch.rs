@@ -79,12 +79,14 @@ impl<T: Answer> Batch<'_, T> {
     /// # Errors
     /// The first error that `apply` returns.
     pub fn run<E>(mut self, mut apply: impl FnMut(&[u8], Position) -> Result<T, E>) -> Result<Notes, E> {
-        let skipped = &self.rules.skipped;
-        let skipped = &skipped[skipped.partition_point(|skip| skip.decree < self.vote.decree())..];
+        // The positions that an operator has ordered to skip, from this decree on.
+        let all_skipped = &self.rules.skipped;
+        let skipped = &all_skipped[all_skipped.partition_point(|skip| skip.decree < self.vote.decree())..];
         for (index, request) in (0..).zip(self.vote.request_slices().map(Request::read)) {
             // Only a state in memory may stop in the middle of a batch. A state on disk would commit the
             // partial batch.
-            if self.notebook.is_none() && self.service.is_abandoned() {
+            let is_in_memory = self.notebook.is_none();
+            if is_in_memory && self.service.is_abandoned() {
                 break;
             }
             let position = Position { decree: self.vote.decree(), index };

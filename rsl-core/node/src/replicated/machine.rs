@@ -192,7 +192,7 @@ impl<A: Application> Core<A> {
         // The indexes of the requests that are not applied. Streams leave them out.
         let mut unapplied = Vec::new();
         let mut count = 0;
-        let mut done = |done| {
+        let mut on_done = |done| {
             if matches!(done, Done::Repeated(_) | Done::Skipped) {
                 unapplied.push(count);
             }
@@ -207,12 +207,13 @@ impl<A: Application> Core<A> {
 
         let mut state = self.state.write();
         let head = Head::of(vote, state.time);
+        // The state counts as half-applied until the batch is complete, so every early return leaves it so.
         state.is_torn = true;
         // If applying fails, this member must stop acting as leader. `clients` may hold answers from the
         // failed transaction, and a leader would return those answers for duplicate requests.
         let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
             self.prepare_batch(&mut state, vote, head, &service);
-            self.apply(&mut state, vote, host, &service, &mut done)
+            self.apply(&mut state, vote, host, &service, &mut on_done)
         });
         if let Err(ended) = applied {
             self.end_term();
@@ -244,11 +245,14 @@ impl<A: Application> Core<A> {
         if self.is_on_disk() && self.state.read().is_sync_due(host) {
             self.state.write().stored_position(host)?;
         }
-        Ok(head.check.and_then(|is_demanded| self.due_digest(decree, is_demanded, host.now(), &service)))
+        // `check` is set if the batch asks for a digest.
+        let Some(is_demanded) = head.check else { return Ok(None) };
+        Ok(self.due_digest(decree, is_demanded, host.now(), &service))
     }
 
     /// Applies what precedes the commands of a batch: its time, its version, its skips and its digests.
     fn prepare_batch(&self, state: &mut State<A>, vote: &Vote, head: Head, service: &ServiceState) {
+        // Only an operator sets the time back. The times of the idempotency keys move with it.
         if head.time < state.time {
             self.clients.write().keys.turn_back(state.time.0 - head.time.0);
         }
@@ -274,11 +278,11 @@ impl<A: Application> Core<A> {
     fn keep_covering_digest(&self, host: &impl CoreHost, service: &ServiceState) -> io::Result<()> {
         let covering = {
             let applied = service.applied.lock();
-            if applied.digest_took <= QUICK_DIGEST {
-                applied.agreement.covering(applied.changed_at, applied.decree)
-            } else {
-                None
+            // The recomputation delays execution, so only a cheap digest is worth it.
+            if applied.digest_took > QUICK_DIGEST {
+                return Ok(());
             }
+            applied.agreement.covering(applied.changed_at, applied.decree)
         };
         let still_holds = |record: &DigestRecord| {
             caught(|| self.state.read().application.digest()).is_ok_and(|digest| digest == record.digest)
@@ -302,7 +306,8 @@ impl<A: Application> Core<A> {
         let decree = vote.decree();
         let mut unfinished = None;
         let is_traced = service.execution_record.begin(decree);
-        // If the application fails before the first command, the failure is not attributed to any command.
+        // The application reports the index of each command, and `None` after the last one. If it fails
+        // before the first command, the failure is not attributed to any command.
         let mut applying = |index: Option<u32>| {
             if index.is_some() || unfinished.is_some() {
                 unfinished = Some(Unfinished { decree, index });
@@ -347,13 +352,18 @@ impl<A: Application> Core<A> {
         applied.time = state.time;
         // A batch that only records a digest does not count as a state change. Otherwise every digest would
         // trigger another digest.
-        if !head.is_some_and(|head| head.only_records) {
+        let only_records = head.is_some_and(|head| head.only_records);
+        if !only_records {
             applied.changed_at = state.decree;
-            applied.has_new_commands = head.is_none_or(|head| head.check.is_none());
-            if applied.joined_at.is_none_or(|joined| state.decree <= joined) {
+            let requests_digest = head.is_some_and(|head| head.check.is_some());
+            applied.has_new_commands = !requests_digest;
+            // All that the member applies until it has caught up must be checked before it is ready.
+            let is_catching_up = applied.joined_at.is_none_or(|joined| state.decree <= joined);
+            if is_catching_up {
                 applied.must_match_from = state.decree;
             }
         }
+        // Without new commands, the last change was the batch that requested a digest.
         if !applied.has_new_commands {
             applied.digest_requested_at = applied.changed_at;
         }

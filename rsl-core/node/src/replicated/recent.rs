@@ -25,7 +25,7 @@ pub struct AppliedDecree {
     vote: Vote,
     time: Time,
     /// The indexes of the repeated and the skipped requests, in ascending order.
-    repeats: Vec<u32>,
+    unapplied: Vec<u32>,
     answers: Encoded,
     /// The byte offset of each request whose index is a multiple of [`OFFSET_INTERVAL`]. Computed by the
     /// first reader that needs an offset.
@@ -80,9 +80,10 @@ impl AppliedDecree {
             let position = Position { decree: self.vote.decree(), index };
             let request = Request::read(request);
             let command = request.kind.has_command().then_some(request.command);
-            let is_seen = command.is_some() || matches!(request.kind, Kind::Alarm | Kind::ResetTime);
-            let is_applied = is_seen && self.repeats.binary_search(&index).is_err();
-            (position >= from && is_applied).then_some((position, command))
+            let belongs_in_stream =
+                command.is_some() || matches!(request.kind, Kind::Alarm | Kind::ResetTime);
+            let is_applied = self.unapplied.binary_search(&index).is_err();
+            (position >= from && belongs_in_stream && is_applied).then_some((position, command))
         })
     }
 }
@@ -117,11 +118,12 @@ impl Recent {
         *self.kept.lock() = Kept { entries: VecDeque::new(), bytes: 0, oldest };
     }
 
-    pub(super) fn add(&self, vote: &Vote, time: Time, repeats: Vec<u32>, answers: Encoded) {
-        let entry = AppliedDecree { vote: vote.clone(), time, repeats, answers, offsets: OnceLock::new() };
+    pub(super) fn add(&self, vote: &Vote, time: Time, unapplied: Vec<u32>, answers: Encoded) {
+        let entry = AppliedDecree { vote: vote.clone(), time, unapplied, answers, offsets: OnceLock::new() };
         let kept = &mut *self.kept.lock();
         kept.bytes += entry.size();
         kept.entries.push_back(Arc::new(entry));
+        // The newest entry always stays, even if it exceeds the limit by itself.
         while kept.bytes > self.limit
             && kept.entries.len() > 1
             && let Some(oldest) = kept.entries.pop_front()

@@ -46,8 +46,12 @@ impl Appends {
     /// a new log file or configuration is written at once, before the first record in that file or
     /// configuration is acknowledged. Other updates are deferred to a later batch, so that they delay no
     /// acknowledgement [HARD-398].
-    pub(crate) fn progress_for_batch(&mut self, new: Option<format::Progress>) -> Option<format::Progress> {
-        let Some(new) = new else {
+    pub(crate) fn progress_for_batch(
+        &mut self,
+        update: Option<format::Progress>,
+    ) -> Option<format::Progress> {
+        // Without an update from the engine, a deferred one may have become due.
+        let Some(new) = update else {
             if !self.has_progress() {
                 return None;
             }

@@ -118,11 +118,13 @@ impl BatchDelay {
             Phase::AwaitingClients { wanted, until } if has_same_role => {
                 // The event loop is woken when `wanted` requests are waiting.
                 let have_arrived = request_queue.count_and_wake_at(wanted) >= wanted;
-                if !have_arrived && now < until {
+                let is_in_time = now < until;
+                if !have_arrived && is_in_time {
                     return Taken::default();
                 }
-                self.adjust_backoff(have_arrived && now < until);
+                self.adjust_backoff(have_arrived && is_in_time);
             }
+            // There is nothing to wait for, or the timeout or a change of the role has ended the wait.
             _ => {}
         }
         self.drain_queue(now, role, request_queue)
@@ -166,6 +168,7 @@ impl BatchDelay {
         self.early_send_at = None;
         let next_at = if self.may_overlap() { self.pace.next_at(now) } else { None };
         let Some(next_at) = next_at else {
+            // `Pace` allows no overlap now, so only a full entry is sent early.
             let is_full = request_queue.count_and_wake_at(self.full_count) >= self.full_count;
             return is_full && self.is_pipelining;
         };
@@ -175,7 +178,9 @@ impl BatchDelay {
         }
         // Timers have only millisecond precision, so also wake the event loop whenever the queue has grown by
         // half.
-        if request_queue.count_and_wake_at(waiting.saturating_add(1 + waiting / 2)) > 0 {
+        let grown_by_half = waiting.saturating_add(1 + waiting / 2);
+        let has_requests = request_queue.count_and_wake_at(grown_by_half) > 0;
+        if has_requests {
             self.early_send_at = Some(next_at);
         }
         false
@@ -220,8 +225,8 @@ impl BatchDelay {
 
     /// Records whether the clients sent their next requests in time. If they did not, the next waits are
     /// skipped, with exponential backoff. A useless wait costs more time than a successful wait saves.
-    fn adjust_backoff(&mut self, have_arrived: bool) {
-        if have_arrived {
+    fn adjust_backoff(&mut self, arrived_in_time: bool) {
+        if arrived_in_time {
             self.skip_backoff = (self.skip_backoff / 2).max(1);
         } else {
             self.waits_to_skip = self.skip_backoff;
@@ -260,6 +265,7 @@ impl BatchDelay {
         }
 
         let waiting = request_queue.count_and_wake_at(1);
+        // Assume that each request, whether just committed or still waiting, has a client of its own.
         let clients = self.sent.saturating_add(waiting);
         // Wait for only seven eighths of the clients, because some may be slow or may send nothing more.
         let wanted = (clients - clients / 8).min(self.full_count);

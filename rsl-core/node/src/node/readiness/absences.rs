@@ -91,24 +91,29 @@ impl Absences {
         status: &Status,
     ) -> Vec<AbsenceReport> {
         self.check_at = now + CHECK_INTERVAL;
+        // The cause of each member's absence, or `None` if the member is present.
         let mut causes: BTreeMap<MemberId, Option<String>> = [(self.own, unready)].into();
-        let peers =
-            status.state_members.nodes.iter().map(|node| node.id).filter(|member| *member != self.own);
         if status.role == Role::Primary {
-            for member in peers {
+            let members = status.state_members.nodes.iter().map(|node| node.id);
+            for peer in members.filter(|member| *member != self.own) {
                 let has_recent_ack = status
                     .votes
                     .iter()
-                    .any(|(voter, vote)| *voter == member && now.since(vote.at) < self.ack_timeout);
-                causes.insert(
-                    member,
-                    (!has_recent_ack).then(|| self.cause(now, member, status.promised).to_owned()),
-                );
+                    .any(|(voter, vote)| *voter == peer && now.since(vote.at) < self.ack_timeout);
+                let cause = if has_recent_ack { None } else { Some(self.cause(now, peer, status.promised)) };
+                causes.insert(peer, cause.map(str::to_owned));
             }
         }
+
+        // Forget the members that this replica does not check any more.
         self.absent.retain(|member, _| causes.contains_key(member));
         self.last_non_acks.retain(|member, _| self.absent.contains_key(member));
-        causes.into_iter().filter_map(|(member, why)| self.note(now, member, why)).collect()
+
+        let mut reports = Vec::new();
+        for (member, why) in causes {
+            reports.extend(self.note(now, member, why));
+        }
+        reports
     }
 
     fn cause(&self, now: Instant, member: MemberId, ballot: Ballot) -> &'static str {
@@ -133,7 +138,9 @@ impl Absences {
     /// any.
     fn note(&mut self, now: Instant, member: MemberId, why: Option<String>) -> Option<AbsenceReport> {
         let Some(why) = why else {
-            return self.absent.remove(&member)?.warned_at.map(|_| AbsenceReport::Returned(member));
+            // The end of an absence is reported only if the operator was warned of it.
+            let was_warned = self.absent.remove(&member)?.warned_at.is_some();
+            return was_warned.then_some(AbsenceReport::Returned(member));
         };
         let absence = self.absent.entry(member).or_insert(Absence { since: now, warned_at: None });
         let warn_at = absence.warned_at.map_or(absence.since + self.warning_delay, |at| at + REPEAT_INTERVAL);

@@ -15,7 +15,7 @@ pub(crate) struct Lag {
     samples: VecDeque<(Decree, Instant)>,
     /// The last committed decree at the time when the replica became primary or secondary. The replica
     /// fetched the decrees up to here while catching up, so their commit times are unknown.
-    learned: Decree,
+    caught_up_to: Decree,
     limits: Limits,
 }
 
@@ -24,25 +24,25 @@ impl Lag {
         Lag { limits, ..Lag::default() }
     }
 
-    /// Records the committed and the executed decree after an iteration of the event loop. `follows` is true
-    /// if the replica was already primary or secondary before that iteration.
-    pub(crate) fn note(&mut self, now: Instant, follows: bool, passed: Decree, executed: Decree) {
-        if !follows {
-            self.learned = passed;
+    /// Records the committed and the executed decree after a turn of the event loop. `was_stable` is true
+    /// if the replica was already primary or secondary before that turn.
+    pub(crate) fn note(&mut self, now: Instant, was_stable: bool, passed: Decree, executed: Decree) {
+        if !was_stable {
+            self.caught_up_to = passed;
         }
         while self.samples.pop_front_if(|(decree, _)| *decree <= executed).is_some() {}
-        let is_due = self
+        let needs_sample = self
             .samples
             .back()
             .is_none_or(|(decree, at)| *decree < passed && now.since(*at) >= SAMPLE_INTERVAL);
-        if passed > executed && is_due && self.samples.len() < self.limits.lag_samples {
+        if passed > executed && needs_sample && self.samples.len() < self.limits.lag_samples {
             self.samples.push_back((passed, now));
         }
     }
 
-    /// Whether a decree has waited for longer than `limit`, or for an unknown time (see `learned`).
+    /// Whether a decree has waited for longer than `limit`, or for an unknown time (see `caught_up_to`).
     pub(crate) fn exceeds(&self, limit: Duration, now: Instant, executed: Decree) -> bool {
-        executed < self.learned || self.waited(now, executed) > limit
+        executed < self.caught_up_to || self.waited(now, executed) > limit
     }
 
     /// Returns how long the oldest unexecuted decree has waited since its commit.

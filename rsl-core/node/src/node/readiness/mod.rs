@@ -34,10 +34,16 @@ pub(crate) struct Trouble {
 /// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could lead
 /// within an election delay.
 pub(super) fn unready(cx: &Context, trouble: Trouble, now: Instant) -> Option<String> {
-    let of_engine =
+    let engine_reason =
         || cx.core.unready(now).map(|why| refusal(cx, &why, now).unwrap_or_else(|| why.to_string()));
-    let own = trouble.reported.or(trouble.awaited_identity).or_else(of_engine);
-    own.or_else(|| lagging(&cx.lag, &cx.absences, &cx.state.progress, now)).or(trouble.awaited_check)
+    let execution_lag = || lagging(&cx.lag, &cx.absences, &cx.state.progress, now);
+    // The first reason that applies is shown.
+    trouble
+        .reported
+        .or(trouble.awaited_identity)
+        .or_else(engine_reason)
+        .or_else(execution_lag)
+        .or(trouble.awaited_check)
 }
 
 /// Returns a message for the operator if execution lags so far behind the log that the replica is not ready.

@@ -58,10 +58,11 @@ impl<A: Application> Core<A> {
         service.attach(self.traits);
         *self.saver.lock() = Saver { service: Arc::clone(&service), makes_checkpoints: !self.is_on_disk() };
         let load = |state: &mut State<A>| state.load(from, position, version, host);
-        // A service that verifies its checkpoints has memory for two states. A store is loaded in place.
+        // A service that verifies its checkpoints has memory for two states. A store has no `create`, and is
+        // loaded in place.
         let (clients, mut state) = match &self.create {
             Some(create) if service.checks().proves_checkpoints => self.load_beside(&**create, load)?,
-            Some(create) => self.load_instead(&**create, load)?,
+            Some(create) => self.drop_and_load(&**create, load)?,
             None => {
                 let mut state = self.state.write();
                 (load(&mut state)?, state)
@@ -77,6 +78,7 @@ impl<A: Application> Core<A> {
         // The digests of the replaced state say nothing about the loaded state.
         applied.digests.clear();
         applied.earlier_digests.clear();
+        // The loaded state has no digest for the last request, as if the member had skipped it.
         applied.skipped_digest = Some(applied.digest_requested_at);
         applied.delegated = None;
         applied.last_delegated = None;
@@ -118,7 +120,7 @@ impl<A: Application> Core<A> {
 
     /// Drops the old state and then loads the new one, for a service that lacks the memory for two states.
     /// Reads wait meanwhile. If the load fails, the state is left empty.
-    fn load_instead(
+    fn drop_and_load(
         &self,
         create: &dyn Fn() -> A,
         load: impl FnOnce(&mut State<A>) -> io::Result<Clients>,
@@ -228,6 +230,7 @@ impl<A: Application> Core<A> {
         let state = self.state.read();
         let saver = self.saver.lock().clone();
         let taken = state.application.snapshot_with_digest().inspect_err(|error| saver.note(Some(error)))?;
+        // A digest that comes with the snapshot saves the checkpoint's proof from computing one.
         let Some((snapshot, digest)) = taken else { return Ok(None) };
         if let Some(digest) = digest {
             state.snapshot_digest.get_or_init(|| digest);

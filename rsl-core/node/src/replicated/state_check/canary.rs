@@ -66,11 +66,14 @@ pub(crate) struct Canary<A> {
 }
 
 enum Stage<A> {
-    /// The first state object is still in use as the live state. Holds the digest of an empty state if that
-    /// object may later be dropped, and `None` if it must be kept to detect shared data.
-    Live(Option<u64>),
-    /// A load has replaced the first object, which is now only watched. The digest is that of `Live`.
-    Kept(A, Option<u64>),
+    /// The first state object is still in use as the live state.
+    Live {
+        /// The digest of an empty state, if the first object may be dropped once the live state has another
+        /// digest. `None` if that object must be kept.
+        empty_digest: Option<u64>,
+    },
+    /// A load has replaced the first object, which is now only watched.
+    Kept { first: A, empty_digest: Option<u64> },
     /// The first state object was dropped, because it stayed unchanged when the live state changed. Each
     /// checkpoint verification now checks a fresh object for shared data instead.
     Ended,
@@ -80,23 +83,23 @@ impl<A: Application> Canary<A> {
     /// Records the output of `save` for the application's first state object. Must be called before a second
     /// object is created.
     pub(crate) fn new(first: &A) -> Canary<A> {
-        Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live(None) }
+        Canary { empty: Contents::of(first, usize::MAX), stage: Stage::Live { empty_digest: None } }
     }
 
     /// Compares a fresh, empty state object with the first state object, which is kept to detect shared data.
     /// The first object may be dropped later only if both save the same bytes.
     pub(crate) fn see_new(&mut self, new: &A) {
-        if let Stage::Live(digest) = &mut self.stage {
+        if let Stage::Live { empty_digest } = &mut self.stage {
             let may_be_dropped = self.empty.length >= MIN_COSTLY_LEN && self.empty.matches(new);
-            *digest = if may_be_dropped { caught(|| new.digest()).ok() } else { None };
+            *empty_digest = if may_be_dropped { caught(|| new.digest()).ok() } else { None };
         }
     }
 
     /// Takes the state object that a load has replaced. If it is the process's first state object, it is kept
     /// in order to detect shared data.
     pub(crate) fn keep_first(&mut self, replaced: A) {
-        if let Stage::Live(digest) = self.stage {
-            self.stage = Stage::Kept(replaced, digest);
+        if let Stage::Live { empty_digest } = self.stage {
+            self.stage = Stage::Kept { first: replaced, empty_digest };
         } else {
             replaced.discard();
         }
@@ -105,7 +108,7 @@ impl<A: Application> Canary<A> {
     /// Drops the first state object if it is large and has stayed empty while the live state changed, which
     /// shows that the two share no data. `live_digest` is the live state's digest.
     pub(crate) fn see_digest(&mut self, live_digest: u64) {
-        let Stage::Kept(first, empty_digest) = &mut self.stage else { return };
+        let Stage::Kept { first, empty_digest } = &mut self.stage else { return };
         let has_live_state_changed = empty_digest.is_some_and(|empty| empty != live_digest);
         if !has_live_state_changed {
             return;
@@ -121,8 +124,8 @@ impl<A: Application> Canary<A> {
     /// must be paused during this call.
     pub(crate) fn sharing(&self, live: &A, create: &dyn Fn() -> A) -> Sharing {
         let is_empty = match &self.stage {
-            Stage::Live(_) => true,
-            Stage::Kept(first, _) => self.empty.matches(first),
+            Stage::Live { .. } => true,
+            Stage::Kept { first, .. } => self.empty.matches(first),
             Stage::Ended => {
                 // A constructor may clear shared data, so that the new object looks empty. To detect that,
                 // compare the live state's digest before and after creating the object.
@@ -141,7 +144,9 @@ impl<A: Application> Canary<A> {
 
 /// The result of the check for data that the state objects share.
 pub(crate) enum Sharing {
+    /// Nothing suggests that they share data.
     Unseen,
+    /// An object that should be empty is not.
     Seen,
     /// The check for shared data created a new state object, and doing so has changed the live state.
     Cleared,
