@@ -14,5 +14,5 @@ pub use crate::node::{ChangeRefused, Check};
 pub(crate) use changes::learn_addresses;
 pub use handle::Replica;
 pub(crate) use host::{CallbackHost, ReplicaHost, answer_read};
-pub(crate) use names::{LookUps, addresses};
+pub(crate) use names::{LookUps, Unresolved, addresses};
 pub use state_machine::{CookieSink, Execution, Snapshot, StateMachine, StateReader, default_resolve};

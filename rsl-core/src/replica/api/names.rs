@@ -2,6 +2,9 @@
 //!
 //! The application gets one call of `resolve_node` at a time, and a name server may take many seconds to time
 //! out. So inside such a call a look-up runs on a thread of its own, and a later call takes its result.
+//!
+//! The application calls the built-in look-up as a plain function, which returns one address and no error.
+//! The resolver therefore lends its [`LookUps`] to the thread for the call, and reads the details there.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -55,7 +58,14 @@ pub(crate) struct LookUps {
     /// The addresses that the most recent host name look-up found.
     last_addresses: Vec<Ipv4Addr>,
     /// The error message of the last look-up, if it found no address.
-    pub(crate) failure: Option<String>,
+    last_error: Option<String>,
+}
+
+/// The failure to resolve a peer.
+#[derive(Debug)]
+pub(crate) struct Unresolved {
+    /// Why the last built-in look-up found no address. `None` if it found one, or there was no such look-up.
+    pub(crate) look_up_error: Option<String>,
 }
 
 impl LookUps {
@@ -69,7 +79,7 @@ impl LookUps {
             #[cfg(test)]
             pretended: BTreeMap::new(),
             last_addresses: Vec::new(),
-            failure: None,
+            last_error: None,
         })
     }
 
@@ -79,9 +89,12 @@ impl LookUps {
         self.pretended.insert(host.to_owned(), addresses.iter().map(|ip| IpAddr::V4(*ip)).collect());
     }
 
-    /// Moves the `LookUps` from `slot` into the thread-local `CURRENT`, runs `call`, and moves the `LookUps`
-    /// back.
-    pub(crate) fn during<T>(slot: &mut Option<Box<LookUps>>, call: impl FnOnce() -> T) -> T {
+    /// Runs `resolve`, whose built-in look-ups then use the `LookUps` in `slot`. Meanwhile, these are in the
+    /// thread-local `CURRENT`.
+    pub(crate) fn lend_to_this_thread<T>(
+        slot: &mut Option<Box<LookUps>>,
+        resolve: impl FnOnce() -> Option<T>,
+    ) -> Result<T, Unresolved> {
         struct SwapBack<'a>(&'a mut Option<Box<LookUps>>);
         impl Drop for SwapBack<'_> {
             fn drop(&mut self) {
@@ -89,15 +102,27 @@ impl LookUps {
             }
         }
         CURRENT.with_borrow_mut(|current| std::mem::swap(&mut **current, slot));
-        let _swap_back = SwapBack(slot);
-        call()
+        let swap_back = SwapBack(slot);
+        let resolved = resolve();
+        drop(swap_back);
+
+        let look_up_error = slot.as_mut().and_then(|look_ups| look_ups.last_error.take());
+        resolved.ok_or(Unresolved { look_up_error })
     }
 
-    /// Takes all addresses from the last look-up on this thread. This is needed because `resolve_node`
-    /// returns only one address.
-    pub(crate) fn take_last() -> Vec<Ipv4Addr> {
-        let take = |current: &mut Box<LookUps>| std::mem::take(&mut current.last_addresses);
-        CURRENT.with_borrow_mut(|current| current.as_mut().map(take)).unwrap_or_default()
+    /// Runs `call`, and returns its result with all addresses that its last built-in look-up has found. The
+    /// list is empty if `call` made no such look-up, or no `LookUps` are lent to this thread.
+    pub(crate) fn record_addresses<T>(call: impl FnOnce() -> T) -> (T, Vec<Ipv4Addr>) {
+        let take_addresses = || {
+            CURRENT.with_borrow_mut(|current| match current.as_mut() {
+                Some(look_ups) => std::mem::take(&mut look_ups.last_addresses),
+                None => Vec::new(),
+            })
+        };
+        // Discard the addresses of an earlier look-up.
+        take_addresses();
+        let result = call();
+        (result, take_addresses())
     }
 
     fn addresses(&mut self, host: &str) -> Vec<Ipv4Addr> {
@@ -111,7 +136,7 @@ impl LookUps {
                 _ => Ok(usable),
             }
         });
-        self.failure = usable.as_ref().err().cloned();
+        self.last_error = usable.as_ref().err().cloned();
         self.last_addresses = as_ipv4_stand_ins(usable.unwrap_or_default());
         self.last_addresses.clone()
     }
@@ -133,7 +158,8 @@ impl LookUps {
             Some(result) => result,
             None => self.start(host)?,
         };
-        if result != Err(RecvTimeoutError::Timeout) {
+        let is_still_running = result == Err(RecvTimeoutError::Timeout);
+        if !is_still_running {
             self.running.remove(host);
         }
         match result {

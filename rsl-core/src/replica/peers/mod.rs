@@ -5,4 +5,4 @@ mod members;
 mod resolver;
 
 pub(crate) use members::Members;
-pub(crate) use resolver::{Addresses, Resolver};
+pub(crate) use resolver::{KeptResolutions, Resolver};

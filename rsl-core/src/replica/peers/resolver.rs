@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::net::address::real_ip;
-use crate::replica::api::{LookUps, StateMachine, addresses, default_resolve};
+use crate::replica::api::{LookUps, StateMachine, Unresolved, addresses, default_resolve};
 use crate::replica::shared::{LoopMessage, Mailbox};
 use crate::threads::{Next, Signal};
 use crate::types::{LogLimit, MemberId, Node};
@@ -27,25 +27,25 @@ const MIN_NAME_LOOK_UP_INTERVAL: Duration = Duration::from_secs(2);
 /// that is down refuses connections immediately, at every address.
 const MIN_ADDRESS_USE: Duration = Duration::from_millis(500);
 
-/// The latest look-up result for each peer.
-pub(crate) type Addresses = std::sync::Arc<Mutex<BTreeMap<MemberId, KeptResult>>>;
+/// The latest resolution of each peer. The map outlives the resolver, so that the next resolver can
+/// [inherit](Resolver::inherit) it after a restart in place.
+pub(crate) type KeptResolutions = std::sync::Arc<Mutex<BTreeMap<MemberId, Resolution>>>;
 
-/// A look-up result that survives a restart in place.
-#[derive(Debug)]
-pub(crate) struct KeptResult {
+/// The result of resolving a peer.
+#[derive(Clone, Debug)]
+pub(crate) struct Resolution {
     /// The peer's entry in the member list.
-    configured: Node,
-    /// The entry that the application returned.
-    resolved: Node,
-    found: PeerAddresses,
+    configured_node: Node,
+    /// The entry that the application returned, with the address that `choice` has in use.
+    resolved_node: Node,
+    choice: AddressChoice,
 }
 
 /// Looks up the addresses of peers, and remembers the results.
 #[derive(Debug, Default)]
 pub(crate) struct Resolver {
     state: Mutex<State>,
-    /// The results that survive a restart in place.
-    kept: Addresses,
+    kept: KeptResolutions,
     pub(crate) changed: Signal,
     /// The state of the host name look-ups. Two threads resolve peers, and this lock ensures that only one of
     /// them calls the application at a time.
@@ -59,11 +59,12 @@ struct State {
     /// The scheduled look-ups, as (time, peer). An entry is stale if `pending` does not have the same time
     /// for that peer.
     timetable: BTreeSet<(Instant, MemberId)>,
-    /// The latest look-up result for each peer that has been resolved.
-    found: BTreeMap<MemberId, PeerAddresses>,
-    /// The entry that the application returned for each resolved peer. The map is cleared when the
-    /// configuration changes.
-    nodes: BTreeMap<MemberId, Node>,
+    /// The address choice of each resolved peer. It survives a change of the configuration, so that an
+    /// address that works stays in use.
+    choices: BTreeMap<MemberId, AddressChoice>,
+    /// The resolved entry of each peer. The map is cleared when the configuration changes, because the new
+    /// entry may differ in its ports or its name.
+    resolved_nodes: BTreeMap<MemberId, Node>,
     /// The number of pending calls of [`Resolver::resolve_pending`]. The resolver thread pauses while this is
     /// above zero.
     pauses: usize,
@@ -97,17 +98,16 @@ enum Cause {
     Seen(Ipv4Addr),
 }
 
-/// The result of resolving a peer.
+/// The addresses that a peer may have, and the one that is in use.
 #[derive(Clone, Debug)]
-pub(crate) struct PeerAddresses {
-    /// The address that was configured for the peer when it was resolved.
-    configured: Ipv4Addr,
-    /// The address in use.
-    ip: Ipv4Addr,
-    /// Whether `ip` is the only address that may be used. That is so if the peer has no host name, or the
-    /// application has replaced its configured address.
-    has_no_alternative: bool,
-    /// When `ip` last replaced another address.
+struct AddressChoice {
+    /// The address in the peer's entry in the member list. It is unspecified if the peer has only a name.
+    configured_ip: Ipv4Addr,
+    ip_in_use: Ipv4Addr,
+    /// Whether `ip_in_use` is the only address that may be used. That is so if the peer has no host name, or
+    /// the application has replaced its configured address.
+    is_fixed: bool,
+    /// When `ip_in_use` last replaced another address.
     changed_at: Option<Instant>,
     /// The addresses of the peer's host name, as far as they are known.
     name_addresses: Vec<Ipv4Addr>,
@@ -116,9 +116,36 @@ pub(crate) struct PeerAddresses {
     name_looked_up_at: Option<Instant>,
 }
 
+impl AddressChoice {
+    fn new(configured_ip: Ipv4Addr, ip_in_use: Ipv4Addr) -> AddressChoice {
+        AddressChoice {
+            configured_ip,
+            ip_in_use,
+            is_fixed: false,
+            changed_at: None,
+            name_addresses: Vec::new(),
+            name_looked_up_at: None,
+        }
+    }
+
+    fn switch_to(&mut self, ip: Ipv4Addr) {
+        if ip != self.ip_in_use {
+            self.ip_in_use = ip;
+            self.changed_at = Some(Instant::now());
+        }
+    }
+}
+
+/// What the application has answered when it was asked for the address of a peer.
+struct ApplicationAnswer {
+    node: Node,
+    /// All addresses of the host name if the application has used the built-in look-up, and otherwise none.
+    built_in_addresses: Vec<Ipv4Addr>,
+}
+
 impl Resolver {
-    pub(crate) fn new(kept: &Addresses) -> Resolver {
-        Resolver { kept: Addresses::clone(kept), ..Resolver::default() }
+    pub(crate) fn new(kept: &KeptResolutions) -> Resolver {
+        Resolver { kept: KeptResolutions::clone(kept), ..Resolver::default() }
     }
 
     /// Restores the peer addresses from before a restart in place, and returns the restored peers. Each
@@ -127,13 +154,15 @@ impl Resolver {
         let mut state = self.state.lock();
         let mut kept = self.kept.lock();
         // A promotion or a demotion does not change the address of a member.
-        kept.retain(|_, result| members.iter().any(|node| as_voter(node) == as_voter(&result.configured)));
+        kept.retain(|_, resolution| {
+            members.iter().any(|node| as_voter(node) == as_voter(&resolution.configured_node))
+        });
 
         let mut restored = Vec::new();
-        for (id, result) in kept.iter() {
-            if let Entry::Vacant(entry) = state.found.entry(*id) {
-                entry.insert(result.found.clone());
-                restored.push(result.resolved.clone());
+        for (id, resolution) in kept.iter() {
+            if let Entry::Vacant(entry) = state.choices.entry(*id) {
+                entry.insert(resolution.choice.clone());
+                restored.push(resolution.resolved_node.clone());
             }
         }
         restored
@@ -142,7 +171,7 @@ impl Resolver {
     /// Requests the address of `node`, a configured peer that does not answer. The resolver tries at once,
     /// and then every second until it succeeds.
     pub(crate) fn report_unreachable(&self, node: Node) {
-        let changed_at = self.state.lock().found.get(&node.id).and_then(|found| found.changed_at);
+        let changed_at = self.state.lock().choices.get(&node.id).and_then(|choice| choice.changed_at);
         // Ignore the failure if the address has only just changed. If the new address keeps failing, the
         // network reports the peer again a second later.
         if changed_at.is_none_or(|at| at.elapsed() >= MIN_ADDRESS_USE) {
@@ -160,9 +189,9 @@ impl Resolver {
     /// choice.
     pub(crate) fn addresses(&self, member: MemberId) -> Vec<Ipv4Addr> {
         let state = self.state.lock();
-        match state.found.get(&member) {
-            Some(found) if !found.has_no_alternative => {
-                candidate_addresses(found.configured, &found.name_addresses)
+        match state.choices.get(&member) {
+            Some(choice) if !choice.is_fixed => {
+                candidate_addresses(choice.configured_ip, &choice.name_addresses)
             }
             Some(_) | None => Vec::new(),
         }
@@ -179,7 +208,7 @@ impl Resolver {
     /// Whether the host name of `member` was looked up within the last `MIN_NAME_LOOK_UP_INTERVAL`.
     fn was_looked_up_recently(&self, member: MemberId) -> bool {
         let name_looked_up_at =
-            self.state.lock().found.get(&member).and_then(|found| found.name_looked_up_at);
+            self.state.lock().choices.get(&member).and_then(|choice| choice.name_looked_up_at);
         name_looked_up_at.is_some_and(|at| at.elapsed() < MIN_NAME_LOOK_UP_INTERVAL)
     }
 
@@ -203,9 +232,10 @@ impl Resolver {
     pub(crate) fn set_peers(&self, peers: &[Node]) {
         let mut state = self.state.lock();
         state.pending.clear();
-        state.nodes.clear();
-        let configured: BTreeMap<MemberId, Ipv4Addr> = peers.iter().map(|peer| (peer.id, peer.ip)).collect();
-        state.found.retain(|id, found| configured.get(id) == Some(&found.configured));
+        state.resolved_nodes.clear();
+        let configured_ips: BTreeMap<MemberId, Ipv4Addr> =
+            peers.iter().map(|peer| (peer.id, peer.ip)).collect();
+        state.choices.retain(|id, choice| configured_ips.get(id) == Some(&choice.configured_ip));
         drop(state);
         for peer in peers {
             self.schedule(peer.clone(), Cause::Configured);
@@ -216,8 +246,8 @@ impl Resolver {
     /// in use [API-104].
     pub(crate) fn node(&self, configured: &Node) -> Node {
         let state = self.state.lock();
-        let node = state.nodes.get(&configured.id).cloned().unwrap_or_else(|| {
-            let ip = state.found.get(&configured.id).map_or(configured.ip, |found| found.ip);
+        let node = state.resolved_nodes.get(&configured.id).cloned().unwrap_or_else(|| {
+            let ip = state.choices.get(&configured.id).map_or(configured.ip, |choice| choice.ip_in_use);
             Node { ip, ..configured.clone() }
         });
         // An IPv6 address is represented by a stand-in, which would mean nothing to the application.
@@ -273,9 +303,11 @@ impl Resolver {
     /// Resolves the address of a peer, and posts the result to the loop.
     fn look_up(&self, machine: Option<&dyn StateMachine>, mailbox: &Mailbox, node: &Node, cause: Cause) {
         let mut look_ups = self.look_ups.lock();
-        let result = LookUps::during(&mut look_ups, || self.resolve(machine, node, cause));
-        let failure = look_ups.as_mut().and_then(|look_ups| look_ups.failure.take());
-        let Some((mut resolved, found)) = result else { return self.warn(node, failure) };
+        let result = LookUps::lend_to_this_thread(&mut look_ups, || self.resolve(machine, node, cause));
+        let mut resolution = match result {
+            Ok(resolution) => resolution,
+            Err(Unresolved { look_up_error }) => return self.warn(node, look_up_error),
+        };
 
         let mut state = self.state.lock();
         // Discard the result if the peer was removed or its configured entry has changed meanwhile. Otherwise
@@ -285,95 +317,112 @@ impl Resolver {
         }
         state.pending.remove(&node.id);
         // The application may change any field of the entry, but the id must stay.
-        resolved.id = node.id;
-        self.kept.lock().insert(
-            node.id,
-            KeptResult { configured: node.clone(), resolved: resolved.clone(), found: found.clone() },
-        );
-        state.found.insert(node.id, found);
-        state.nodes.insert(node.id, resolved.clone());
+        resolution.resolved_node.id = node.id;
+        self.kept.lock().insert(node.id, resolution.clone());
+        state.choices.insert(node.id, resolution.choice);
+        state.resolved_nodes.insert(node.id, resolution.resolved_node.clone());
         drop(state);
-        mailbox.post(LoopMessage::Resolved(resolved));
+        mailbox.post(LoopMessage::Resolved(resolution.resolved_node));
     }
 
-    fn warn(&self, node: &Node, failure: Option<String>) {
+    fn warn(&self, node: &Node, look_up_error: Option<String>) {
         let mut state = self.state.lock();
         let now =
             crate::types::Instant(0) + state.first_failure_at.get_or_insert_with(Instant::now).elapsed();
         let Some(left_out) = state.warnings.allows(now, node.id) else { return };
         drop(state);
         let host = String::from_utf8_lossy(node.host());
-        let reason = failure.as_deref().unwrap_or("the application has no address for it");
+        let reason = look_up_error.as_deref().unwrap_or("the application has no address for it");
         tracing::warn!(member = %node.id, ?host, reason, left_out, "cannot resolve the host name of a member; trying again");
     }
 
     /// Finds the addresses of a peer, and chooses one.
-    fn resolve(
+    fn resolve(&self, machine: Option<&dyn StateMachine>, node: &Node, cause: Cause) -> Option<Resolution> {
+        let answer = ask_with_all_addresses(machine, node)?;
+        let previous = self.state.lock().choices.get(&node.id).cloned();
+
+        let has_name = !node.host().is_empty();
+        let has_address = !node.ip.is_unspecified();
+        let is_overridden_by_application = has_address && answer.node.ip != node.ip;
+        let choice = if is_overridden_by_application || !has_name {
+            AddressChoice { is_fixed: true, ..AddressChoice::new(node.ip, answer.node.ip) }
+        } else if has_address {
+            self.choose_with_address_and_name(machine, node, cause, previous)
+        } else {
+            self.choose_with_name_only(machine, node, cause, previous, &answer)
+        };
+
+        let resolved_node = Node { ip: choice.ip_in_use, ..answer.node };
+        Some(Resolution { configured_node: node.clone(), resolved_node, choice })
+    }
+
+    /// Chooses the address of a peer that has both a configured address and a host name. The application has
+    /// only repeated the configured address, so the name has not been looked up yet.
+    fn choose_with_address_and_name(
         &self,
         machine: Option<&dyn StateMachine>,
         node: &Node,
         cause: Cause,
-    ) -> Option<(Node, PeerAddresses)> {
-        let (resolved, built_in_addresses) = ask_with_all_addresses(machine, node)?;
-        let previous = self.state.lock().found.get(&node.id).cloned();
-        let was_resolved_before = previous.is_some();
-        let has_only_name = node.ip.is_unspecified();
-        let initial = PeerAddresses {
-            configured: node.ip,
-            ip: resolved.ip,
-            has_no_alternative: false,
-            changed_at: None,
-            name_addresses: Vec::new(),
-            name_looked_up_at: None,
-        };
-
-        let is_overridden_by_application = !has_only_name && resolved.ip != node.ip;
-        if is_overridden_by_application || node.host().is_empty() {
-            return Some((resolved, PeerAddresses { has_no_alternative: true, ..initial }));
-        }
-
-        // Continue from the previous result, so that the address in use is remembered.
-        let mut found = match previous {
-            Some(previous) if !previous.has_no_alternative => previous,
-            _ => initial,
-        };
-        // The built-in look-up finds all addresses of the name. If the application used its own name service
-        // instead, only one address is known.
-        let knows_all_addresses = has_only_name && built_in_addresses.contains(&resolved.ip);
-        if has_only_name {
-            found.name_addresses = if knows_all_addresses { built_in_addresses } else { vec![resolved.ip] };
-        }
-
-        // Decide whether to look up the name separately from the call above.
+        previous: Option<AddressChoice>,
+    ) -> AddressChoice {
         let needs_name = match cause {
             Cause::Configured => false,
-            // For a peer with a configured address, the call above has only repeated that address. The name
-            // gets its turn after the address has been tried.
-            Cause::Closed | Cause::Unreachable => was_resolved_before && !has_only_name,
+            // The name gets its turn after the configured address has been tried.
+            Cause::Closed | Cause::Unreachable => previous.is_some(),
             Cause::Seen(_) => true,
         };
-        let refreshes_name = needs_name && !self.was_looked_up_recently(node.id);
-        if refreshes_name {
-            found.name_looked_up_at = Some(Instant::now());
+        let mut choice = resume_choice(previous, node.ip, node.ip);
+
+        // Try another address only after a fresh look-up of the name.
+        let ip = if needs_name && !self.was_looked_up_recently(node.id) {
+            choice.name_looked_up_at = Some(Instant::now());
+            choice.name_addresses = addresses_of_name(machine, node, node.ip);
+            choose_address(&candidate_addresses(node.ip, &choice.name_addresses), choice.ip_in_use, cause)
+        } else {
+            keep_if_listed(&candidate_addresses(node.ip, &choice.name_addresses), choice.ip_in_use)
+        };
+        choice.switch_to(ip);
+        choice
+    }
+
+    /// Chooses the address of a peer that has only a host name. The application's `answer` is a fresh look-up
+    /// of that name.
+    fn choose_with_name_only(
+        &self,
+        machine: Option<&dyn StateMachine>,
+        node: &Node,
+        cause: Cause,
+        previous: Option<AddressChoice>,
+        answer: &ApplicationAnswer,
+    ) -> AddressChoice {
+        let answered_ip = answer.node.ip;
+        let was_resolved_before = previous.is_some();
+        let mut choice = resume_choice(previous, node.ip, answered_ip);
+
+        // The built-in look-up finds all addresses of the name. If the application used its own name service
+        // instead, only one address is known.
+        let knows_all_addresses = answer.built_in_addresses.contains(&answered_ip);
+        choice.name_addresses =
+            if knows_all_addresses { answer.built_in_addresses.clone() } else { vec![answered_ip] };
+
+        // To judge the address that a message came from, the resolver needs all addresses of the name.
+        let checks_seen_address = matches!(cause, Cause::Seen(_)) && !self.was_looked_up_recently(node.id);
+        if checks_seen_address {
+            choice.name_looked_up_at = Some(Instant::now());
             if !knows_all_addresses {
-                found.name_addresses = addresses_of_name(machine, node, resolved.ip);
+                choice.name_addresses = addresses_of_name(machine, node, answered_ip);
             }
         }
 
-        // Try another address only after a fresh look-up of the name. If the peer has only a name, the first
-        // call was such a look-up.
-        let may_switch = refreshes_name || (was_resolved_before && has_only_name);
-        let candidates = candidate_addresses(node.ip, &found.name_addresses);
-        let ip = if may_switch {
-            choose_address(&candidates, found.ip, cause)
+        let candidates = candidate_addresses(node.ip, &choice.name_addresses);
+        let ip = if was_resolved_before || checks_seen_address {
+            choose_address(&candidates, choice.ip_in_use, cause)
         } else {
-            keep_if_listed(&candidates, found.ip)
+            // The application's answer has not been tried yet.
+            keep_if_listed(&candidates, choice.ip_in_use)
         };
-        if ip != found.ip {
-            found.ip = ip;
-            found.changed_at = Some(Instant::now());
-        }
-        Some((Node { ip, ..resolved }, found))
+        choice.switch_to(ip);
+        choice
     }
 
     /// Waits until it is time to look up a peer's address. Returns that peer, and schedules a retry of the
@@ -421,10 +470,23 @@ fn as_voter(node: &Node) -> Node {
     node.voting(true)
 }
 
+/// Continues from the `previous` choice, so that the address in use is remembered. If there was nothing to
+/// choose from so far, the choice begins with `first_ip`.
+fn resume_choice(
+    previous: Option<AddressChoice>,
+    configured_ip: Ipv4Addr,
+    first_ip: Ipv4Addr,
+) -> AddressChoice {
+    match previous {
+        Some(previous) if !previous.is_fixed => previous,
+        Some(_) | None => AddressChoice::new(configured_ip, first_ip),
+    }
+}
+
 /// The addresses in `name_addresses`, followed by the configured address if there is one, without duplicates.
-fn candidate_addresses(configured: Ipv4Addr, name_addresses: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
+fn candidate_addresses(configured_ip: Ipv4Addr, name_addresses: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
     let mut candidates = Vec::new();
-    for &ip in name_addresses.iter().chain([&configured]) {
+    for &ip in name_addresses.iter().chain([&configured_ip]) {
         if !ip.is_unspecified() && !candidates.contains(&ip) {
             candidates.push(ip);
         }
@@ -454,11 +516,9 @@ fn keep_if_listed(all: &[Ipv4Addr], used: Ipv4Addr) -> Ipv4Addr {
 
 /// Like [`ask_application`], but also returns all addresses of the host name if the application has used the
 /// built-in look-up.
-fn ask_with_all_addresses(machine: Option<&dyn StateMachine>, node: &Node) -> Option<(Node, Vec<Ipv4Addr>)> {
-    // Discard the addresses of an earlier look-up.
-    LookUps::take_last();
-    let resolved = ask_application(machine, node)?;
-    Some((resolved, LookUps::take_last()))
+fn ask_with_all_addresses(machine: Option<&dyn StateMachine>, node: &Node) -> Option<ApplicationAnswer> {
+    let (answer, built_in_addresses) = LookUps::record_addresses(|| ask_application(machine, node));
+    Some(ApplicationAnswer { node: answer?, built_in_addresses })
 }
 
 /// Finds the addresses of a peer's host name, ignoring its configured address. `resolved_ip` is what the
@@ -468,8 +528,8 @@ fn addresses_of_name(
     node: &Node,
     resolved_ip: Ipv4Addr,
 ) -> Vec<Ipv4Addr> {
-    let from_application = ask_application(machine, &Node { ip: Ipv4Addr::UNSPECIFIED, ..node.clone() });
-    let mut all = LookUps::take_last();
+    let name_only = Node { ip: Ipv4Addr::UNSPECIFIED, ..node.clone() };
+    let (from_application, mut all) = LookUps::record_addresses(|| ask_application(machine, &name_only));
     // The application has not used the built-in look-up, or that has found nothing.
     if all.is_empty() {
         all = addresses(node);

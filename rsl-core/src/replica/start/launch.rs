@@ -18,7 +18,7 @@ use crate::replica::catch_up::{ServerFailure, Servers};
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
 use crate::replica::driver::DriverSetup;
 use crate::replica::files::{FileSettings, SystemTimer, reserve_for, warn_if_public};
-use crate::replica::peers::Addresses;
+use crate::replica::peers::KeptResolutions;
 use crate::replica::shared::{Refused, Shared};
 use crate::runtime::{OpenJournal, random};
 use crate::settings::{Config, Setup};
@@ -42,7 +42,7 @@ impl Replica {
         setup: Setup,
         attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
     ) -> Result<Replica, StartError> {
-        Replica::start_with(setup, attach, None, None)
+        Replica::start_with(setup, attach, CoreChoice::default())
     }
 
     /// Starts a replica that runs the consensus core `C` and recovers with `restore`. This is for comparisons
@@ -63,19 +63,14 @@ impl Replica {
                 "this consensus core runs as a legacy member, without the checks of its set and its directory"
             );
         }
-        Replica::start_with(
-            setup,
-            |replica| CallbackHost::attach(machine, replica),
-            other_core,
-            Some(restore),
-        )
+        let core = CoreChoice { other_core, restore: Some(restore) };
+        Replica::start_with(setup, |replica| CallbackHost::attach(machine, replica), core)
     }
 
     fn start_with(
         setup: Setup,
         attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
-        other_core: Option<OtherCore>,
-        restore: Option<Restore>,
+        core: CoreChoice,
     ) -> Result<Replica, StartError> {
         let setup = setup.with_absolute_paths().with_named_tls()?;
         setup.check()?;
@@ -87,10 +82,9 @@ impl Replica {
         let launcher = Launcher {
             setup,
             machine,
-            addresses: Addresses::default(),
+            resolutions: KeptResolutions::default(),
             replica: replica.clone(),
-            restore,
-            other_core,
+            core,
         };
         if let Err(error) = launch(&launcher, &shared) {
             launcher.abort_reads(&shared);
@@ -106,8 +100,14 @@ pub(crate) struct Launcher {
     pub(crate) setup: Setup,
     pub(crate) machine: Arc<dyn ReplicaHost>,
     /// The last resolved addresses of the peers, which are reused after a restart in place.
-    pub(crate) addresses: Addresses,
+    pub(crate) resolutions: KeptResolutions,
     replica: Replica,
+    core: CoreChoice,
+}
+
+/// The consensus core that a replica runs. The default is the engine, with the usual restore.
+#[derive(Clone, Default)]
+struct CoreChoice {
     /// The function that restores the state, if another consensus core is used.
     restore: Option<Restore>,
     /// The consensus core to run in place of the standard engine, if any.
@@ -164,16 +164,15 @@ impl Reload for Launcher {
 fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let Launcher { setup, machine, .. } = launcher;
     let _span = shared.span.enter();
-    let has_identity = launcher.other_core.is_none();
-    let mut started = restore_state(launcher, shared, has_identity)?;
+    let mut started = restore_state(launcher, shared)?;
     let device: Box<dyn Device> = match started.journal.take() {
         Some((journal, key)) => Box::new(JournalDevice { journal, key }),
         None => Box::new(FileDevice),
     };
 
     let place = || setup.runtime.resources.event_loops.place().map_err(StartError::Thread);
-    let shares_threads = must_share_threads(&setup.config, &*device);
-    let (home, loop_place, learn_place) = match setup.runtime.own_threads(shares_threads) {
+    let must_share = must_share_threads(&setup.config, &*device);
+    let (home, loop_place, learn_place) = match setup.runtime.own_threads(must_share) {
         Some(own) => (LoopHome::Own(own), None, None),
         None => {
             let loop_place = place()?;
@@ -181,6 +180,7 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
         }
     };
 
+    // While a port is being opened, the health check reports it as `awaited_port`.
     let [packet_port, learn_port] = setup.listeners().map(crate::net::address::real);
     *shared.awaited_port.lock() = Some(packet_port);
     let mut net = listen(setup, loop_place)?;
@@ -197,7 +197,7 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
     let now = shared.clock.now();
     let mut actions = Vec::new();
     let node = AnyNode::new(
-        launcher.other_core,
+        launcher.core.other_core,
         settings,
         &shared.state,
         &mut started,
@@ -255,14 +255,12 @@ fn retention(setup: &Setup) -> Retention {
 }
 
 /// Opens the directory, restores the state, and records the restored progress in `shared` [XFER-44].
-fn restore_state(
-    launcher: &Launcher,
-    shared: &Shared,
-    has_identity: bool,
-) -> Result<Started<OpenJournal>, StartError> {
-    let Launcher { setup, machine, restore, .. } = launcher;
+fn restore_state(launcher: &Launcher, shared: &Shared) -> Result<Started<OpenJournal>, StartError> {
+    let Launcher { setup, machine, core, .. } = launcher;
     let config = &setup.config;
     let own_journal = setup.own_journal.as_ref();
+    // Any core other than the engine runs as a legacy member, which has no set identity.
+    let is_legacy_member = launcher.core.other_core.is_some();
     let start = Start {
         disk: setup.disk(),
         working_dir: config.working_dir(),
@@ -273,8 +271,8 @@ fn restore_state(
         members: setup.members.as_ref(),
         repair_damage: config.repair_damage,
         zeroes_ahead: if config.zeroed_log { Preallocation::ZEROES } else { 0 },
-        has_identity,
-        restore: restore.as_ref().map(|restore| restore as _),
+        has_identity: !is_legacy_member,
+        restore: core.restore.as_ref().map(|restore| restore as _),
         is_restart: shared.last_stop.is_some(),
         files: FileSettings {
             retention: retention(setup),
@@ -294,7 +292,7 @@ fn restore_state(
         }
         None => setup.runtime.journal(setup.disk(), path, config.repair_damage),
     };
-    if !has_identity {
+    if is_legacy_member {
         shared.models_legacy.get_or_init(|| ());
     }
 

@@ -36,7 +36,7 @@ impl Replica {
         machine: &Arc<dyn StateMachine>,
     ) -> Result<Replica, ReplayError> {
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-        run(&disk, directory, max, machine).map(|(replica, _)| replica)
+        replay_from(&disk, directory, max, machine).map(|(replica, _)| replica)
     }
 
     /// Like [`replay`](Replica::replay), but then writes the state as a checkpoint to the directory `into`.
@@ -60,7 +60,7 @@ impl Replica {
             return Err(ReplayError::Output);
         }
         let disk: Arc<dyn Disk> = Arc::new(OsDisk);
-        let (replica, replayed) = run(&disk, directory, max, machine)?;
+        let (replica, replayed) = replay_from(&disk, directory, max, machine)?;
         if let Some(replayed) = replayed {
             let shared = replica.shared();
             *shared.checkpoint_dir.lock() = into.to_owned();
@@ -72,13 +72,14 @@ impl Replica {
     }
 }
 
-fn run(
+/// Replays `directory` up to decree `max`. Returns the replica, and what was replayed unless `max` is 0.
+fn replay_from(
     disk: &Arc<dyn Disk>,
     directory: &Path,
     max: Decree,
     machine: &Arc<dyn StateMachine>,
 ) -> Result<(Replica, Option<Replayed>), ReplayError> {
-    let nobody = Node {
+    let placeholder_node = Node {
         id: MemberId::EMPTY,
         ip: Ipv4Addr::UNSPECIFIED,
         rsl_port: 0,
@@ -87,7 +88,7 @@ fn run(
         host_name: Bytes::new(),
     };
     let config = Config::builder(directory).build()?;
-    let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, nobody)));
+    let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, placeholder_node)));
     // A replay has no threads that could answer reads or messages.
     shared.reads.close();
     shared.mailbox.close();

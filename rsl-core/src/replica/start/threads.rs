@@ -172,7 +172,7 @@ pub(crate) fn spawn(
     let starter = CallbackStarter { shared, machine, spawner };
 
     let groups =
-        ThreadGroups { resolver: Arc::new(Resolver::new(&launcher.addresses)), ..ThreadGroups::default() };
+        ThreadGroups { resolver: Arc::new(Resolver::new(&launcher.resolutions)), ..ThreadGroups::default() };
     *groups.resolver.look_ups.lock() = Some(LookUps::new(&runtime.threads, setup.local_ip()));
     let (sender, receiver) = mpsc::channel();
     let callback_tasks = CallbackTasks { sender, signal: Arc::default() };
