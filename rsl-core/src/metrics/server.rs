@@ -32,6 +32,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
 /// The pause after a failed accept, usually for lack of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 /// Serves `GET /metrics`, `/healthz` and `/readyz` on a thread of its own until it is dropped.
 ///
@@ -154,6 +155,7 @@ async fn accept(listener: TcpListener, site: Site) {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "the metrics server cannot accept a connection");
+                // Free a file descriptor for the next attempt.
                 close_oldest(&mut open);
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
@@ -187,52 +189,67 @@ fn close_oldest(connections: &mut VecDeque<AbortHandle>) {
 }
 
 async fn answer(request: Request<Incoming>, site: &Site) -> Result<Response<Full<Bytes>>, Infallible> {
-    const TEXT: &str = "text/plain; charset=utf-8";
     if request.method() != Method::GET && request.method() != Method::HEAD {
-        let mut refusal = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET\n".to_owned());
+        let mut refusal = response(StatusCode::METHOD_NOT_ALLOWED, PLAIN_TEXT, "only GET\n".to_owned());
         refusal.headers_mut().insert(ALLOW, hyper::header::HeaderValue::from_static("GET, HEAD"));
         return Ok(refusal);
     }
+    let path = request.uri().path();
     let replicas = match site {
         Site::Replicas(replicas) => replicas,
-        Site::Pages(pages) => {
-            return Ok(match pages(request.uri().path()) {
-                Some(page) => page.into_response(),
-                None => response(StatusCode::NOT_FOUND, TEXT, "there is no such page\n".to_owned()),
-            });
-        }
+        Site::Pages(pages) => return Ok(custom_page(&**pages, path)),
     };
+
     let accepts = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let page: fn(&Runtime) -> Response<Full<Bytes>> = match request.uri().path() {
-        "/metrics" if accepts.contains("application/openmetrics-text") => |replicas| {
-            let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-            response(StatusCode::OK, kind, replicas.openmetrics_text())
-        },
-        "/metrics" => |replicas| {
-            response(
-                StatusCode::OK,
-                prometheus_client::encoding::prometheus_text::CONTENT_TYPE,
-                replicas.metrics_text(),
-            )
-        },
-        "/readyz" => |replicas| health_response(&replicas.health().not_ready),
-        // This check waits neither for an event loop nor for a disk.
-        "/healthz" => {
-            return Ok(health_response(
-                &Health::of(&replicas.resources.replicas.read_within(Duration::ZERO)).faults,
-            ));
-        }
-        _ => {
-            return Ok(response(
-                StatusCode::NOT_FOUND,
-                TEXT,
-                "there are /metrics, /healthz and /readyz\n".to_owned(),
-            ));
-        }
-    };
+    let wants_openmetrics = accepts.contains("application/openmetrics-text");
+    Ok(match path {
+        "/metrics" if wants_openmetrics => on_blocking_thread(replicas, openmetrics_page).await,
+        "/metrics" => on_blocking_thread(replicas, prometheus_page).await,
+        "/readyz" => on_blocking_thread(replicas, readiness_page).await,
+        "/healthz" => liveness_page(replicas),
+        _ => response(
+            StatusCode::NOT_FOUND,
+            PLAIN_TEXT,
+            "there are /metrics, /healthz and /readyz\n".to_owned(),
+        ),
+    })
+}
+
+/// Builds a page that may wait for busy replicas, without delaying the other connections.
+async fn on_blocking_thread(
+    replicas: &Runtime,
+    build_page: fn(&Runtime) -> Response<Full<Bytes>>,
+) -> Response<Full<Bytes>> {
     let replicas = replicas.clone();
-    let page = tokio::task::spawn_blocking(move || page(&replicas)).await;
-    Ok(page.unwrap_or_else(|error| response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n"))))
+    let page = tokio::task::spawn_blocking(move || build_page(&replicas)).await;
+    page.unwrap_or_else(|error| response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, format!("{error}\n")))
+}
+
+fn custom_page(pages: &Pages, path: &str) -> Response<Full<Bytes>> {
+    match pages(path) {
+        Some(page) => page.into_response(),
+        None => response(StatusCode::NOT_FOUND, PLAIN_TEXT, "there is no such page\n".to_owned()),
+    }
+}
+
+fn openmetrics_page(replicas: &Runtime) -> Response<Full<Bytes>> {
+    let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+    response(StatusCode::OK, content_type, replicas.openmetrics_text())
+}
+
+fn prometheus_page(replicas: &Runtime) -> Response<Full<Bytes>> {
+    let content_type = prometheus_client::encoding::prometheus_text::CONTENT_TYPE;
+    response(StatusCode::OK, content_type, replicas.metrics_text())
+}
+
+fn readiness_page(replicas: &Runtime) -> Response<Full<Bytes>> {
+    health_response(&replicas.health().not_ready)
+}
+
+/// Unlike the other pages, this one waits neither for an event loop nor for a disk.
+fn liveness_page(replicas: &Runtime) -> Response<Full<Bytes>> {
+    let readings = replicas.resources.replicas.read_within(Duration::ZERO);
+    health_response(&Health::of(&readings).faults)
 }
 
 fn health_response(problems: &[String]) -> Response<Full<Bytes>> {
@@ -240,12 +257,12 @@ fn health_response(problems: &[String]) -> Response<Full<Bytes>> {
         [] => (StatusCode::OK, "ok".to_owned()),
         problems => (StatusCode::SERVICE_UNAVAILABLE, problems.join("\n")),
     };
-    response(status, "text/plain; charset=utf-8", text + "\n")
+    response(status, PLAIN_TEXT, text + "\n")
 }
 
-fn response(status: StatusCode, kind: &'static str, text: String) -> Response<Full<Bytes>> {
+fn response(status: StatusCode, content_type: &'static str, text: String) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(Bytes::from(text)));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, hyper::header::HeaderValue::from_static(kind));
+    response.headers_mut().insert(CONTENT_TYPE, hyper::header::HeaderValue::from_static(content_type));
     response
 }

@@ -33,33 +33,34 @@ impl Drop for Membership {
 struct GroupTask<B, P> {
     name: &'static str,
     body: B,
-    panicked: Option<P>,
+    on_panic: Option<P>,
     /// This field is dropped last, so that the group counts the task until its body has been dropped.
     _membership: Membership,
 }
 
 impl<B: FnMut() -> bool, P: FnOnce(String)> GroupTask<B, P> {
     fn run(&mut self) -> bool {
+        // If the body panics, this value stays, and the task ends.
         let mut has_ended = true;
         let outcome = catch_panic(self.name, || has_ended = (self.body)());
         if let Err(text) = outcome
-            && let Some(panicked) = self.panicked.take()
+            && let Some(on_panic) = self.on_panic.take()
         {
-            panicked(text);
+            on_panic(text);
         }
         has_ended
     }
 }
 
 impl ThreadGroup {
-    /// Starts a thread in the group. If `body` panics, the thread ends and `panicked` gets the message.
+    /// Starts a thread in the group. If `body` panics, the thread ends and `on_panic` gets the message.
     pub(crate) fn spawn(
         &self,
         spawner: &dyn ThreadSpawner,
         name: &str,
         priority: Priority,
         body: impl FnOnce() + Send + 'static,
-        panicked: impl FnOnce(String) + Send + 'static,
+        on_panic: impl FnOnce(String) + Send + 'static,
     ) -> io::Result<()> {
         let membership = self.register_thread();
         let name_in_report = name.to_owned();
@@ -71,7 +72,7 @@ impl ThreadGroup {
                 // if the thread never runs.
                 let _membership = membership;
                 if let Err(text) = catch_panic(&name_in_report, body) {
-                    panicked(text);
+                    on_panic(text);
                 }
             }),
         )
@@ -84,10 +85,10 @@ impl ThreadGroup {
         workers: &Arc<Workers>,
         name: &'static str,
         body: impl FnMut() -> bool + Send + 'static,
-        panicked: impl FnOnce(String) + Send + 'static,
+        on_panic: impl FnOnce(String) + Send + 'static,
     ) -> Arc<Task> {
         let mut task =
-            GroupTask { name, body, panicked: Some(panicked), _membership: self.register_thread() };
+            GroupTask { name, body, on_panic: Some(on_panic), _membership: self.register_thread() };
         Task::new(workers, move || task.run())
     }
 

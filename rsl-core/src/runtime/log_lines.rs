@@ -34,8 +34,11 @@ pub struct LogThread<T> {
 
 #[derive(Debug)]
 struct Queue<T> {
+    /// Sends each line with the number of lines that were lost just before it.
     sender: SyncSender<(T, u64)>,
+    /// The number of lines that have been queued in total.
     sent: u64,
+    /// The number of lines that did not fit in the queue since the last one that did.
     lost: u64,
 }
 
@@ -96,7 +99,9 @@ impl<T: Send + 'static> LogThread<T> {
     pub fn join(self, patience: Duration) {
         let Queue { sender, sent, .. } = self.queue.into_inner();
         drop(sender);
-        if self.progress.wait(sent + 1, patience) {
+        // The thread counts its own end as one more written line.
+        let has_ended = self.progress.wait(sent + 1, patience);
+        if has_ended {
             // If the thread has panicked, it has already printed the panic.
             let _ = self.thread.join();
         }

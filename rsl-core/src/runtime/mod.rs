@@ -130,6 +130,7 @@ impl Runtime {
         let resources = &self.resources;
         resources.is_closed.store(true, Ordering::SeqCst);
         wait_until_none_runs(timeout, || {
+            // Read the count first. A replica that finishes its start after that is in `replicas`.
             let is_starting = resources.starting.load(Ordering::SeqCst) > 0;
             let mut running = resources.replicas.unload_all();
             if is_starting {
@@ -146,6 +147,7 @@ impl Runtime {
     /// Returns a guard that counts a replica as starting until the guard is dropped. Returns `None` if the
     /// runtime is closed.
     pub(crate) fn admit(&self) -> Option<CountGuard> {
+        // Count first, so that `close` either sees this replica or has already set `is_closed`.
         let (guard, _) = CountGuard::new(self, |resources| &resources.starting);
         if self.resources.is_closed.load(Ordering::SeqCst) { None } else { Some(guard) }
     }
@@ -153,9 +155,9 @@ impl Runtime {
     /// Decides whether a replica gets dedicated threads. Returns a guard that counts the replica if so, and
     /// `None` if it shares threads. `must_share` overrides the runtime's policy.
     pub(crate) fn own_threads(&self, must_share: Option<bool>) -> Option<CountGuard> {
-        let (guard, others) = CountGuard::new(self, |resources| &resources.with_own_threads);
+        let (guard, others_with_own_threads) = CountGuard::new(self, |resources| &resources.with_own_threads);
         let shares = must_share.unwrap_or(match self.resources.sharing {
-            Sharing::AllButFirst => others > 0,
+            Sharing::AllButFirst => others_with_own_threads > 0,
             Sharing::All => true,
             Sharing::None => false,
         });
@@ -171,7 +173,7 @@ impl Runtime {
         &self,
         disk: &Arc<dyn Disk>,
         directory: &Path,
-        repairs: bool,
+        repairs_damage: bool,
     ) -> Result<Arc<OpenJournal>, LockError> {
         let directory = std::path::absolute(directory)?;
         let mut journals = self.resources.journals.lock();
@@ -180,7 +182,8 @@ impl Runtime {
             return Ok(Arc::clone(known));
         }
         let writer = Workers::new(&self.resources.threads, "rsl journal", 1);
-        let journal = OpenJournal::open(disk, &directory, repairs, Some(writer), &self.resources.transfers)?;
+        let journal =
+            OpenJournal::open(disk, &directory, repairs_damage, Some(writer), &self.resources.transfers)?;
         journals.push(Arc::clone(&journal));
         Ok(journal)
     }
@@ -188,7 +191,7 @@ impl Runtime {
 
 impl SharedResources {
     /// Ends the threads that have nothing to do. New work starts them again.
-    fn dismiss(&self) {
+    fn dismiss_idle_threads(&self) {
         for workers in [&self.callbacks, &self.logs, &self.transfers, &self.answers, &self.endings] {
             workers.dismiss();
         }
@@ -201,7 +204,7 @@ impl SharedResources {
     /// Releases the threads and the journals, once no replica is left.
     fn release(&self) {
         self.threads.close();
-        self.dismiss();
+        self.dismiss_idle_threads();
         for journal in std::mem::take(&mut *self.journals.lock()) {
             journal.close();
         }
@@ -243,7 +246,7 @@ impl Drop for CountGuard {
 pub fn end_idle_threads(timeout: Duration) -> Result<(), Vec<String>> {
     let runtime = Runtime::process();
     wait_until_none_runs(timeout, || {
-        runtime.resources.dismiss();
+        runtime.resources.dismiss_idle_threads();
         runtime.resources.threads.join_finished()
     })
 }

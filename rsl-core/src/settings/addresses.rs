@@ -34,10 +34,16 @@ impl Value for Listen {
     const FORM: &str = "an address, such as 10.0.0.1, :: or [::1]:4000";
 
     fn parse(text: &str) -> Result<Option<Listen>, ValueError> {
-        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-        if let Ok(address) = text.parse().or_else(|_| bare.parse().map(|ip| SocketAddr::new(ip, 0))) {
+        if let Ok(address) = text.parse::<SocketAddr>() {
             return Ok(Some(Listen(address)));
         }
+        let without_brackets =
+            text.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(text);
+        if let Ok(ip) = without_brackets.parse::<IpAddr>() {
+            return Ok(Some(Listen(SocketAddr::new(ip, 0))));
+        }
+
+        // What remains is the form of a member's address, such as `localhost:4000`. The port is optional.
         let address: Address =
             text.parse().or_else(|_| format!("{text}:0").parse()).map_err(|_| ValueError::Form)?;
         let ip = address.known_ip().ok_or(ValueError::Form)?;
@@ -71,7 +77,11 @@ impl Value for Admin {
     }
 
     fn read(text: &OsStr) -> Result<Option<Admin>, ValueError> {
-        text.to_str().map_or_else(|| Ok(Some(Admin::SocketAt(text.into()))), |text| Admin::parse(text.trim()))
+        match text.to_str() {
+            Some(text) => Admin::parse(text.trim()),
+            // Only a path can be other than Unicode.
+            None => Ok(Some(Admin::SocketAt(text.into()))),
+        }
     }
 }
 
@@ -85,8 +95,10 @@ impl Setup {
     /// Returns the listening addresses of the packet port and the learn port. If the setting `listen`
     /// overrides the packet port, the learn port is shifted by the same offset.
     pub(crate) fn listeners(&self) -> [SocketAddrV4; 2] {
-        let port = self.config.listen.map(|Listen(address)| address.port()).filter(|port| *port != 0);
-        let shift = port.map_or(0, |port| port.wrapping_sub(self.node.rsl_port));
+        let shift = match self.config.listen {
+            Some(Listen(address)) if address.port() != 0 => address.port().wrapping_sub(self.node.rsl_port),
+            Some(_) | None => 0,
+        };
         let ports = [self.node.rsl_port, self.node.effective_learn_port()];
         ports.map(|port| SocketAddrV4::new(stand_in(self.local_ip()), port.wrapping_add(shift)))
     }

@@ -24,6 +24,7 @@ fn warning_for(written: &str) -> Option<String> {
     let capitals = written.to_uppercase();
     // A name with two underscores is a key of a .NET configuration, such as `Rsl__Id`.
     let unprefixed = capitals.strip_prefix("RSL_").filter(|unprefixed| !unprefixed.starts_with('_'))?;
+    // Windows ignores the case of a variable's name.
     let name = if cfg!(windows) { &capitals } else { written };
     // The setting that the name resembles, as `RSL_JOURNAL_DIR` resembles `journal`.
     let similar_setting =
@@ -83,7 +84,8 @@ impl Setup {
             // Log every override, because a stale or unrelated environment variable must not change a service
             // silently.
             let had_default = old == default || before.has_new_default(row);
-            if self.named.contains(&row) || !had_default {
+            let was_set_by_program = self.named.contains(&row) || !had_default;
+            if was_set_by_program {
                 tracing::warn!(%old, %new, "{variable} overrides the value that the program has set");
             } else {
                 tracing::info!(%old, %new, "{variable} overrides the default");

@@ -38,23 +38,29 @@ impl FromStr for Address {
         let (host, ports) = split_host(text)?;
 
         let number = |port: &str| port.trim().parse::<u16>();
-        let (port, learn_port) =
-            ports.split_once(':').map_or((ports, None), |(port, learn)| (port, Some(learn)));
+        let (port, learn_port) = match ports.split_once(':') {
+            Some((port, learn_port)) => (port, Some(learn_port)),
+            None => (ports, None),
+        };
         let port = number(port).map_err(|_| "the port is no number up to 65535")?;
         let learn_port = learn_port.map(number).transpose().map_err(|_| "bad learn port")?;
 
-        let (ip, host_name) = match host.parse() {
-            Ok(ip) => (ip, name.map(str::to_owned)),
-            Err(_) if host.is_empty() => return Err("no IPv4 address or host name"),
-            Err(_) if host.contains(|letter| is_separator(letter) || "@[]".contains(letter)) => {
-                return Err("the host name has a space, a comma, a semicolon, a bracket or an `@`");
-            }
-            Err(_) if name.is_some_and(|name| name != NON_VOTING) => {
-                return Err("only an IPv4 address takes a host name after it");
-            }
-            Err(_) => (Ipv4Addr::UNSPECIFIED, Some(host + name.unwrap_or_default())),
-        };
-        Ok(Address { ip, port, learn_port, host_name })
+        if let Ok(ip) = host.parse::<Ipv4Addr>() {
+            return Ok(Address { ip, port, learn_port, host_name: name.map(str::to_owned) });
+        }
+
+        // The host is a name or an IPv6 address. Only the mark of a non-voting member may follow its slash.
+        if host.is_empty() {
+            return Err("no IPv4 address or host name");
+        }
+        if host.contains(|letter| is_separator(letter) || "@[]".contains(letter)) {
+            return Err("the host name has a space, a comma, a semicolon, a bracket or an `@`");
+        }
+        if name.is_some_and(|name| name != NON_VOTING) {
+            return Err("only an IPv4 address takes a host name after it");
+        }
+        let host_name = host + name.unwrap_or_default();
+        Ok(Address { ip: Ipv4Addr::UNSPECIFIED, port, learn_port, host_name: Some(host_name) })
     }
 }
 
@@ -141,9 +147,10 @@ pub fn unquoted(text: &str) -> &str {
 pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) -> Vec<String> {
     let mut items: Vec<String> = Vec::new();
     for piece in text.replace('\u{FEFF}', " ").split([',', ';', '\n', '\r']) {
-        let first = items.len();
+        // A word never continues an item of an earlier piece.
+        let piece_start = items.len();
         for word in piece.split_whitespace().map(unquoted).filter(|word| !word.is_empty()) {
-            match items[first..].last_mut() {
+            match items[piece_start..].last_mut() {
                 Some(last) if last.ends_with(joints) || word.starts_with(joints) => last.push_str(word),
                 Some(last) if !is_whole(last) => last.extend([" ", word]),
                 _ => items.push(word.to_owned()),

@@ -130,37 +130,43 @@ pub fn check(name: &str, value: impl AsRef<OsStr>) -> Result<(), ConfigError> {
     Config::defaults(Default::default()).set(name, name, value.as_ref())
 }
 
+/// The unit that a legacy name ends in, as the text to append to the value. For example, `electionDelaySec`
+/// with `3` becomes `3 s`.
+fn unit_in_name(name: &str) -> Option<&'static str> {
+    let name = normalized(name);
+    let units = [("sec", " s"), ("mb", " MiB"), ("gb", " GiB")];
+    units.into_iter().find(|(ending, _)| name.ends_with(ending)).map(|(_, unit)| unit)
+}
+
 impl Config {
     /// Sets the setting `name`. `spelled` is the name as the user wrote it, and appears in error messages.
     pub(crate) fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
         let row = Setting::row(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
         let setting = &ALL[row];
-        // A legacy name ends in its unit, so `electionDelaySec` with `3` becomes the text `3 s`.
-        let units = [("sec", " s"), ("mb", " MiB"), ("gb", " GiB")];
-        let unit = units.into_iter().find(|(end, _)| normalized(name).ends_with(end)).map(|(_, unit)| unit);
+        let unit = unit_in_name(name);
         let is_off = is_among(value, OFF);
         let mut text = value.to_owned();
-        if is_off && setting.is_off_at_zero() {
-            text = setting.default.into();
-        } else if !is_off && !is_blank(value) {
+        if is_off {
+            if setting.is_off_at_zero() {
+                text = setting.default.into();
+            }
+        } else if !is_blank(value) {
             text.push(unit.unwrap_or_default());
         }
 
-        (setting.store)(self, &text, setting.range).map_err(|error| {
+        if let Err(error) = (setting.store)(self, &text, setting.range) {
             let name = spelled.to_owned();
             let value = text.to_string_lossy().trim().to_owned();
-            match error {
-                ValueError::Form => {
-                    let expected = if unit.is_some() { "a number" } else { setting.form };
-                    ConfigError::Malformed {
-                        name,
-                        value: value.trim_end_matches(unit.unwrap_or_default()).to_owned(),
-                        expected,
-                    }
+            return Err(match (error, unit) {
+                // The message shows the value without the unit that was appended to it.
+                (ValueError::Form, Some(unit)) => {
+                    let value = value.trim_end_matches(unit).to_owned();
+                    ConfigError::Malformed { name, value, expected: "a number" }
                 }
-                ValueError::Range(allowed) => ConfigError::NotAllowed { name, value, allowed },
-            }
-        })?;
+                (ValueError::Form, None) => ConfigError::Malformed { name, value, expected: setting.form },
+                (ValueError::Range(allowed), _) => ConfigError::NotAllowed { name, value, allowed },
+            });
+        }
         self.note_choice(row);
         Ok(())
     }

@@ -59,7 +59,7 @@ impl Config {
                 self.new_defaults.0 |= 1 << row;
             }
         }
-        self.respect_own_election_delay();
+        self.respect_chosen_election_delay();
     }
 
     /// Whether the setting in this row of the settings table still has its default value for new services.
@@ -70,13 +70,13 @@ impl Config {
     /// Records that the program has chosen a value for the setting in this row of the settings table.
     pub(super) const fn note_choice(&mut self, row: usize) {
         self.new_defaults.0 &= !(1 << row);
-        self.respect_own_election_delay();
+        self.respect_chosen_election_delay();
     }
 
     /// Turns `fast_failover` off if it is on only by default and the program has set its own election delay.
     /// Such a program may base leases on that delay, and fast fail-over can elect a primary before the delay
     /// has passed.
-    const fn respect_own_election_delay(&mut self) {
+    const fn respect_chosen_election_delay(&mut self) {
         if self.is_fast_failover_a_default() && !self.new_defaults.contains(Row::election_delay) {
             self.fast_failover = false;
         }

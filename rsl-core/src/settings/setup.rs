@@ -101,6 +101,7 @@ impl Setup {
     /// [`ConfigBuilder::for_new_service`](super::ConfigBuilder::for_new_service).
     #[must_use]
     pub fn for_new_service(mut config: Config, node: Node) -> Setup {
+        // The parameters are left as the caller has built them with `ConfigBuilder`.
         config.for_new_service(|setting| !setting.is_parameter);
         Setup::new(config, ProtocolVersion::V6, node)
     }
@@ -109,17 +110,19 @@ impl Setup {
     /// runs [HARD-399].
     pub(crate) fn with_absolute_paths(mut self) -> Setup {
         self.given_dir.clone_from(&self.config.working_dir);
-        let Config { working_dir, journal, memory_journal, .. } = &mut self.config;
-        let own_journal = self.own_journal.as_mut().map(|(_, path)| path);
         // Leave the paths unchanged if a test has substituted its own disk, which may interpret paths
         // differently.
-        if self.disk.is_none() {
-            for path in [Some(working_dir), journal.as_mut(), memory_journal.as_mut(), own_journal]
-                .into_iter()
-                .flatten()
-            {
-                // An unusable path is kept, and is reported when the replica starts.
-                *path = std::path::absolute(&*path).unwrap_or_else(|_| path.clone());
+        if self.disk.is_some() {
+            return self;
+        }
+
+        let Config { working_dir, journal, memory_journal, .. } = &mut self.config;
+        let own_journal = self.own_journal.as_mut().map(|(_, path)| path);
+        let paths = [Some(working_dir), journal.as_mut(), memory_journal.as_mut(), own_journal];
+        for path in paths.into_iter().flatten() {
+            // An unusable path is kept, and is reported when the replica starts.
+            if let Ok(absolute) = std::path::absolute(&*path) {
+                *path = absolute;
             }
         }
         self

@@ -44,7 +44,9 @@ impl Value for Subjects {
     const FORM: &str = "a list of common names";
 
     fn parse(text: &str) -> Result<Option<Subjects>, ValueError> {
+        // A common name may contain a comma. Its list is then written with semicolons.
         let separator = if text.contains(';') { ';' } else { ',' };
+        // Strip a leading `CN=` or `/CN=`.
         let without_label = |subject: String| match subject.split_once('=') {
             Some((label, name)) if label.trim_matches(['/', ' ']).eq_ignore_ascii_case("cn") => {
                 name.trim().to_owned()
@@ -96,27 +98,28 @@ pub fn configure_tls<'a>(
     for (name, value) in settings {
         config.set(name.strip_prefix("RSL_").unwrap_or(name), name, value)?;
     }
-    if config.asks_for_tls()? { config.turn_on(tls) } else { Ok(()) }
+    if config.asks_for_tls()? { config.enable_tls(tls) } else { Ok(()) }
 }
 
 impl Setup {
     /// Gives the replica its own TLS configuration, if its settings ask for TLS.
     pub(crate) fn with_named_tls(mut self) -> Result<Setup, ConfigError> {
-        self.take_tls_variables()?;
+        self.apply_tls_variables()?;
         if self.config.asks_for_tls()? {
             self.tls = Tls::plain();
-            self.config.turn_on(&self.tls)?;
+            self.config.enable_tls(&self.tls)?;
         }
         Ok(self)
     }
 
     /// Applies the TLS environment variables, unless the program has its own TLS settings. A stale variable,
     /// or one meant for the `rsl` tool, must not weaken those settings.
-    fn take_tls_variables(&mut self) -> Result<(), ConfigError> {
-        let has_own = self.tls.is_enabled() || self.tls.is_refusing() || self.config.accepts_somebody();
+    fn apply_tls_variables(&mut self) -> Result<(), ConfigError> {
+        let has_program_tls =
+            self.tls.is_enabled() || self.tls.is_refusing() || self.config.names_accepted_peers();
         for (row, text) in std::mem::take(&mut self.tls_variables) {
             let variable = ALL[row].variable();
-            if has_own || self.named.contains(&row) {
+            if has_program_tls || self.named.contains(&row) {
                 tracing::warn!("{variable} is ignored, because the program has its own settings for TLS");
             } else {
                 self.config.set(ALL[row].name, &variable, &text)?;
@@ -129,31 +132,31 @@ impl Setup {
 
 impl Config {
     /// Whether the settings name any certificates to accept. That is what turns TLS on.
-    const fn accepts_somebody(&self) -> bool {
+    const fn names_accepted_peers(&self) -> bool {
         self.tls_thumbprints.is_some() || self.tls_subjects.is_some()
     }
 
     /// Returns whether the settings enable TLS. Incomplete TLS settings are an error, so that the replica
     /// never falls back to plain text silently.
     fn asks_for_tls(&self) -> Result<bool, ConfigError> {
-        let accepts_somebody = self.accepts_somebody();
-        let has_others = self.tls_certificates.is_some()
+        let names_accepted_peers = self.names_accepted_peers();
+        let has_dependent_settings = self.tls_certificates.is_some()
             || self.tls_validate_chain.is_some()
             || self.tls_member_names
             || self.tls_end_refused;
         let why = match (&self.tls_subjects, &self.tls_issuers) {
             (Some(_), None) => "tls_issuers is not set, and tls_subjects needs it",
             (None, Some(_)) => "tls_subjects is not set, and tls_issuers needs it",
-            _ if has_others && !accepts_somebody => {
+            _ if has_dependent_settings && !names_accepted_peers => {
                 "tls_thumbprints is not set, and neither is tls_subjects; without one of them the other settings have no effect"
             }
-            _ => return Ok(accepts_somebody),
+            _ => return Ok(names_accepted_peers),
         };
         Err(ConfigError::Tls(why.to_owned()))
     }
 
     #[cfg(feature = "tls")]
-    fn turn_on(&self, tls: &Tls) -> Result<(), ConfigError> {
+    fn enable_tls(&self, tls: &Tls) -> Result<(), ConfigError> {
         let refused = |error: crate::net::tls::TlsError| ConfigError::Tls(error.to_string());
         tls.set_member_names(self.tls_member_names);
         tls.set_end_refused(self.tls_end_refused);
@@ -174,7 +177,7 @@ impl Config {
     }
 
     #[cfg(not(feature = "tls"))]
-    fn turn_on(&self, _: &Tls) -> Result<(), ConfigError> {
+    fn enable_tls(&self, _: &Tls) -> Result<(), ConfigError> {
         Err(ConfigError::Tls("the library was built without TLS".to_owned()))
     }
 }
