@@ -92,10 +92,11 @@ impl<A: Replicable> Replicated<A> {
         }
         let checkpoint = self.checkpoint().await?;
         let copied = run_blocking(move || write_backup(&mut File::open(checkpoint)?, &path).map(drop)).await;
-        copied.and_then(|copied| copied).map_err(WriteError::Backup)
+        copied.flatten().map_err(WriteError::Backup)
     }
 
     async fn back_up_store(&self, path: PathBuf) -> std::io::Result<()> {
+        // A consistent read first brings this member's state up to date.
         self.read(|_| ()).await.map_err(std::io::Error::other)?;
         let this = self.clone();
         let write = move || {

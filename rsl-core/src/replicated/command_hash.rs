@@ -62,6 +62,7 @@ pub(super) fn mix(one: u64, other: u64) -> u64 {
     sum ^ sum >> 29
 }
 
+/// Hashes a scalar. `kind` is a letter for its type, so that equal bytes of different types hash differently.
 fn hash(kind: u8, bytes: &[u8]) -> u64 {
     bytes.chunks(8).fold(mix(kind.into(), bytes.len() as u64), |sum, chunk| {
         let mut word = [0; 8];
@@ -74,6 +75,11 @@ fn hash(kind: u8, bytes: &[u8]) -> u64 {
 pub(super) fn key(name: &str) -> u64 {
     hash(b's', name.as_bytes())
 }
+
+/// The constants that are mixed into a hash, so that a wrapped value does not hash like the value itself.
+const UNORDERED_ELEMENT_TAG: u64 = 1;
+const SOME_TAG: u64 = 2;
+const UNIT_VARIANT_TAG: u64 = 3;
 
 const NULL: CommandHash = CommandHash { hash: 0, is_blank: true, is_null: true, is_lost: false };
 
@@ -89,7 +95,7 @@ impl<'a> CommandHasher<'a> {
     fn begin_compound(self, variant: &str, order: Order) -> Result<CompoundHasher<'a>, Error> {
         let hashed =
             CommandHash { hash: key(variant), is_blank: variant.is_empty(), ..CommandHash::default() };
-        Ok(CompoundHasher { hasher: self, hashed, order, key: 0 })
+        Ok(CompoundHasher { hasher: self, hashed, order, pending_key: 0 })
     }
 }
 
@@ -108,27 +114,29 @@ pub(super) struct CompoundHasher<'a> {
     hashed: CommandHash,
     order: Order,
     /// The hash of the map key whose value comes next.
-    key: u64,
+    pending_key: u64,
 }
 
 impl CompoundHasher<'_> {
-    fn add(&mut self, hash: u64, part: CommandHash) {
+    fn combine(&mut self, element: CommandHash) {
         let hashed = &mut self.hashed;
         hashed.hash = match self.order {
-            Order::Significant => mix(hashed.hash, hash),
-            Order::Ignored => hashed.hash.wrapping_add(mix(1, hash)),
+            Order::Significant => mix(hashed.hash, element.hash),
+            Order::Ignored => hashed.hash.wrapping_add(mix(UNORDERED_ELEMENT_TAG, element.hash)),
         };
-        hashed.is_blank &= part.is_blank;
-        hashed.is_lost |= part.is_lost;
+        hashed.is_blank &= element.is_blank;
+        hashed.is_lost |= element.is_lost;
     }
 
-    fn item(&mut self, item: &(impl Serialize + ?Sized)) -> Result<(), Error> {
+    /// Adds an element of a list or a tuple. A value that has such an element is never blank.
+    fn add_item(&mut self, item: &(impl Serialize + ?Sized)) -> Result<(), Error> {
         let item = item.serialize(self.hasher)?;
-        self.add(item.hash, CommandHash { is_blank: false, ..item });
+        self.combine(CommandHash { is_blank: false, ..item });
         Ok(())
     }
 
-    fn value(&self, key: u64, value: &(impl Serialize + ?Sized)) -> Result<CommandHash, Error> {
+    /// Hashes the value of a field or a map entry, without adding it.
+    fn hash_value(&self, key: u64, value: &(impl Serialize + ?Sized)) -> Result<CommandHash, Error> {
         let hasher = match self.hasher {
             CommandHasher::Scalars(all, _) => CommandHasher::Scalars(all, key),
             other => other,
@@ -136,14 +144,16 @@ impl CompoundHasher<'_> {
         value.serialize(hasher)
     }
 
-    fn entry(&mut self, key: u64, value: CommandHash) {
+    /// Adds a field or a map entry.
+    fn add_entry(&mut self, key: u64, value: CommandHash) {
         if let CommandHasher::CollectingBlanks(keys) = self.hasher
             && value.is_blank
         {
             keys.borrow_mut().insert(key);
         }
         let is_left_out = matches!(self.hasher, CommandHasher::Without(keys) if keys.contains(&key));
-        self.add(mix(key, if is_left_out { 0 } else { value.hash }), value);
+        let value_hash = if is_left_out { 0 } else { value.hash };
+        self.combine(CommandHash { hash: mix(key, value_hash), ..value });
     }
 }
 
@@ -184,12 +194,10 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     fn serialize_f64(self, number: f64) -> Result<CommandHash, Error> {
         // Hash all NaNs alike, because their bit patterns differ between processors.
         let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
+        let hashed = self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0)?;
+        // JSON writes NaN and the infinities as `null`, which does not decode to the same number.
         let is_null = !number.is_finite();
-        self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0).map(|hashed| CommandHash {
-            is_null,
-            is_lost: is_null,
-            ..hashed
-        })
+        Ok(CommandHash { is_null, is_lost: is_null, ..hashed })
     }
 
     fn serialize_char(self, letter: char) -> Result<CommandHash, Error> {
@@ -210,9 +218,10 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<CommandHash, Error> {
         let value = value.serialize(self)?;
+        // JSON writes `Some(null)` as `null`, which decodes to `None`.
         let is_lost = value.is_lost || value.is_null;
         Ok(CommandHash {
-            hash: mix(2, value.hash),
+            hash: mix(SOME_TAG, value.hash),
             is_null: value.is_null,
             is_lost,
             ..CommandHash::default()
@@ -233,7 +242,11 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         _: u32,
         variant: &'static str,
     ) -> Result<CommandHash, Error> {
-        Ok(CommandHash { hash: mix(3, key(variant)), is_blank: true, ..CommandHash::default() })
+        Ok(CommandHash {
+            hash: mix(UNIT_VARIANT_TAG, key(variant)),
+            is_blank: true,
+            ..CommandHash::default()
+        })
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -252,10 +265,12 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         value: &T,
     ) -> Result<CommandHash, Error> {
         let mut compound = self.begin_compound(variant, Order::Significant)?;
-        compound.item(value).map(|()| compound.hashed)
+        compound.add_item(value)?;
+        Ok(compound.hashed)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<CompoundHasher<'a>, Error> {
+        // Serde presents a `HashSet` as a sequence too, so the order cannot count for any sequence.
         self.begin_compound("", Order::Ignored)
     }
 
@@ -296,6 +311,8 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     }
 }
 
+/// Implements serde's traits for compound values. The first rule adds what all of them have in common, and
+/// the other two supply the methods for lists and for structs.
 macro_rules! impl_compound {
     ($($trait:ident { $($methods:tt)* })*) => {$(
         impl ser::$trait for CompoundHasher<'_> {
@@ -312,18 +329,20 @@ macro_rules! impl_compound {
     (lists: $($trait:ident::$method:ident),*) => {
         impl_compound!($($trait {
             fn $method<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
-                self.item(item)
+                self.add_item(item)
             }
         })*);
     };
     (structs: $($trait:ident),*) => {
         impl_compound!($($trait {
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-                self.value(key(name), value).map(|value| self.entry(key(name), value))
+                let value = self.hash_value(key(name), value)?;
+                self.add_entry(key(name), value);
+                Ok(())
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
-                self.entry(key(name), NULL);
+                self.add_entry(key(name), NULL);
                 Ok(())
             }
         })*);
@@ -335,12 +354,14 @@ impl_compound!(lists: SerializeTupleStruct::serialize_field, SerializeTupleVaria
 impl_compound!(structs: SerializeStruct, SerializeStructVariant);
 impl_compound!(SerializeMap {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        key.serialize(CommandHasher::Whole).map(|key| self.key = key.hash)
+        self.pending_key = key.serialize(CommandHasher::Whole)?.hash;
+        Ok(())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        let value = self.value(self.key, value)?;
-        self.entry(self.key, value);
+        let value = self.hash_value(self.pending_key, value)?;
+        self.add_entry(self.pending_key, value);
+        // Unlike a struct, a map is blank only if it is empty.
         self.hashed.is_blank = false;
         Ok(())
     }

@@ -197,10 +197,12 @@ impl<A: Replicable> Replicated<A> {
                 Submission::Recovering => drop(slot),
             }
 
-            let has_changed = |progress: &Progress| {
+            let may_try_again = |progress: &Progress| {
                 machine.core.is_recovered() || machine.core.term() != term || progress.has_ended
             };
-            if self.progress().wait_for(has_changed).await.is_ok_and(|progress| progress.has_ended) {
+            let has_ended =
+                self.progress().wait_for(may_try_again).await.is_ok_and(|progress| progress.has_ended);
+            if has_ended {
                 return Err(WriteError::Stopped);
             }
         };
@@ -227,8 +229,10 @@ impl<A: Replicable> Replicated<A> {
     }
 
     pub(super) fn refusal(&self, refused: Refused) -> WriteError {
+        if self.is_ending() {
+            return WriteError::Stopped;
+        }
         match refused {
-            _ if self.is_ending() => WriteError::Stopped,
             Refused::QueueFull => WriteError::Busy,
             Refused::NotForwarded => WriteError::NotTaken,
             Refused::InvalidParameter => WriteError::Invalid(too_large()),
@@ -322,7 +326,11 @@ impl<A: Replicable> Replicated<A> {
         // would leave a blocked thread behind. `leader` signals the end too, and unlike `progress` it does
         // not wake this task for each decree.
         let mut signal = self.inner.machine.leader.subscribe();
-        while !self.has_ended() && signal.changed().await.is_ok() {}
+        while !self.has_ended() {
+            if signal.changed().await.is_err() {
+                break;
+            }
+        }
         let replica = self.inner.replica.clone();
         run_blocking(move || replica.wait()).await.ok().flatten()
     }

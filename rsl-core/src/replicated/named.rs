@@ -104,14 +104,14 @@ impl Named {
     fn members(&self) -> Result<Vec<Member>, String> {
         let id = self.id()?;
         let client = self.text("client_address").unwrap_or_default();
-        let list = |text: &str| {
+        let parse_members = |text: &str| {
             let mut members = Member::list(text)?;
             let own = members.iter_mut().find(|member| member.id() == id);
             let own = own.ok_or_else(|| format!("this member has the id {id}, which is not in the list"))?;
             *own = own.clone().with_client_address(client);
             Ok::<_, String>(members)
         };
-        Ok(self.get("members", list)?.unwrap_or_default())
+        Ok(self.get("members", parse_members)?.unwrap_or_default())
     }
 
     /// Builds the complete `Settings` of a member. The founders of a new set wait for each other, unless a
@@ -123,9 +123,9 @@ impl Named {
         let directory = self.directory()?;
         let id = self.id()?.to_string();
         let members = self.members()?;
-        let joining = self.get("address", |address| Member::new(&id, address))?;
+        let joining_member = self.get("address", |address| Member::new(&id, address))?;
         let has_founders = !members.is_empty();
-        let settings = match joining {
+        let settings = match joining_member {
             None if has_founders => {
                 Settings::new(directory, &id, &members).map_err(|error| error.to_string())?
             }
@@ -142,7 +142,8 @@ impl Named {
         let apply_pairs = self.applier();
         let settings =
             apply_pairs(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment);
-        if self.last(BINDING_STOPS_HOST).is_none() {
+        let binding_stops_host = self.last(BINDING_STOPS_HOST).is_some();
+        if !binding_stops_host {
             return Ok(settings);
         }
         Ok(settings.setup(|mut setup| {

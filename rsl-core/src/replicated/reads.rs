@@ -21,9 +21,10 @@ const WAKE_BATCH_SIZE: usize = 128;
 async fn yield_to_other_tasks() {
     let mut has_yielded = false;
     let once = |context: &mut Context<'_>| {
-        if std::mem::replace(&mut has_yielded, true) {
+        if has_yielded {
             return Poll::Ready(());
         }
+        has_yielded = true;
         context.waker().wake_by_ref();
         Poll::Pending
     };
@@ -80,7 +81,9 @@ impl Reads {
                 let group = Group { calls: Arc::clone(&self.calls), numbers: vec![call.number()] };
                 self.replica.when_current(self.timeout, move |answer| group.end(answer))?;
             }
-            if let Some(answer) = call.answer_or_timeout().await.ok_or(Refused::FastReadStale)? {
+
+            let outcome: QueryOutcome = call.answer_or_timeout().await.ok_or(Refused::FastReadStale)?;
+            if let Some(answer) = outcome {
                 return answer;
             }
         }

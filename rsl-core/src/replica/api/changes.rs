@@ -119,6 +119,7 @@ impl Replica {
         }
         Replica::look_up_names(change, shared);
 
+        // `introduce` passes the answers to the node, and returns the members that would not participate.
         // `ask` returns `None` if the event loop's own thread calls it, which can happen in a log handler.
         let introduce = |members, probes| {
             self.ask(|done| LoopMessage::Introduce(members, probes, done)).unwrap_or_default()
@@ -161,7 +162,7 @@ impl Replica {
         if shared.config.local_ip(&shared.node).is_ipv4() {
             return;
         }
-        let until = Instant::now() + PROBE_TIMEOUT;
+        let deadline = Instant::now() + PROBE_TIMEOUT;
         let (sender, receiver) = mpsc::channel();
         for node in change.to_look_up() {
             let node = node.clone();
@@ -182,7 +183,7 @@ impl Replica {
             }
         }
         drop(sender);
-        change.names.0.extend(receive_until(&receiver, until));
+        change.names.0.extend(receive_until(&receiver, deadline));
     }
 
     /// Queries the old address of each moved member, to detect a replica that still runs there. `probes`
@@ -193,22 +194,21 @@ impl Replica {
         probes: &[Probe],
     ) -> Result<(), ChangeRefused> {
         let question = Engine::question_for_newcomers(shared.progress.version());
-        let asked = change.left_behind().map(|node| (node, question.clone()));
-        change.review_moves(probes, &Replica::query_in_parallel(change, shared, asked.collect()))
+        let queries = change.left_behind().map(|node| (node, question.clone())).collect();
+        let old_address_probes = Replica::query_in_parallel(change, shared, queries);
+        change.review_moves(probes, &old_address_probes)
     }
 
     /// Queries, in parallel, the status of the proposed members whose answers the change needs.
     fn probe(&self, change: &Change, shared: &Shared) -> Vec<Probe> {
-        let asked = change.to_ask(shared.node.id, || {
+        let connected_members = || {
             let peers = self.replicas_information().into_iter();
             peers.filter(|peer| peer.connected).map(|peer| peer.member).collect()
-        });
+        };
+        let nodes = change.to_ask(shared.node.id, connected_members);
         let question = Engine::question_for_newcomers(shared.progress.version());
-        Replica::query_in_parallel(
-            change,
-            shared,
-            asked.into_iter().map(|node| (node, question.clone())).collect(),
-        )
+        let queries = nodes.into_iter().map(|node| (node, question.clone())).collect();
+        Replica::query_in_parallel(change, shared, queries)
     }
 
     /// Tells the members with new directories that they may vote in the next configuration. Returns the
@@ -223,9 +223,13 @@ impl Replica {
             shared.mailbox.post(LoopMessage::Introductions(sender));
         }
         let introductions = receiver.recv_timeout(PROBE_TIMEOUT).unwrap_or_default();
-        let known =
-            introductions.into_iter().filter_map(|(id, message)| Some((change.members.get(id)?, message)));
-        let answers = Replica::query_in_parallel(change, shared, known.collect());
+        let mut queries = Vec::new();
+        for (id, introduction) in introductions {
+            if let Some(node) = change.members.get(id) {
+                queries.push((node, introduction));
+            }
+        }
+        let answers = Replica::query_in_parallel(change, shared, queries);
         answers.into_iter().filter(|(_, answer)| answer.is_some()).map(|(member, _)| member).collect()
     }
 
@@ -237,16 +241,16 @@ impl Replica {
         query_status(node.id, learn_addresses(&node), &question, &shared.tls).is_some()
     }
 
-    /// Sends each member in `asked` the query that is paired with it, in parallel, and returns the answers.
+    /// Sends each member in `queries` the query that is paired with it, in parallel, and returns the answers.
     pub(super) fn query_in_parallel(
         change: &Change,
         shared: &Shared,
-        asked: Vec<(&Node, Message)>,
+        queries: Vec<(&Node, Message)>,
     ) -> Vec<Probe> {
-        let until = Instant::now() + PROBE_TIMEOUT;
+        let deadline = Instant::now() + PROBE_TIMEOUT;
         let (sender, receiver) = mpsc::channel();
-        let members: Vec<MemberId> = asked.iter().map(|(node, _)| node.id).collect();
-        for (node, question) in asked {
+        let members: Vec<MemberId> = queries.iter().map(|(node, _)| node.id).collect();
+        for (node, question) in queries {
             // For a member that stays in the set, use the address that the application has already resolved.
             let resolved =
                 if change.keeps(node) { shared.resolved.lock().get(&node.id).cloned() } else { None };
@@ -260,9 +264,8 @@ impl Replica {
             let body = move || {
                 // For a host name, query only addresses in this replica's address family (IPv4 or IPv6). An
                 // answer over the other family would not show that consensus packets can reach the member.
-                let is_reachable = |server: &SocketAddrV4| {
-                    !node.ip.is_unspecified() || reaches(own_ip, real_ip(*server.ip()))
-                };
+                let has_ip = !node.ip.is_unspecified();
+                let is_reachable = |server: &SocketAddrV4| has_ip || reaches(own_ip, real_ip(*server.ip()));
                 let answer = span.in_scope(|| {
                     query_status(node.id, learn_addresses(&node).filter(is_reachable), &question, &tls)
                 });
@@ -275,7 +278,7 @@ impl Replica {
         }
         drop(sender);
 
-        let mut answers: BTreeMap<_, _> = receive_until(&receiver, until).collect();
+        let mut answers: BTreeMap<_, _> = receive_until(&receiver, deadline).collect();
         members.into_iter().map(|member| (member, answers.remove(&member).flatten())).collect()
     }
 }
@@ -300,11 +303,11 @@ fn query_status(
     question: &Message,
     tls: &Tls,
 ) -> Option<(StatusResponse, Option<Announcement>)> {
-    let asked = try_each(&servers.collect::<Vec<_>>(), PROBE_TIMEOUT, |server, limit| {
+    let outcome = try_each(&servers.collect::<Vec<_>>(), PROBE_TIMEOUT, |server, limit| {
         let timeouts = LearnTimeouts { connect: limit, send: limit, receive: limit };
         status_with(server, question, timeouts, tls)
     });
-    asked?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
+    outcome?.inspect_err(|error| tracing::info!(%member, %error, "a proposed member does not answer")).ok()
 }
 
 pub(crate) fn learn_addresses(node: &Node) -> impl Iterator<Item = SocketAddrV4> {

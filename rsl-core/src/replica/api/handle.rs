@@ -69,7 +69,8 @@ impl Replica {
 
     /// Points the handle to the replica's new shared state after a restart in place [PROTO-169].
     pub(crate) fn continue_as(&self, next: Arc<Shared>) {
-        for watcher in self.current.swap(next).reloaded() {
+        let previous = self.current.swap(next);
+        for watcher in previous.reloaded() {
             self.watch(watcher);
         }
     }
@@ -253,6 +254,7 @@ impl Replica {
         if shared.request_queue.is_draining() || shared.mailbox.is_closed() {
             return Err(Refused::ShuttingDown);
         }
+        // The caller cannot wait for a loop that does not run yet, nor for its own thread.
         if shared.is_starting() || is_loop_thread() {
             shared.mailbox.post(LoopMessage::CopyState { cookie, caller: None });
             return Ok(());

@@ -91,6 +91,7 @@ impl Copier {
     pub(crate) fn prepare(self: &Arc<Self>, cookie: Cookie, sources: Sources) -> StateCopy {
         let canceller = LearnCanceller::default();
         let mut cancellers = self.cancellers.lock();
+        // Forget the finished copies, which have cancelled their own transfers.
         cancellers.retain(|canceller| !canceller.is_cancelled());
         cancellers.push(canceller.clone());
         StateCopy {
@@ -125,7 +126,9 @@ impl Copier {
         }
         // Cancel the finished transfer, to close its connection.
         canceller.cancel();
-        if let Some(info) = copied.filter(|info| info.size > 0) {
+        if let Some(info) = copied
+            && info.size > 0
+        {
             // From this point on, other replicas can copy this checkpoint [XFER-27].
             self.files.set_checkpoint(info.decree);
             self.shared.mailbox.event(Event::Command(Command::InstallCheckpoint(info)));

@@ -36,12 +36,12 @@ const FIRST_LEARN_CONNECTION: u64 = 1 << 63;
 pub(crate) struct Servers {
     _learn: LearnServer,
     _local: Option<LocalServer>,
-    source: Arc<RequestHandler>,
+    handler: Arc<RequestHandler>,
 }
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        self.source.administration.finish_answers();
+        self.handler.administration.finish_answers();
     }
 }
 
@@ -72,7 +72,7 @@ impl Servers {
         let shared = &replica.current_run();
         let administration = Administration::new(replica, machine, files);
         let socket = administration.socket();
-        let source = Arc::new(RequestHandler {
+        let handler = Arc::new(RequestHandler {
             files: Arc::clone(files),
             shared: Arc::clone(shared),
             administration,
@@ -81,18 +81,18 @@ impl Servers {
         });
 
         let local = match socket {
-            Some(path) => Some(start_local_server(&path, &source).map_err(ServerFailure::Socket)?),
+            Some(path) => Some(start_local_server(&path, &handler).map_err(ServerFailure::Socket)?),
             None => None,
         };
 
-        let host = place.map(|place| (place, Arc::clone(&setup.runtime.resources.answers)));
+        let shared_threads = place.map(|place| (place, Arc::clone(&setup.runtime.resources.answers)));
         match LearnServer::start_at(
             settings,
-            Arc::<RequestHandler>::clone(&source),
-            host,
+            Arc::<RequestHandler>::clone(&handler),
+            shared_threads,
             &AtomicBool::new(false),
         ) {
-            Ok(learn) => Ok(Servers { _learn: learn, _local: local, source }),
+            Ok(learn) => Ok(Servers { _learn: learn, _local: local, handler }),
             Err(error) => {
                 // Dropping the local server would otherwise hang, because its pending requests would wait for
                 // a loop that never starts.
@@ -103,8 +103,8 @@ impl Servers {
     }
 }
 
-fn start_local_server(path: &Path, source: &Arc<RequestHandler>) -> io::Result<LocalServer> {
-    LocalServer::start(path, Arc::<RequestHandler>::clone(source)).map_err(|error| {
+fn start_local_server(path: &Path, handler: &Arc<RequestHandler>) -> io::Result<LocalServer> {
+    LocalServer::start(path, Arc::<RequestHandler>::clone(handler)).map_err(|error| {
         let text = format!("the socket {} of the setting admin: {error}; name another path", path.display());
         io::Error::new(error.kind(), text)
     })

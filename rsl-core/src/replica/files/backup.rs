@@ -82,6 +82,7 @@ fn replace_backup(
 ) -> io::Result<Decree> {
     let (path, replaced) = target(path)?;
     let private = Arc::new(PrivateDisk::ForBackup(OnceLock::new()));
+    // Once the new backup is written, it gets the owner and the permissions of the file that it replaces.
     let protect = |_: &Path, stage| {
         let Some(replaced) = replaced.as_ref() else { return Ok(()) };
         if stage != Stage::Written {
@@ -155,6 +156,7 @@ pub fn restore_to_point(
     members: MemberSet,
     token: &str,
 ) -> Result<SetId, BackupError> {
+    // A directory id must not be zero, so the lowest bit is set.
     let bits = u128::from(random()) << 64 | u128::from(random() | 1);
     let directory = DirectoryId::from_bytes(bits.to_le_bytes()).expect("it is not zero");
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();

@@ -126,8 +126,9 @@ pub(super) fn inherit(file: &fs::File, earlier: &fs::Metadata) -> io::Result<()>
     let has_group = fchown(file, Some(earlier.uid()), Some(earlier.gid()))
         .or_else(|_| fchown(file, None, Some(earlier.gid())))
         .is_ok();
-    let kept = if has_group && earlier.mode() & 0o007 == 0 { 0o770 } else { 0o700 };
-    file.set_permissions(fs::Permissions::from_mode(earlier.mode() & kept))
+    let was_open_to_all = earlier.mode() & 0o007 != 0;
+    let kept_bits = if has_group && !was_open_to_all { 0o770 } else { 0o700 };
+    file.set_permissions(fs::Permissions::from_mode(earlier.mode() & kept_bits))
 }
 
 /// Gives a new backup the attributes of the one that it replaces.

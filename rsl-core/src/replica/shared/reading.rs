@@ -206,11 +206,9 @@ impl Reading {
         silent_for: Duration,
     ) -> Reading {
         let writing_for = shared.progress.writing_for(shared.clock.now());
-        let directory = if writing_for < HANG_THRESHOLD {
-            from_loop.as_ref().map(|sample| &sample.directory)
-        } else {
-            None
-        };
+        let is_disk_hanging = writing_for >= HANG_THRESHOLD;
+        let directory_to_measure =
+            if is_disk_hanging { None } else { from_loop.as_ref().map(|reading| &reading.directory) };
         let totals = shared.counters.totals();
         Reading {
             execution_stalled_for: execution_stalled_for(shared, &totals),
@@ -229,7 +227,7 @@ impl Reading {
             unwritten_bytes: shared.progress.unwritten(),
             writing_for,
             silent_for,
-            free_space: directory.and_then(|directory| OsDisk.free_space(directory).ok()),
+            free_space: directory_to_measure.and_then(|directory| OsDisk.free_space(directory).ok()),
             from_loop,
         }
     }

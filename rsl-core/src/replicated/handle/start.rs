@@ -73,11 +73,10 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Starts the replica. `machine` creates the `Machine`, and receives the value of the setting
-    /// `stream_memory` as its argument.
+    /// Starts the replica. `create_machine` receives the value of the setting `stream_memory`.
     pub(in crate::replicated) async fn launch(
         settings: Settings,
-        machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
+        create_machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
         let runtime = Handle::try_current().ok();
         // Spawn helper tasks only on a runtime that is always running. A single-threaded runtime runs tasks
@@ -92,7 +91,7 @@ impl<A: Replicable> Replicated<A> {
         // then dropped, which stops the replica.
         let start = move || {
             let stream_memory = usize::try_from(setup.config.stream_memory.as_bytes()).unwrap_or(usize::MAX);
-            let machine = in_runtime(runtime.as_ref(), || machine(stream_memory));
+            let machine = in_runtime(runtime.as_ref(), || create_machine(stream_memory));
             let machine = Arc::new(machine.completing_calls_on(helper_runtime.as_ref()));
             let replica = Replica::start_host(setup, |replica| machine.attach(replica))?;
 

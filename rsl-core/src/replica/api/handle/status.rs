@@ -69,8 +69,9 @@ impl Replica {
         if self.is_primary() {
             return Some(shared.node.clone());
         }
-        let follows = shared.is_running() && shared.progress.role() == Role::Secondary;
-        self.current_primary().filter(|primary| follows && primary.id != shared.node.id)
+        let is_following = shared.is_running() && shared.progress.role() == Role::Secondary;
+        let primary = self.current_primary()?;
+        if is_following && primary.id != shared.node.id { Some(primary) } else { None }
     }
 
     /// Returns the configuration as of the last executed decree, and its number. The number is 0 until the
@@ -81,8 +82,11 @@ impl Replica {
         let configuration = shared.configuration.lock();
         let members = &configuration.members;
         // Hide the record of an unfinished change, which the library keeps in the configuration cookie.
-        let plain = if shared.models_legacy.get().is_none() { members.without_wish() } else { None };
-        (configuration.number, plain.map_or_else(|| Arc::clone(members), Arc::new))
+        let is_legacy_model = shared.models_legacy.get().is_some();
+        if !is_legacy_model && let Some(without_wish) = members.without_wish() {
+            return (configuration.number, Arc::new(without_wish));
+        }
+        (configuration.number, Arc::clone(members))
     }
 
     /// The identity of the replica set. All members have the same identity, and no other set shares it.
@@ -105,6 +109,7 @@ impl Replica {
     pub fn status(&self) -> Option<Status> {
         match self.shared().life() {
             Life::Starting | Life::Reloaded => None,
+            // If the loop does not answer, the replica may have ended meanwhile.
             Life::Running => self.ask(LoopMessage::Status).or_else(|| match self.shared().life() {
                 Life::Ended { last, .. } => last.map(|status| *status),
                 Life::Starting | Life::Running | Life::Reloaded => None,
