@@ -53,6 +53,13 @@ struct PendingRecord {
     is_own_proposal: bool,
 }
 
+/// A configuration as a replica has entered it.
+#[derive(Debug)]
+struct EnteredConfiguration {
+    number: u32,
+    members: usize,
+}
+
 /// What is known of one replica, across its restarts.
 #[derive(Debug, Default)]
 struct ReplicaFacts {
@@ -63,7 +70,7 @@ struct ReplicaFacts {
     unreplaced: BTreeSet<(Decree, Ballot)>,
     /// The highest ballot known to be durable.
     promised: Ballot,
-    /// The newest vote in the log.
+    /// The newest vote in the log. Its ballot is empty before the first vote of a configuration.
     last_appended: Position,
     /// Values of the votes of this replica by position.
     values: BTreeMap<(Decree, Ballot), u64>,
@@ -74,14 +81,13 @@ struct ReplicaFacts {
     /// The newest vote that the replica has acknowledged.
     acked: Position,
     /// That vote is linked to the one before it.
-    acked_linked: bool,
+    is_acked_linked: bool,
     /// The configuration of that vote.
-    acked_in: u32,
-    /// The number and size of a configuration that the replica has entered. For a legacy replica, the check
-    /// waits for its appends.
-    entered: Option<(u32, usize)>,
-    /// The open requests of this run by token, each with the highest decree that had been answered when it
-    /// was submitted.
+    acked_configuration: u32,
+    /// The configuration that the replica has entered, until `check_entered` has checked it.
+    entered: Option<EnteredConfiguration>,
+    /// The open requests of the present process by token, each with the highest decree that had been
+    /// answered when it was submitted.
     tokens: BTreeMap<u64, Decree>,
     /// The replica has acknowledged a vote since its start.
     has_voted: bool,
@@ -119,7 +125,7 @@ impl ReplicaFacts {
     }
 
     /// Records that a vote is durable.
-    fn keep(&mut self, vote: &Vote) {
+    fn record_durable(&mut self, vote: &Vote) {
         if vote.is_linked() {
             // A linked vote replaces all votes from its decree on.
             self.unreplaced.split_off(&(vote.decree(), Ballot::EMPTY));
@@ -154,6 +160,7 @@ pub(crate) struct Checker {
     refused: Vec<Vec<u8>>,
     /// Forwarded requests whose callers were told "unknown" before any replica had executed them.
     abandoned: Vec<Vec<u8>>,
+    /// How many requests were aborted.
     pub(crate) aborted: u64,
     /// The highest decree that a client has got an answer from.
     pub(crate) answered: Decree,
@@ -249,7 +256,7 @@ impl Checker {
 
     /// The configuration of the newest vote that a replica has acknowledged and not lost.
     pub(crate) fn voted_in(&self, node: usize) -> u32 {
-        self.facts[node].acked_in
+        self.facts[node].acked_configuration
     }
 
     /// The decree of the newest vote that a replica has acknowledged and not lost.
@@ -319,7 +326,7 @@ impl Checker {
             }
         }
         for key in proposals {
-            self.acked(node, key)?;
+            self.count_towards_majority(node, key)?;
         }
         Ok(())
     }
@@ -330,9 +337,9 @@ impl Checker {
             let facts = &mut self.facts[node];
             facts.promised = facts.promised.max(pending.record.position().ballot);
             if let Record::Vote(vote) = &pending.record {
-                facts.keep(vote);
+                facts.record_durable(vote);
                 if pending.is_own_proposal {
-                    self.acked(node, Key::of(vote))?;
+                    self.count_towards_majority(node, Key::of(vote))?;
                 }
             }
         }
@@ -341,7 +348,7 @@ impl Checker {
 
     /// Checks that a replica enters a configuration with the decided number of members [PROTO-141].
     pub(crate) fn entered(&mut self, node: usize, number: u32, members: usize) -> Check {
-        self.facts[node].entered = Some((number, members));
+        self.facts[node].entered = Some(EnteredConfiguration { number, members });
         self.check_entered(node)
     }
 
@@ -354,30 +361,32 @@ impl Checker {
             return Ok(());
         }
         match facts.entered.take() {
-            Some((number, members)) => self.history.entered(number, members),
+            Some(EnteredConfiguration { number, members }) => self.history.entered(number, members),
             None => Ok(()),
         }
     }
 
     /// Checks and records that a node counts towards a vote's majority: it has acknowledged the vote, or has
     /// proposed it and made it durable.
-    fn acked(&mut self, node: usize, key: Key) -> Check {
+    fn count_towards_majority(&mut self, node: usize, key: Key) -> Check {
         self.check_log_end(node, self.newest_durable(node))?;
         if !self.history_may_fork {
             self.check_first_vote_after_loss(node, key.configuration)?;
         }
+
         let facts = &mut self.facts[node];
         facts.has_voted = true;
+        // The log has just proved to be long enough, so an earlier loss of data needs no further check.
         facts.helped_choose = Decree::ZERO;
-        let value = facts.values.get(&(key.decree, key.ballot)).copied();
-        let Some(value) = value else {
+        let Some(&value) = facts.values.get(&(key.decree, key.ballot)) else {
             return Err(Violation::new("PROTO-16", format!("node {node} acknowledges {key:?} unseen")));
         };
         facts.acked = Position::new(key.decree, key.ballot);
-        facts.acked_in = key.configuration;
-        facts.acked_linked =
+        facts.acked_configuration = key.configuration;
+        facts.is_acked_linked =
             facts.linked.contains_key(&(key.decree, key.ballot)) || self.history.is_linked(&key);
         facts.announced_ballot = facts.announced_ballot.max(key.ballot);
+
         if self.history_may_fork {
             return Ok(());
         }
@@ -388,7 +397,8 @@ impl Checker {
     pub(crate) fn returned(&mut self, writes: &[(Write, Fate)]) {
         for (write, fate) in writes {
             self.busy += usize::from(*fate == Fate::Busy);
-            if *fate != Fate::Unknown {
+            let is_refused = *fate != Fate::Unknown;
+            if is_refused {
                 self.refused.push(write.payload.to_vec());
             } else if !self.history.contains_request(&write.payload) {
                 self.abandoned.push(write.payload.to_vec());
@@ -407,6 +417,7 @@ impl Checker {
         if self.has_slips {
             self.histories.called(node, call)?;
         } else if let Some(inheritance) = &mut self.inheritance {
+            // A new set is only compared with the states of the old one.
             return inheritance.called(node, call);
         }
         if let Call::Answered(vote, _, Some(executed)) = call {
@@ -416,11 +427,13 @@ impl Checker {
             return Ok(());
         }
         match call {
+            // The state is the result of this vote.
             Call::Finished(vote, Some((decree, digest))) if *decree == vote.decree() => {
                 self.history.executed(vote, *digest)
             }
+            // The state was loaded or belongs to another decree, so the history must have it already.
             Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
-                let known = self.history.is_state_after(*decree, *digest);
+                let known = self.history.check_state_after(*decree, *digest);
                 known.map_err(|text| {
                     Violation::new("PROTO-24", format!("node {node} has loaded a wrong state: {text}"))
                 })
@@ -433,7 +446,8 @@ impl Checker {
         }
     }
 
-    /// Checks a new checkpoint of a replica [PROTO-24].
+    /// Checks a new checkpoint of a replica. `digest` is that of its state, or `None` if the state cannot be
+    /// read [PROTO-24].
     pub(crate) fn checkpoint(
         &self,
         node: usize,
@@ -457,14 +471,15 @@ impl Checker {
         if self.history_may_fork {
             return Ok(());
         }
-        self.history.is_state_after(decree, digest).or_else(fail)
+        self.history.check_state_after(decree, digest).or_else(fail)
     }
 
     /// Checks that the vote after the saved state is durable at this replica when a save begins [XFER-34].
     pub(crate) fn saving(&self, node: usize, next_vote: &Vote) -> Check {
         let position = next_vote.position();
-        let durable = &self.facts[node].durable;
-        if position.ballot == Ballot::EMPTY || durable.contains(&(position.decree, position.ballot)) {
+        let begins_configuration = position.ballot == Ballot::EMPTY;
+        let is_durable = self.facts[node].durable.contains(&(position.decree, position.ballot));
+        if begins_configuration || is_durable {
             return Ok(());
         }
         Err(Violation::new("XFER-34", format!("node {node} saves with {position}, which is not durable")))
@@ -513,8 +528,8 @@ impl Checker {
     /// Closes a request, which must be open. Returns the highest decree that had been answered when it was
     /// submitted.
     fn close_request(&mut self, node: usize, token: u64) -> Result<Decree, Violation> {
-        if let Some(before) = self.facts[node].tokens.remove(&token) {
-            return Ok(before);
+        if let Some(answered_before) = self.facts[node].tokens.remove(&token) {
+            return Ok(answered_before);
         }
         if self.is_legacy[node] {
             // A legacy replica can abort a request, and still execute it when it wins again [HARD-331].
@@ -540,8 +555,8 @@ impl Checker {
         }
     }
 
-    /// Checks a read of a replica's state after decree `executed`. Returns false if that state is older than
-    /// `answered`, which the client has already seen. Otherwise `answered` advances to it.
+    /// Checks a read of a replica's state after decree `executed`. Returns whether the client accepts the
+    /// state: it ignores one that is older than `self.answered`, which it has already seen.
     pub(crate) fn read(
         &mut self,
         node: usize,
@@ -549,11 +564,14 @@ impl Checker {
         digest: [u64; 4],
     ) -> Result<bool, Violation> {
         if self.history_may_fork {
-            return self.histories.state_with(node, (executed, digest)).map(|_| true);
-        } else if executed < self.answered {
+            // Decrees of different histories cannot be compared, so the state only has to be a known one.
+            self.histories.state_with(node, (executed, digest))?;
+            return Ok(true);
+        }
+        if executed < self.answered {
             return Ok(false);
         }
-        let checked = self.history.is_state_after(executed, digest);
+        let checked = self.history.check_state_after(executed, digest);
         checked.map_err(|text| Violation::new("PROTO-183", format!("a read at node {node}: {text}")))?;
         self.answered = executed;
         Ok(true)

@@ -43,6 +43,7 @@ impl Key {
 /// A proposed vote.
 #[derive(Debug)]
 struct Proposal {
+    /// The result of [`value_of`], which is the same under every ballot.
     value: u64,
     /// Fingerprint of all its bytes [PROTO-6].
     bytes: u64,
@@ -50,8 +51,9 @@ struct Proposal {
     linked_to: Option<Key>,
     /// The members that the vote proposes. Once chosen, such a vote ends its configuration [PROTO-23].
     reconfigures: Option<Arc<MemberSet>>,
+    /// The members that have acknowledged the vote. The proposer counts once its own copy is durable.
     acks: BTreeSet<MemberId>,
-    /// Acknowledgements of members that have lost their disk since.
+    /// Those of `acks` that have lost their disk since.
     forgotten: BTreeSet<MemberId>,
     /// The proposer ended before its own copy was durable, or has lost its disk, so nobody counts
     /// acknowledgements any more.
@@ -67,7 +69,8 @@ impl Proposal {
     /// Drops the lost acknowledgements of an abandoned vote that is not chosen. Nobody knows of them, so they
     /// cannot complete a majority.
     fn drop_forgotten(&mut self, majority: usize) {
-        if self.abandoned && self.acks.len() < majority {
+        let is_chosen = self.acks.len() >= majority;
+        if self.abandoned && !is_chosen {
             self.acks.retain(|member| !self.forgotten.contains(member));
         }
     }
@@ -95,13 +98,13 @@ pub(crate) struct History {
     proposals: BTreeMap<Key, Proposal>,
     /// The proposals, indexed by the link with which a later vote refers to them.
     links: BTreeMap<Link, Key>,
-    /// First and last decree proposed under each ballot.
+    /// The first and the last proposed decree, by configuration and ballot.
     ballots: BTreeMap<(u32, Ballot), (Decree, Decree)>,
     chosen: BTreeMap<Decree, Chosen>,
     executed: BTreeMap<Decree, Executed>,
     /// In which decree each request was executed.
     requests: BTreeMap<Vec<u8>, Decree>,
-    /// Decrees at which configurations end.
+    /// The last decree of each configuration that has ended.
     ends: BTreeMap<u32, Decree>,
 }
 
@@ -152,11 +155,10 @@ impl History {
 
     /// Checks the claim that the vote at this position is chosen.
     pub(crate) fn said_chosen(&self, position: Position) -> Result<(), Violation> {
-        let chosen = self.chosen.get(&position.decree).map(|chosen| chosen.value);
+        let chosen_value = self.chosen.get(&position.decree).map(|chosen| chosen.value);
+        let is_chosen = self.proposals_at(position).any(|proposal| Some(proposal.value) == chosen_value);
         // Decree 0 counts as chosen from the start.
-        if position.decree == Decree::ZERO
-            || self.proposals_at(position).any(|proposal| Some(proposal.value) == chosen)
-        {
+        if is_chosen || position.decree == Decree::ZERO {
             return Ok(());
         }
         Err(Violation::new("PROTO-19", format!("a message says that {position} is chosen, and it is not")))
@@ -164,14 +166,13 @@ impl History {
 
     /// Checks that a configuration which a replica enters was decided, with this number of members.
     pub(crate) fn entered(&self, number: u32, members: usize) -> Result<(), Violation> {
-        match self.configurations.get(&number).map(|members| members.nodes.len()) {
-            Some(known) if known == members => Ok(()),
-            _ if number == 0 => Ok(()),
-            known => {
-                let text = format!("configuration {number} of {members} members, decided were {known:?}");
-                Err(Violation::new("PROTO-141", text))
-            }
+        let decided = self.configurations.get(&number).map(|members| members.nodes.len());
+        // A replica that awaits its bootstrap has configuration 0 [PROTO-58].
+        if number == 0 || decided == Some(members) {
+            return Ok(());
         }
+        let text = format!("configuration {number} of {members} members, decided were {decided:?}");
+        Err(Violation::new("PROTO-141", text))
     }
 
     pub(crate) fn last_chosen(&self) -> Decree {
@@ -186,6 +187,7 @@ impl History {
         self.executed.last_key_value().map_or(Decree::ZERO, |(decree, _)| *decree)
     }
 
+    /// How many requests of clients were executed.
     pub(crate) fn requests(&self) -> usize {
         self.requests.len()
     }
@@ -282,15 +284,21 @@ impl History {
 
     /// Records that a replica has ended, which abandons the proposals that it had not logged.
     pub(crate) fn ended(&mut self, owner: MemberId) {
-        let unlogged =
-            |key: &Key, proposal: &Proposal| key.ballot.member == owner && !proposal.acks.contains(&owner);
-        self.update_proposals(|key, proposal| proposal.abandoned |= unlogged(key, proposal));
+        self.update_proposals(|key, proposal| {
+            let is_own = key.ballot.member == owner;
+            let is_logged = proposal.acks.contains(&owner);
+            if is_own && !is_logged {
+                proposal.abandoned = true;
+            }
+        });
     }
 
     /// Records that a replica has lost its disk, and with it its proposals and acknowledgements.
-    pub(crate) fn forgotten(&mut self, member: MemberId) {
+    pub(crate) fn lost_disk(&mut self, member: MemberId) {
         self.update_proposals(|key, proposal| {
-            proposal.abandoned |= key.ballot.member == member;
+            if key.ballot.member == member {
+                proposal.abandoned = true;
+            }
             if proposal.acks.contains(&member) {
                 proposal.forgotten.insert(member);
             }
@@ -371,10 +379,14 @@ impl History {
 
     /// Marks a vote that a majority has acknowledged as chosen, together with the chain of votes to which it
     /// is linked.
-    fn choose(&mut self, key: Key) -> Result<(), Violation> {
-        let mut next = Some(key);
-        while let Some((&key, proposal)) = next.and_then(|key| self.proposals.get_key_value(&key)) {
-            if let Some(end) = self.ends.get(&key.configuration).filter(|end| key.decree > **end) {
+    fn choose(&mut self, newest: Key) -> Result<(), Violation> {
+        let mut next = Some(newest);
+        while let Some(key) = next
+            && let Some(proposal) = self.proposals.get(&key)
+        {
+            if let Some(end) = self.ends.get(&key.configuration)
+                && key.decree > *end
+            {
                 return Err(Violation::new("PROTO-23", format!("{key:?} is chosen after the end at {end}")));
             }
             if let Some(members) = &proposal.reconfigures {
@@ -383,6 +395,7 @@ impl History {
             }
             match self.chosen.get(&key.decree) {
                 None => self.chosen.insert(key.decree, Chosen { value: proposal.value, under: key }),
+                // The chain before this decree was marked when the decree was first chosen.
                 Some(chosen) if chosen.value == proposal.value => break,
                 Some(Chosen { under, .. }) => {
                     let text = format!(
@@ -414,28 +427,34 @@ impl History {
         }
         let result = Executed { value, digest };
         match self.executed.get(&decree) {
-            None => {
-                let expected = self.last_executed();
-                if !decree.follows(expected) {
-                    let text = format!("decree {decree} is executed first after {expected}");
-                    return Err(Violation::new("PROTO-12", text));
-                }
-                self.executed.insert(decree, result);
-                // The library's own requests may occur twice, because no client makes their bytes unique.
-                for request in vote.requests().filter(|request| !is_of_library(request)) {
-                    if let Some(before) = self.requests.insert(request.to_vec(), decree) {
-                        let text = format!("a request of decree {before} is executed again in {decree}");
-                        return Err(Violation::new("DEC-12", text));
-                    }
-                }
-                Ok(())
-            }
+            None => self.record_first_execution(vote, result),
             Some(before) if *before == result => Ok(()),
             Some(before) => {
                 let text = format!("decree {decree} gives the state {digest:?}, before {:?}", before.digest);
                 Err(Violation::new("PROTO-12", text))
             }
         }
+    }
+
+    /// Checks and records a decree that no replica has executed before. It must be the next one, and repeat
+    /// no request.
+    fn record_first_execution(&mut self, vote: &Vote, result: Executed) -> Result<(), Violation> {
+        let decree = vote.decree();
+        let previous = self.last_executed();
+        if !decree.follows(previous) {
+            let text = format!("decree {decree} is executed first after {previous}");
+            return Err(Violation::new("PROTO-12", text));
+        }
+        self.executed.insert(decree, result);
+
+        // The library's own requests may occur twice, because no client makes their bytes unique.
+        for request in vote.requests().filter(|request| !is_of_library(request)) {
+            if let Some(before) = self.requests.insert(request.to_vec(), decree) {
+                let text = format!("a request of decree {before} is executed again in {decree}");
+                return Err(Violation::new("DEC-12", text));
+            }
+        }
+        Ok(())
     }
 
     /// The digest of the state after `decree`, if any replica has executed that decree.
@@ -448,7 +467,7 @@ impl History {
     }
 
     /// Checks that `digest` is the state of the history after `decree`.
-    pub(crate) fn is_state_after(&self, decree: Decree, digest: [u64; 4]) -> Result<(), String> {
+    pub(crate) fn check_state_after(&self, decree: Decree, digest: [u64; 4]) -> Result<(), String> {
         match self.state_after(decree) {
             Some(known) if known == digest => Ok(()),
             Some(known) => Err(format!("state after {decree}: {digest:?} instead of {known:?}")),
@@ -466,6 +485,7 @@ impl History {
     }
 }
 
+/// The size of a majority. No number of acknowledgements is enough in an unknown configuration.
 fn majority_of(members: Option<&Arc<MemberSet>>) -> usize {
     members.map_or(usize::MAX, |members| members.voters().count() / 2 + 1)
 }

@@ -25,6 +25,9 @@ const MAX_OUTAGES: u64 = 4;
 const MAX_START_TIME: Duration = Duration::from_secs(1);
 const MAX_COPY_TIME: Duration = Duration::from_secs(2);
 
+/// The time bound grows for at most this many copies.
+const MAX_COUNTED_COPIES: u64 = 4;
+
 /// One outage, or the time after its repair. No pause between two answers may exceed [`World::time_bound`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Outage {
@@ -41,8 +44,10 @@ pub(crate) struct Outage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ProgressSample {
+    /// The requests that clients have got an answer to.
     acknowledged: u64,
     chosen: Decree,
+    /// The checkpoints that members have copied.
     copied: u64,
     /// The requests of clients in the history.
     requests: usize,
@@ -78,13 +83,13 @@ impl World<'_> {
 
         for node in self.broken_members.clone() {
             self.counts.absent += 1;
-            self.break_for_good(node);
+            self.break_until_repair(node);
         }
-        let delays = if self.broken_members.is_empty() { 0 } else { MIN_ELECTION_DELAYS };
+        let election_delays = if self.broken_members.is_empty() { 0 } else { MIN_ELECTION_DELAYS };
         self.phase = Phase::Outage(Outage {
             outages_left,
             answers_left: MIN_ANSWERS,
-            until: begins_at + self.plan.settings.election_delay * delays,
+            until: begins_at + self.plan.settings.election_delay * election_delays,
             pause_began_at: begins_at,
             progress_at_pause: None,
         });
@@ -95,11 +100,15 @@ impl World<'_> {
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
         // A broken primary is the hardest case, so the primary often comes first.
-        let first = match self.serving_primaries().last() {
+        let first_victim = match self.serving_primaries().last() {
             Some(primary) if self.rng.chance(600) => Some(primary.node),
             _ => None,
         };
-        members.sort_by_cached_key(|node| (Some(*node) != first, self.rng.bits()));
+        members.sort_by_cached_key(|node| {
+            let comes_later = Some(*node) != first_victim;
+            (comes_later, self.rng.bits())
+        });
+        // A plan that breaks nobody has still made the random draws above.
         if !self.plan.loses_minority {
             return;
         }
@@ -112,11 +121,12 @@ impl World<'_> {
     }
 
     /// Gives a node a random fault that lasts for the whole outage.
-    fn break_for_good(&mut self, node: usize) {
+    fn break_until_repair(&mut self, node: usize) {
         let until = self.now + LASTING_FAULT_DURATION;
         let kind = self.rng.below(9);
         let conditions = &mut self.nodes[node].conditions;
-        let what = match kind {
+        let mut has_local_fault = true;
+        let description = match kind {
             0 => {
                 self.absent.push(node);
                 let crash = self.rng.pick(&[Crash::Power, Crash::Kill]);
@@ -149,24 +159,32 @@ impl World<'_> {
                 conditions.slow_execution_until = until;
                 "has a slow application"
             }
-            _ => "runs",
+            _ => {
+                has_local_fault = false;
+                "runs"
+            }
         };
-        self.trace.note(self.now, &[30, node as u64, kind], || format!("node {node} {what} for good"));
+        self.trace.note(self.now, &[30, node as u64, kind], || format!("node {node} {description} for good"));
+
         // Without a pre-vote, a member that does not hear the primary deposes it once per election delay, so
         // a slower packet may never arrive. `docs/spec/differences.md` names this weakness of a ported
         // service's defaults.
-        let may_disturb = self.plan.long_packet_takes.is_zero() || self.plan.all_have_fast_failover();
-        if may_disturb && (what == "runs" || self.rng.chance(500)) {
+        let may_break_links = self.plan.long_packet_takes.is_zero() || self.plan.all_have_fast_failover();
+        if !may_break_links {
+            return;
+        }
+        // Broken links are the only fault of a node that has no other one.
+        if !has_local_fault || self.rng.chance(500) {
             self.break_links(node, until);
         }
     }
 
     fn break_links(&mut self, node: usize, until: Instant) {
         let stop = self.rng.pick(&[Stop::Lose, Stop::Lose, Stop::Large, Stop::Transfers]);
-        let share = self.rng.pick(&[500, 1000]);
+        let outward_per_mille = self.rng.pick(&[500, 1000]);
         let is_mutual = self.rng.chance(500);
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
-            let outward = self.rng.chance(share);
+            let outward = self.rng.chance(outward_per_mille);
             let inward = if is_mutual { outward } else { self.rng.chance(500) };
             if outward {
                 self.break_link(node, other, stop, until);
@@ -197,7 +215,7 @@ impl World<'_> {
     /// The time within which GUARANTEES promises an answer, if members have made this many copies meanwhile.
     pub(crate) fn time_bound(&self, copies: u64) -> Duration {
         let plan = &self.plan;
-        let copies = u32::try_from(copies.min(4)).unwrap_or(0);
+        let copies = u32::try_from(copies.min(MAX_COUNTED_COPIES)).unwrap_or(0);
         let election = plan.slowest_delay() * 10 + plan.service.lease.unwrap_or_default();
         let transfers =
             plan.long_packet_takes * 4 + plan.copy_takes + (MAX_COPY_TIME + plan.copy_takes) * copies;
@@ -229,7 +247,7 @@ impl World<'_> {
             if self.load == Load::Paused {
                 self.load = Load::Light;
             }
-            self.repair_outside();
+            self.repair_broken_members();
             self.demand_progress();
             return Ok(());
         }
@@ -244,9 +262,12 @@ impl World<'_> {
         // A set that commits requests while its full queue refuses others also counts as serving.
         let is_saturated = current.refused > earlier.refused && current.requests > earlier.requests;
         let has_served = current.chosen > earlier.chosen && (has_acknowledged || is_saturated);
+        // While the clients pause, an answer belongs to the backlog of an overload, and does not count.
         if !has_served || self.load == Load::Paused {
-            if self.now > outage.pause_began_at + bound {
-                if !self.relieve_overload(earlier.chosen) {
+            let is_overdue = self.now > outage.pause_began_at + bound;
+            if is_overdue {
+                let gets_more_time = self.adjust_load_for_overload(earlier.chosen);
+                if !gets_more_time {
                     let text = format!("a sound majority without {:?} serves nothing", self.broken_members);
                     return Err(self.stuck(&text, bound));
                 }
@@ -285,16 +306,16 @@ impl World<'_> {
                 return Err(self.stuck(&text, bound));
             }
         } else {
-            self.repair_outside();
+            self.repair_broken_members();
             let until = self.now + self.plan.settings.election_delay * self.rng.pick(&[0, 1, 4]);
             self.phase = Phase::Outage(Outage { answers_left: 1, until, ..outage });
         }
         Ok(())
     }
 
-    /// Lowers the load if it explains why the set has answered nothing since `decree`. Returns whether the
-    /// set gets more time.
-    fn relieve_overload(&mut self, decree: Decree) -> bool {
+    /// Pauses the clients if their backlog explains why the set has answered nothing since `decree`, and
+    /// resumes them with a light load once it is gone. Returns whether the set gets more time.
+    fn adjust_load_for_overload(&mut self, decree: Decree) -> bool {
         let has_backlog = self.checker.has_executed_abandoned_after(decree);
         self.load = match self.load {
             Load::Full | Load::Paused if has_backlog => Load::Paused,
@@ -315,13 +336,15 @@ impl World<'_> {
     }
 
     /// Repairs the members that stayed broken, and resumes their hung work.
-    fn repair_outside(&mut self) {
+    fn repair_broken_members(&mut self) {
         self.trace.note(self.now, &[32], || "the outage ends".to_owned());
         self.network.heal();
         self.absent.clear();
         for node in std::mem::take(&mut self.broken_members) {
             self.nodes[node].conditions = Conditions::default();
-            self.end_freeze(node, self.now + LASTING_FAULT_DURATION / 2);
+            // Only a lasting fault postpones events this far.
+            let horizon = self.now + LASTING_FAULT_DURATION / 2;
+            self.end_freeze(node, horizon);
             self.end_expired_conditions(node);
             self.after(MAX_START_TIME, Event::Start(node));
         }

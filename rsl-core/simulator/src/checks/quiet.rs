@@ -30,10 +30,16 @@ const MIN_QUIET_LOG: u64 = 16 << 10;
 /// One of the two parts of the phase: under load, or idle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Quiet {
-    /// When the next request is due. `None` in the idle part.
-    next_request_at: Option<Instant>,
+    part: Part,
     until: Instant,
+    /// What the set had done when the part began.
     before: Work,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    UnderLoad { next_request_at: Instant },
+    Idle,
 }
 
 /// What the set has done since the beginning of the run.
@@ -41,17 +47,17 @@ pub(crate) struct Quiet {
 struct Work {
     digests: u64,
     saves: u64,
-    /// Copies, starts and promotions.
-    changes: u64,
+    /// Copies, starts and promotions. Each may cause a digest and a checkpoint.
+    disturbances: u64,
     decrees: u64,
 }
 
 impl World<'_> {
     pub(crate) fn begin_quiet(&mut self) {
         if self.plan.service.has_digest {
-            self.begin_part(Some(self.now));
+            self.begin_part(Part::UnderLoad { next_request_at: self.now });
         } else if self.must_stop_writing_when_idle() {
-            self.begin_part(None);
+            self.begin_part(Part::Idle);
         } else {
             self.phase = Phase::Done;
         }
@@ -68,9 +74,9 @@ impl World<'_> {
         MIN_LENGTH.max(self.plan.durations.digest * MIN_DIGESTS)
     }
 
-    fn begin_part(&mut self, next_request_at: Option<Instant>) {
+    fn begin_part(&mut self, part: Part) {
         let until = self.now + self.length_of_part();
-        self.phase = Phase::Quiet(Quiet { next_request_at, until, before: self.work_so_far() });
+        self.phase = Phase::Quiet(Quiet { part, until, before: self.work_so_far() });
     }
 
     fn work_so_far(&self) -> Work {
@@ -78,7 +84,7 @@ impl World<'_> {
         Work {
             digests: counts.digests,
             saves: counts.saves_begun,
-            changes: counts.copied + counts.starts + counts.promotions,
+            disturbances: counts.copied + counts.starts + counts.promotions,
             decrees: self.checker.history.last_chosen().0,
         }
     }
@@ -86,37 +92,47 @@ impl World<'_> {
     pub(crate) fn watch_quiet(&mut self, quiet: Quiet) -> Check {
         if self.now >= quiet.until {
             self.check_work(quiet)?;
-            if quiet.next_request_at.is_some() { self.begin_part(None) } else { self.phase = Phase::Done }
-        } else if quiet.next_request_at.is_some_and(|at| at <= self.now) {
+            match quiet.part {
+                Part::UnderLoad { .. } => self.begin_part(Part::Idle),
+                Part::Idle => self.phase = Phase::Done,
+            }
+        } else if let Part::UnderLoad { next_request_at } = quiet.part
+            && next_request_at <= self.now
+        {
             self.submit_special(b"quiet", &[]);
-            let next_request_at = Some(self.now + self.length_of_part() / REQUESTS);
-            self.phase = Phase::Quiet(Quiet { next_request_at, ..quiet });
+            let part = Part::UnderLoad { next_request_at: self.now + self.length_of_part() / REQUESTS };
+            self.phase = Phase::Quiet(Quiet { part, ..quiet });
         }
         Ok(())
     }
 
     /// Checks the numbers of digests, decrees and checkpoints in the part that has just ended.
-    fn check_work(&self, Quiet { next_request_at, before, .. }: Quiet) -> Check {
+    fn check_work(&self, Quiet { part, before, .. }: Quiet) -> Check {
         let after = self.work_so_far();
         let length = self.length_of_part();
         let settings = &self.plan.settings;
         let members = self.nodes.iter().filter(|node| node.process.is_some()).count() as u64;
         let digests = after.digests - before.digests;
         let saves = after.saves - before.saves;
-        let changes = after.changes - before.changes;
+        let disturbances = after.disturbances - before.disturbances;
         let decrees = after.decrees - before.decrees;
+
         let interval = DIGEST_INTERVAL.max(self.plan.durations.digest / 2 * DIGEST_SHARE);
-        let is_idle = next_request_at.is_none();
+        let is_idle = part == Part::Idle;
         let routine_digests = if is_idle { 0 } else { length.as_micros().div_ceil(interval.as_micros()) };
         // Each checkpoint needs a digest, and so does each member that has started.
-        let allowed_digests = LATE_DIGESTS + u64::try_from(routine_digests).unwrap_or(0) + saves + changes;
+        let allowed_digests =
+            LATE_DIGESTS + u64::try_from(routine_digests).unwrap_or(0) + saves + disturbances;
         let must_stop_writing = is_idle && self.must_stop_writing_when_idle();
         let must_stop_saving = must_stop_writing && settings.max_log_len >= MIN_QUIET_LOG;
+        let allowed_saves = 2 + disturbances;
+
+        // The allowed digests and saves are per member, and the counts are sums over all members.
         let excess = if digests > allowed_digests * members {
             format!("{members} members take {digests} digests beside {saves} checkpoints")
         } else if must_stop_writing && decrees > allowed_digests * DECREES_PER_DIGEST {
             format!("an idle set chooses {decrees} decrees beside {saves} checkpoints")
-        } else if must_stop_saving && saves > members * (2 + changes) {
+        } else if must_stop_saving && saves > allowed_saves * members {
             format!("{members} idle members save {saves} checkpoints")
         } else {
             return Ok(());

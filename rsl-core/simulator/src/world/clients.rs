@@ -448,7 +448,7 @@ impl World<'_> {
                 return self.check_read_after_slip(node, view, floor.state);
             }
             Some((decree, digest)) if decree >= executed => {
-                self.checker.history.is_state_after(decree, digest)
+                self.checker.history.check_state_after(decree, digest)
             }
             view => Err(format!("it sees {view:?}, when {executed} was known")),
         };

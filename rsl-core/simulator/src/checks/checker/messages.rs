@@ -16,13 +16,10 @@ impl Checker {
         }
         match Named::from(message.clone()) {
             Named::Chosen(header, chosen) | Named::Heartbeat(header, Heartbeat { chosen, .. }) => {
-                return self
-                    .history
-                    .said_chosen(Position::new(chosen, Ballot::new(header.ballot.id, member(node))));
+                let own_ballot = Ballot::new(header.ballot.id, member(node));
+                self.history.said_chosen(Position::new(chosen, own_ballot))
             }
-            Named::Unknown(_) => {
-                return Err(Violation::new("WIRE-62", format!("node {node} sends {message:?}")));
-            }
+            Named::Unknown(_) => Err(Violation::new("WIRE-62", format!("node {node} sends {message:?}"))),
             // These messages count towards no majority for a decree.
             Named::VoteLearned(_)
             | Named::HeartbeatResponse(..)
@@ -37,9 +34,13 @@ impl Checker {
             | Named::Successor(..)
             | Named::ServiceReport(..)
             | Named::ServiceAnswer(..)
-            | Named::Receipt(..) => return Ok(()),
-            _ => {}
+            | Named::Receipt(..) => Ok(()),
+            _ => self.sent_by_role(node, message),
         }
+    }
+
+    /// Checks a message by the rules for its sender as a non-voting member, a proposer or an acceptor.
+    fn sent_by_role(&mut self, node: usize, message: &Message) -> Check {
         // A non-voting member must not propose, promise or acknowledge.
         if self.history.is_non_voting(member(node), message.header().configuration) {
             let is_part_of_voting = matches!(
@@ -56,6 +57,7 @@ impl Checker {
             }
             return Ok(());
         }
+
         match message {
             Message::Vote(vote) => self.sent_vote(node, vote),
             Message::Prepare(prepare) => {
@@ -109,6 +111,7 @@ impl Checker {
         Ok(())
     }
 
+    /// Checks that a vote has its sender's own ballot, and that the ballot is durable there.
     fn sent_vote(&mut self, node: usize, vote: &Vote) -> Check {
         let ballot = vote.ballot();
         let facts = &self.facts[node];
@@ -123,6 +126,7 @@ impl Checker {
         self.history.proposed(vote)
     }
 
+    /// Checks that an acknowledged vote is durable, and breaks no promise.
     fn sent_vote_accepted(&mut self, node: usize, key: Key) -> Check {
         let facts = &self.facts[node];
         if !facts.durable.contains(&(key.decree, key.ballot)) {
@@ -133,7 +137,7 @@ impl Checker {
                 format!("node {node} acknowledges {key:?} after a promise for {}", facts.announced_ballot);
             return Err(Violation::new("PROTO-17", text));
         }
-        self.acked(node, key)
+        self.count_towards_majority(node, key)
     }
 
     /// Checks that a promise is durable, is not below an earlier one, and hides no vote that its sender has
@@ -151,6 +155,7 @@ impl Checker {
             let text = format!("node {node} promises {}, durable is {}", asked.ballot, facts.promised);
             return Err(Violation::new("PROTO-15", text));
         }
+        // Only with pipelining may an acceptor be ahead of the decree that the Prepare asks for.
         let is_linked = promise.vote.is_linked();
         if reported.decree > asked.decree && !is_linked {
             return Err(Violation::new("PROTO-15", format!("node {node} holds {reported}, asked {asked}")));
@@ -158,13 +163,13 @@ impl Checker {
 
         // Linked votes are ordered by ballot first, and all others by decree first.
         let acked = facts.acked;
-        let is_older = if is_linked && facts.acked_linked {
+        let is_older = if is_linked && facts.is_acked_linked {
             (reported.ballot, reported.decree) < (acked.ballot, acked.decree)
         } else {
             (reported.decree, reported.ballot) < (acked.decree, acked.ballot)
         };
         // Votes in flight may reach past the decree at which a later primary has ended their configuration.
-        let is_void = facts.acked_linked && facts.acked_in < promise.header.configuration;
+        let is_void = facts.is_acked_linked && facts.acked_configuration < promise.header.configuration;
         if is_older && !is_void {
             let text = format!("node {node} reports {reported}, it acknowledged {}", facts.acked);
             return Err(Violation::new("PROTO-21", text));

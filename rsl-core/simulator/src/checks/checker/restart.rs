@@ -20,10 +20,12 @@ impl ReplicaFacts {
         if !accepted.is_linked() {
             return false;
         }
-        self.pending.iter().any(|PendingRecord { record, .. }| match record {
-            _ if record.position() == accepted.position() => true,
-            Record::Vote(unsynced) => self.allows_vote_of_checkpoint(unsynced, accepted, loaded),
-            Record::Prepare(_) | Record::Decision(_) => false,
+        self.pending.iter().any(|PendingRecord { record, .. }| {
+            if record.position() == accepted.position() {
+                return true;
+            }
+            let Record::Vote(unsynced) = record else { return false };
+            self.allows_vote_of_checkpoint(unsynced, accepted, loaded)
         })
     }
 
@@ -44,7 +46,7 @@ impl ReplicaFacts {
 
     /// Records the votes that a start has found as durable. The newest must have the value that it had
     /// before [PROTO-13].
-    fn keep_recovered_votes(&mut self, node: usize, accepted: &Vote, uncommitted: &[Vote]) -> Check {
+    fn record_recovered_votes(&mut self, node: usize, accepted: &Vote, uncommitted: &[Vote]) -> Check {
         let position = accepted.position();
         self.last_appended = position;
         if position.ballot == Ballot::EMPTY {
@@ -55,7 +57,7 @@ impl ReplicaFacts {
             return Err(Violation::new("PROTO-13", format!("node {node} starts with another {position}")));
         }
         for vote in uncommitted.iter().chain([accepted]) {
-            self.keep(vote);
+            self.record_durable(vote);
             self.values.insert((vote.decree(), vote.ballot()), value_of(vote));
         }
         Ok(())
@@ -64,7 +66,8 @@ impl ReplicaFacts {
 
 impl Checker {
     /// Checks that a restart has found every durable promise and vote. `loaded` is the decree of the
-    /// checkpoint that the application has loaded, or 0 [PROTO-14] [PROTO-17].
+    /// checkpoint that the application has loaded, or 0. `accepted` is the newest vote that the start has
+    /// found, and `uncommitted` are the open votes before it [PROTO-14] [PROTO-17].
     pub(crate) fn recovered(
         &mut self,
         node: usize,
@@ -76,26 +79,32 @@ impl Checker {
     ) -> Check {
         let facts = &mut self.facts[node];
         let has_replaced_votes = facts.has_replaced_votes(accepted, loaded);
+
+        // These facts end with a process.
         facts.pending.clear();
         facts.entered = None;
         facts.has_voted = false;
         facts.tokens.clear();
-        let position = accepted.position();
+
         if promised < facts.promised {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
             return Err(Violation::new("PROTO-14", text));
         }
+
         self.drop_void_votes(node, accepted.header().configuration);
         let facts = &mut self.facts[node];
-        let newest = facts.unreplaced.last().copied().unwrap_or_default();
+        let position = accepted.position();
+        let newest_durable = facts.unreplaced.last().copied().unwrap_or_default();
         // A vote may be missing if the replica knows that it has to fetch it before it votes
         // again [HARD-374].
         let to_fetch = relearn.map(|relearn| (relearn.decree, relearn.ballot)).unwrap_or_default();
-        let lacks_durable_vote = (position.decree, position.ballot).max(to_fetch) < newest;
+        let lacks_durable_vote = (position.decree, position.ballot).max(to_fetch) < newest_durable;
         if lacks_durable_vote && !has_replaced_votes {
-            let text = format!("node {node} starts with {position}, durable was {} {}", newest.0, newest.1);
+            let (decree, ballot) = newest_durable;
+            let text = format!("node {node} starts with {position}, durable was {decree} {ballot}");
             return Err(Violation::new("PROTO-26", text));
         }
+
         // A Decision leaves a promised ballot without an owner, which binds the replica to nobody. Such a
         // ballot is one too high if the Decision is replayed on a checkpoint that was saved after it, so it
         // is not recorded [STOR-59] [PROTO-73].
@@ -106,10 +115,10 @@ impl Checker {
         // is safe: the acknowledged vote is chosen and part of the state, so every log that reaches the next
         // vote has it too.
         let is_acked_vote_in_state = uncommitted.is_empty() && position.decree > facts.acked.decree;
-        if facts.acked_linked && is_acked_vote_in_state {
+        if facts.is_acked_linked && is_acked_vote_in_state {
             facts.acked.ballot = facts.acked.ballot.min(position.ballot);
         }
-        facts.keep_recovered_votes(node, accepted, uncommitted)
+        facts.record_recovered_votes(node, accepted, uncommitted)
     }
 
     /// A replica may forget *void* votes, which were in flight past the end of their configuration. Once an
@@ -171,12 +180,14 @@ impl Checker {
     /// Records that a replica has lost its disk, and with it its promises and acknowledgements. What was
     /// chosen with its help stays chosen.
     pub(crate) fn lost_disk(&mut self, node: usize) {
-        let tokens = std::mem::take(&mut self.facts[node].tokens);
+        let facts = &mut self.facts[node];
+        let tokens = std::mem::take(&mut facts.tokens);
         let helped_choose = self.history.last_chosen_with(member(node));
-        let lost_configuration = self.facts[node].lost_configuration.max(self.facts[node].acked_in);
-        let ballot = self.facts[node].announced_ballot.max(self.facts[node].forgot_through.ballot);
-        let forgot_through = Position::new(self.history.last_proposed(), ballot);
-        self.facts[node] = ReplicaFacts {
+        // An earlier loss may not be overcome yet, so the higher of the old and the new value counts.
+        let lost_configuration = facts.lost_configuration.max(facts.acked_configuration);
+        let forgotten_ballot = facts.announced_ballot.max(facts.forgot_through.ballot);
+        let forgot_through = Position::new(self.history.last_proposed(), forgotten_ballot);
+        *facts = ReplicaFacts {
             tokens,
             helped_choose,
             lost_configuration,
@@ -184,7 +195,7 @@ impl Checker {
             chosen_at_loss: self.history.last_chosen(),
             ..ReplicaFacts::default()
         };
-        self.history.forgotten(member(node));
+        self.history.lost_disk(member(node));
     }
 }
 

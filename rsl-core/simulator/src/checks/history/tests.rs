@@ -21,7 +21,7 @@ fn a_vote_that_was_lost_with_its_owner_is_not_chosen_later() {
         history.acked(owner, key, value).unwrap();
         history.ended(owner);
         if lost {
-            history.forgotten(owner);
+            history.lost_disk(owner);
         }
         history.acked(other, key, value).unwrap();
         assert_eq!(history.is_chosen(&key), !lost);
