@@ -46,16 +46,21 @@ pub(crate) struct SimDisk {
 
 /// A complete copy of a disk at one moment.
 #[derive(Debug)]
-pub(crate) struct Kept(State, Condition);
+pub(crate) struct Kept {
+    state: State,
+    condition: Condition,
+}
 
+/// What the simulator knows of a disk besides its contents.
 #[derive(Clone, Debug, Default)]
 struct Condition {
     /// This directory is in persistent memory.
     memory: Option<PathBuf>,
     /// The next power failure leaves holes in unsynced data.
-    holes: bool,
+    may_leave_holes: bool,
     /// What is wrong with the stored bytes.
     wounds: Vec<damage::Wound>,
+    /// There has ever been a wound.
     has_been_harmed: bool,
     /// How often a file was opened or a directory was listed.
     uses: u64,
@@ -72,12 +77,13 @@ impl SimDisk {
 
     /// Copies the present contents, for [`put_back`](SimDisk::put_back).
     pub(crate) fn keep(&self) -> Kept {
-        Kept(self.state().clone(), self.condition.lock().clone())
+        Kept { state: self.state().clone(), condition: self.condition.lock().clone() }
     }
 
     /// Restores the kept contents. No process may be using the disk.
     pub(crate) fn put_back(&self, kept: Kept) {
-        (*self.state(), *self.condition.lock()) = (kept.0, kept.1);
+        *self.state() = kept.state;
+        *self.condition.lock() = kept.condition;
     }
 
     /// Puts this directory in persistent memory, which loses unflushed data by cache lines instead of pages.
@@ -92,23 +98,33 @@ impl SimDisk {
 
     /// Ends the process that used the disk. A power failure also loses unsynced data.
     pub(crate) fn crash(&self, crash: Crash, rng: &mut Rng) {
+        // The next process finds a moved directory at its right path again.
         self.condition.lock().stand_in = None;
         if crash == Crash::Kill {
             return self.end_process();
         }
         let mut condition = self.condition.lock();
-        let synced: Vec<usize> = self.state().files.iter().map(|content| content.durable.len()).collect();
+        let synced_lengths: Vec<usize> =
+            self.state().files.iter().map(|content| content.durable.len()).collect();
         self.lose_power(&mut RandomFailure { rng, memory: condition.memory.as_deref() });
+        if !condition.may_leave_holes {
+            return;
+        }
+
         let state = &mut *self.state();
-        for &file in state.names.values().collect::<BTreeSet<_>>() {
-            if condition.holes && damage::tear(&mut state.files[file], synced[file], rng) {
+        let named_files: BTreeSet<usize> = state.names.values().copied().collect();
+        for file in named_files {
+            let synced = synced_lengths[file];
+            let has_holes = damage::make_holes(&mut state.files[file], synced, rng);
+            if has_holes {
                 condition.has_been_harmed = true;
-                condition.wounds.push(damage::Wound::Holes { file, synced: synced[file] });
+                condition.wounds.push(damage::Wound::Holes { file, synced });
             }
         }
     }
 }
 
+/// Draws what survives a power failure.
 struct RandomFailure<'a> {
     rng: &'a mut Rng,
     memory: Option<&'a Path>,
@@ -128,23 +144,24 @@ impl PowerFailure for RandomFailure<'_> {
         }
     }
 
-    fn overwrite(&mut self, path: &Path, file: &mut [u8], at: usize, bytes: &[u8], _: usize) {
+    fn overwrite(&mut self, path: &Path, file: &mut [u8], offset: usize, bytes: &[u8], _: usize) {
         let is_in_memory = self.memory.is_some_and(|memory| path.starts_with(memory));
-        let kept = self.rng.pick(&[0, 500, 900, 1000]);
-        for (at, page) in pages(at, bytes, if is_in_memory { CACHE_LINE } else { damage::PAGE_SIZE }) {
-            if self.rng.chance(kept) {
-                file[at..at + page.len()].copy_from_slice(page);
+        let page_size = if is_in_memory { CACHE_LINE } else { damage::PAGE_SIZE };
+        let kept_per_mille = self.rng.pick(&[0, 500, 900, 1000]);
+        for (start, page) in pages(offset, bytes, page_size) {
+            if self.rng.chance(kept_per_mille) {
+                file[start..start + page.len()].copy_from_slice(page);
             }
         }
     }
 }
 
 /// Splits a write into the pieces that the device writes atomically, each with its offset.
-fn pages(mut at: usize, mut bytes: &[u8], size: usize) -> impl Iterator<Item = (usize, &[u8])> {
+fn pages(mut offset: usize, mut bytes: &[u8], size: usize) -> impl Iterator<Item = (usize, &[u8])> {
     std::iter::from_fn(move || {
-        let (page, rest) = bytes.split_at(bytes.len().min(size - at % size));
-        let start = at;
-        at += page.len();
+        let (page, rest) = bytes.split_at(bytes.len().min(size - offset % size));
+        let start = offset;
+        offset += page.len();
         bytes = rest;
         (!page.is_empty()).then_some((start, page))
     })

@@ -18,7 +18,7 @@ const PACKET_LIMIT: u64 = 100 << 20;
 /// The largest packet that passes a link with [`Stop::Large`].
 const MAX_SMALL_PACKET: usize = 1400;
 
-/// The longest delay of a duplicate that arrives out of order.
+/// The longest delay of an *echo*: a duplicate that arrives out of order.
 const MAX_ECHO_DELAY: Duration = Duration::from_secs(30);
 
 /// Identifies one process of a node, from its start to its stop. Connections are between processes, not
@@ -52,17 +52,44 @@ struct Connection {
     mute: bool,
     /// The greeting of its opener is on its way.
     is_greeted: bool,
-    /// For each direction, when the last bytes sent will arrive. Later bytes must not overtake them.
-    last_arrival: [Instant; 2],
-    /// Like `last_arrival`, for the duplicates that arrive out of order.
-    last_echo_arrival: [Instant; 2],
-    decoders: [PacketDecoder; 2],
+    to_acceptor: Stream,
+    to_opener: Stream,
+}
+
+/// One direction of a connection.
+#[derive(Debug)]
+struct Stream {
+    /// When the last bytes sent will arrive. Later bytes must not overtake them.
+    last_arrival: Instant,
+    /// When the last echo will arrive.
+    last_echo_arrival: Instant,
+    decoder: PacketDecoder,
+}
+
+impl Stream {
+    fn new(now: Instant) -> Stream {
+        Stream { last_arrival: now, last_echo_arrival: now, decoder: PacketDecoder::new(PACKET_LIMIT) }
+    }
+
+    /// The time after which nothing more arrives.
+    fn drained_at(&self) -> Instant {
+        self.last_arrival.max(self.last_echo_arrival)
+    }
 }
 
 impl Connection {
     /// The sender and the receiver of bytes in this direction.
     const fn ends(&self, forward: bool) -> (ProcessId, ProcessId) {
         if forward { (self.opener, self.acceptor) } else { (self.acceptor, self.opener) }
+    }
+
+    const fn stream(&mut self, forward: bool) -> &mut Stream {
+        if forward { &mut self.to_acceptor } else { &mut self.to_opener }
+    }
+
+    /// Whether bytes that are sent now can arrive.
+    const fn works(&self) -> bool {
+        !self.closed && !self.mute
     }
 }
 
@@ -82,16 +109,18 @@ pub(crate) struct Network {
     /// The delays, and the rates of faults.
     weather: Weather,
     long_packet_takes: Duration,
+    /// Until this time, more packets are lost, doubled and late.
     storm_until: Instant,
     blocks: Vec<Block>,
     connections: BTreeMap<u64, Connection>,
-    /// The connection each run opened to each node.
+    /// The connection each process has opened to each node.
     outbound: BTreeMap<(ProcessId, usize), u64>,
-    /// The runs whose connection to a node has broken, and that have not been told.
+    /// The processes whose connection to a node has broken, and that have not been told.
     broken: Vec<(ProcessId, usize)>,
     /// The closed connections, with each of their ends and the time after which nothing more arrives there.
     closed: Vec<(Instant, ProcessId, u64)>,
-    opened: u64,
+    /// The id of the newest connection.
+    last_id: u64,
     healed: bool,
 }
 
@@ -115,7 +144,7 @@ impl Network {
             outbound: BTreeMap::new(),
             broken: Vec::new(),
             closed: Vec::new(),
-            opened: 0,
+            last_id: 0,
             healed: false,
         }
     }
@@ -136,13 +165,13 @@ impl Network {
         self.storm_until = until;
     }
 
-    fn blocks(&self, from: usize, to: usize, now: Instant) -> impl Iterator<Item = &Block> {
+    fn active_blocks(&self, from: usize, to: usize, now: Instant) -> impl Iterator<Item = &Block> {
         self.blocks.iter().filter(move |block| block.from == from && block.to == to && block.until > now)
     }
 
     /// The block that stops a packet of this length, if any.
-    fn blocked(&self, from: usize, to: usize, now: Instant, len: usize) -> Option<&Block> {
-        self.blocks(from, to, now).find(|block| match block.stop {
+    fn block_of_packet(&self, from: usize, to: usize, now: Instant, len: usize) -> Option<&Block> {
+        self.active_blocks(from, to, now).find(|block| match block.stop {
             Stop::Lose | Stop::Hold => true,
             Stop::Large => len > MAX_SMALL_PACKET,
             Stop::Transfers => false,
@@ -156,10 +185,10 @@ impl Network {
 
     /// Whether bytes of a learn transfer pass.
     pub(crate) fn passes(&self, from: usize, to: usize, now: Instant) -> bool {
-        self.blocks(from, to, now).next().is_none()
+        self.active_blocks(from, to, now).next().is_none()
     }
 
-    /// Whether packets between a run and a node are sure to arrive soon, in both directions.
+    /// Whether packets between a process and a node are sure to arrive soon, in both directions.
     pub(crate) fn is_reliable(&self, from: ProcessId, to: usize, now: Instant) -> bool {
         let Weather { lost, damaged, late, .. } = self.weather;
         let has_random_faults = lost + damaged + late > 0 || now < self.storm_until;
@@ -170,7 +199,7 @@ impl Network {
         !is_muted && self.passes(from.node, to, now) && self.passes(to, from.node, now)
     }
 
-    /// The connection that a run has opened to a node, unless it is closed.
+    /// The connection that a process has opened to a node, unless it is closed.
     fn open_connection(&self, from: ProcessId, to: usize) -> Option<&Connection> {
         let id = self.outbound.get(&(from, to))?;
         self.connections.get(id).filter(|connection| !connection.closed)
@@ -186,17 +215,17 @@ impl Network {
 
     /// Whether the bytes of a long packet are moving at this time.
     pub(crate) fn carries(&self, delivery: &Delivery, now: Instant) -> bool {
-        let passes =
-            |(from, to): (ProcessId, ProcessId)| self.blocked(from.node, to.node, now, LONG_PACKET).is_none();
-        let works = |connection: &Connection| !connection.closed && !connection.mute;
-        self.ends_of_long(delivery).is_some_and(passes) && works(&self.connections[&delivery.connection])
+        let Some((from, to)) = self.ends_of_long(delivery) else { return false };
+        let is_blocked = self.block_of_packet(from.node, to.node, now, LONG_PACKET).is_some();
+        !is_blocked && self.connections[&delivery.connection].works()
     }
 
     pub(crate) fn is_connected(&self, from: ProcessId, to: usize) -> bool {
         self.open_connection(from, to).is_some()
     }
 
-    /// Whether `from` has an open connection to the process `to`, and has sent its greeting on it.
+    /// Whether `from` has an open connection to the process `to`, and has sent its greeting on it. A
+    /// mute connection counts, because the sender cannot tell that its greeting is lost.
     pub(crate) fn is_greeted(&self, from: ProcessId, to: ProcessId) -> bool {
         let Some(connection) = self.open_connection(from, to.node) else { return false };
         connection.acceptor == to && (connection.is_greeted || connection.mute)
@@ -209,7 +238,7 @@ impl Network {
         }
     }
 
-    /// Sends on the connection `from` opens to node `to`, whose present run is `acceptor`.
+    /// Sends on the connection `from` opens to node `to`, whose present process is `acceptor`.
     pub(crate) fn send(
         &mut self,
         now: Instant,
@@ -226,12 +255,12 @@ impl Network {
                 .is_some_and(|connection| !connection.closed && connection.acceptor == acceptor)
         });
         let id = existing.unwrap_or_else(|| self.open(from, acceptor, now));
-        self.transmit(now, rng, id, true, bytes)
+        let forward = true;
+        self.transmit(now, rng, id, forward, bytes)
     }
 
-    fn add(&mut self, opener: ProcessId, acceptor: ProcessId, now: Instant) -> u64 {
-        self.opened += 1;
-        let decoders = [PacketDecoder::new(PACKET_LIMIT), PacketDecoder::new(PACKET_LIMIT)];
+    fn add_connection(&mut self, opener: ProcessId, acceptor: ProcessId, now: Instant) -> u64 {
+        self.last_id += 1;
         let connection = Connection {
             opener,
             acceptor,
@@ -239,18 +268,18 @@ impl Network {
             delivers_after_close: false,
             mute: false,
             is_greeted: false,
-            last_arrival: [now; 2],
-            last_echo_arrival: [now; 2],
-            decoders,
+            to_acceptor: Stream::new(now),
+            to_opener: Stream::new(now),
         };
-        self.connections.insert(self.opened, connection);
-        self.opened
+        self.connections.insert(self.last_id, connection);
+        self.last_id
     }
 
+    /// Opens a connection, which replaces the one that `opener` had to this node.
     fn open(&mut self, opener: ProcessId, acceptor: ProcessId, now: Instant) -> u64 {
-        let id = self.add(opener, acceptor, now);
+        let id = self.add_connection(opener, acceptor, now);
         if let Some(old) = self.outbound.insert((opener, acceptor.node), id) {
-            self.close(old, false);
+            self.abort(old);
         }
         id
     }
@@ -281,55 +310,62 @@ impl Network {
         forward: bool,
         bytes: Bytes,
     ) -> Vec<(Instant, Delivery)> {
-        let Some(connection) =
-            self.connections.get(&id).filter(|connection| !connection.closed && !connection.mute)
-        else {
+        let Some(connection) = self.connections.get(&id).filter(|connection| connection.works()) else {
             return Vec::new();
         };
         let (from, to) = connection.ends(forward);
-        let mut weather = self.weather;
-        let mut starts = now;
-        if now < self.storm_until {
-            weather.lost += 150;
-            weather.doubled += 150;
-            weather.late += 200;
-        }
-        match self.blocked(from.node, to.node, now, bytes.len()).map(|block| (block.stop, block.until)) {
+        let block = self.block_of_packet(from.node, to.node, now, bytes.len());
+        let departs_at = match block.map(|block| (block.stop, block.until)) {
             Some((Stop::Lose, _)) => return Vec::new(),
-            Some((Stop::Hold, until)) => starts = until,
+            Some((Stop::Hold, until)) => until,
+            // The packet is stuck, and so is everything after it on this connection.
             Some((Stop::Large, _)) => {
                 self.connections.entry(id).and_modify(|connection| connection.mute = true);
                 return Vec::new();
             }
-            Some((Stop::Transfers, _)) | None => {}
-        }
+            Some((Stop::Transfers, _)) | None => now,
+        };
+        let weather = self.weather_at(now);
         if rng.chance(weather.lost) {
             return Vec::new();
         }
+
+        let stream = self.connections.get_mut(&id).expect("it was found above").stream(forward);
         let mut deliveries = Vec::new();
+        // A plan without echoes spends no random draw on them.
         if weather.echoed > 0 && rng.chance(weather.echoed) {
+            let arrives_at = departs_at + weather.delay + rng.any_scale(MAX_ECHO_DELAY);
+            stream.last_echo_arrival = stream.last_echo_arrival.max(arrives_at);
             let echo = Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: true };
-            deliveries.push((starts + weather.delay + rng.any_scale(MAX_ECHO_DELAY), echo));
+            deliveries.push((arrives_at, echo));
         }
+
         let bytes = if rng.chance(weather.damaged) { damage(rng, &bytes) } else { bytes };
         let copies = if rng.chance(weather.doubled) { 2 } else { 1 };
-        let Some(connection) = self.connections.get_mut(&id) else { return deliveries };
-        for (at, _) in &deliveries {
-            let last_arrival = &mut connection.last_echo_arrival[usize::from(forward)];
-            *last_arrival = (*at).max(*last_arrival);
-        }
-        let last_arrival = &mut connection.last_arrival[usize::from(forward)];
+        let transfer_time = if bytes.len() >= LONG_PACKET { self.long_packet_takes } else { Duration::ZERO };
         for _ in 0..copies {
             let mut delay = weather.delay + rng.between(Duration::ZERO, weather.jitter);
             if rng.chance(weather.late) {
                 delay = rng.between(delay, delay * 100);
             }
-            let takes = if bytes.len() >= LONG_PACKET { self.long_packet_takes } else { Duration::ZERO };
-            let at = (starts + delay).max(*last_arrival + Duration::from_micros(1)) + takes;
-            *last_arrival = at;
-            deliveries.push((at, Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: false }));
+            let after_earlier_bytes = stream.last_arrival + Duration::from_micros(1);
+            let arrives_at = (departs_at + delay).max(after_earlier_bytes) + transfer_time;
+            stream.last_arrival = arrives_at;
+            let delivery = Delivery { connection: id, forward, bytes: bytes.clone(), is_echo: false };
+            deliveries.push((arrives_at, delivery));
         }
         deliveries
+    }
+
+    /// The delays and rates of faults at this time, including those of a storm.
+    fn weather_at(&self, now: Instant) -> Weather {
+        let mut weather = self.weather;
+        if now < self.storm_until {
+            weather.lost += 150;
+            weather.doubled += 150;
+            weather.late += 200;
+        }
+        weather
     }
 
     /// Delivers bytes, and returns the messages of the packets that they complete. A broken packet closes the
@@ -343,15 +379,17 @@ impl Network {
             return self.echo(delivery, pid_of);
         }
         let connection = self.connections.get_mut(&delivery.connection)?;
-        if connection.mute || (connection.closed && !connection.delivers_after_close) {
+        let is_aborted = connection.closed && !connection.delivers_after_close;
+        if connection.mute || is_aborted {
             return None;
         }
         let (from, to) = connection.ends(delivery.forward);
-        if pid_of(to.node) != Some(to) {
-            self.close(delivery.connection, false);
+        let has_receiver_ended = pid_of(to.node) != Some(to);
+        if has_receiver_ended {
+            self.abort(delivery.connection);
             return None;
         }
-        let decoder = &mut connection.decoders[usize::from(delivery.forward)];
+        let decoder = &mut connection.stream(delivery.forward).decoder;
         decoder.feed(&delivery.bytes);
         let mut messages = Vec::new();
         loop {
@@ -361,12 +399,12 @@ impl Network {
                 // connection breaks, as every real connection does in the end. So the healed network breaks
                 // it.
                 Ok(None) if self.healed && decoder.buffered() > 0 => {
-                    self.close(delivery.connection, false);
+                    self.abort(delivery.connection);
                     break;
                 }
                 Ok(None) => break,
                 Err(_) => {
-                    self.close(delivery.connection, false);
+                    self.abort(delivery.connection);
                     break;
                 }
             }
@@ -378,12 +416,16 @@ impl Network {
     /// Any other may also reach a later process of the node, on a new connection whose answers nobody reads.
     fn echo(&mut self, delivery: &Delivery, pid_of: impl Fn(usize) -> Option<ProcessId>) -> Option<Arrival> {
         let (from, addressee) = self.connections.get(&delivery.connection)?.ends(delivery.forward);
-        let to = pid_of(addressee.node).filter(|to| delivery.forward || *to == addressee)?;
-        let mut connection = delivery.connection;
-        if to != addressee {
-            connection = self.add(from, to, Instant(0));
-            self.close(connection, false);
-        }
+        let to = pid_of(addressee.node)?;
+        let connection = if to == addressee {
+            delivery.connection
+        } else if delivery.forward {
+            let unread = self.add_connection(from, to, Instant(0));
+            self.abort(unread);
+            unread
+        } else {
+            return None;
+        };
         let mut decoder = PacketDecoder::new(PACKET_LIMIT);
         decoder.feed(&delivery.bytes);
         Some(Arrival { from, to, connection, messages: decoder.poll().ok()?.into_iter().collect() })
@@ -392,19 +434,23 @@ impl Network {
     /// Closes a connection, and queues a notice for both ends.
     pub(crate) fn close(&mut self, id: u64, delivers_after_close: bool) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let link = (connection.opener, connection.acceptor.node);
-        if !connection.closed && self.outbound.get(&link) == Some(&id) {
-            self.broken.push(link);
-        }
         if !connection.closed {
-            let quiet_at = |direction: usize| {
-                connection.last_arrival[direction].max(connection.last_echo_arrival[direction])
-            };
-            self.closed
-                .extend([(quiet_at(0), connection.opener, id), (quiet_at(1), connection.acceptor, id)]);
+            let link = (connection.opener, connection.acceptor.node);
+            let is_current = self.outbound.get(&link) == Some(&id);
+            if is_current {
+                self.broken.push(link);
+            }
+            self.closed.push((connection.to_opener.drained_at(), connection.opener, id));
+            self.closed.push((connection.to_acceptor.drained_at(), connection.acceptor, id));
         }
         connection.closed = true;
         connection.delivers_after_close = delivers_after_close;
+    }
+
+    /// Closes a connection, and loses the bytes in flight.
+    fn abort(&mut self, id: u64) {
+        let delivers_after_close = false;
+        self.close(id, delivers_after_close);
     }
 
     /// Takes one end of a closed connection, and the time at which it notices that.
@@ -419,13 +465,12 @@ impl Network {
         }
     }
 
-    /// Takes one run, and the node to which its connection has broken, from those that have not been told
-    /// yet.
+    /// Takes one process that has not been told of a broken connection, and the node at its other end.
     pub(crate) fn take_broken(&mut self) -> Option<(ProcessId, usize)> {
         self.broken.pop()
     }
 
-    /// Gives up the connection of a run to a node. What is in flight may still arrive.
+    /// Gives up the connection of a process to a node. What is in flight may still arrive.
     pub(crate) fn hang_up(&mut self, from: ProcessId, to: usize, delivers_after_close: bool) {
         if let Some(id) = self.outbound.get(&(from, to)).copied() {
             self.close(id, delivers_after_close);
@@ -455,11 +500,12 @@ impl Network {
         }
     }
 
-    /// Closes the connections of a run that has ended. What it has sent may still arrive.
+    /// Closes the connections of a process that has ended. What it has sent may still arrive.
     pub(crate) fn ended(&mut self, pid: ProcessId) {
         self.addresses.set_listening(pid.node, false);
+        let delivers_after_close = true;
         for id in self.between(|one, _| one == pid) {
-            self.close(id, true);
+            self.close(id, delivers_after_close);
         }
     }
 }
@@ -467,8 +513,8 @@ impl Network {
 /// Flips one bit of the packet.
 fn damage(rng: &mut Rng, bytes: &Bytes) -> Bytes {
     let mut damaged = bytes.to_vec();
-    let at = rng.index(damaged.len());
-    if let Some(byte) = damaged.get_mut(at) {
+    let offset = rng.index(damaged.len());
+    if let Some(byte) = damaged.get_mut(offset) {
         *byte ^= 1 << rng.below(8);
     }
     damaged.into()

@@ -36,6 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 struct Call {
     contacted: ProcessId,
     edit: Edit,
+    /// An earlier attempt with this edit has had no result.
     is_repeated: bool,
     /// The oldest configuration on which a success may rest: the newest one when the first attempt began.
     oldest_allowed: u32,
@@ -77,16 +78,21 @@ impl Operators {
     }
 }
 
+/// Whether the node reports that the wish is committed.
+const fn is_success(state: &WishState) -> bool {
+    matches!(state, WishState::Recorded(_) | WishState::Done)
+}
+
 /// Whether the edit's result holds in this list. A cancellation has no list of its own.
 fn has_result_of(members: &MemberSet, edit: &Edit) -> bool {
     let has = |node: &Node| members.nodes.contains(node);
     match edit {
         Edit::Add(node) => has(node),
+        // A moved member may be without a vote at its new address.
         Edit::Move(node) => has(node) || has(&node.voting(false)),
         Edit::Set(nodes) => nodes.len() == members.nodes.len() && nodes.iter().all(has),
-        Edit::Promote(id) | Edit::Demote(id) => {
-            members.get(*id).is_some_and(|node| node.is_voting() == matches!(edit, Edit::Promote(_)))
-        }
+        Edit::Promote(id) => members.get(*id).is_some_and(Node::is_voting),
+        Edit::Demote(id) => members.get(*id).is_some_and(|node| !node.is_voting()),
         Edit::Remove(id) => !members.contains(*id),
         _ => false,
     }
@@ -108,12 +114,16 @@ impl World<'_> {
             let pause = self.rng.any_scale(Duration::from_secs(3));
             self.after(pause, Event::InterruptWish);
         }
-        // A second operator takes the change back, or changes the member that it adds. Beside a liar that
-        // could cost the honest majority.
+        self.schedule_rival_edits(present, &added);
+    }
+
+    /// May let a second operator take a change back, or change the members that it adds.
+    fn schedule_rival_edits(&mut self, present: &MemberSet, added: &[&Node]) {
+        // Beside a liar, such an edit could cost the honest majority.
         let rival_edits = if self.plan.liar.is_none() { self.rng.pick(&[0, 0, 1, 2]) } else { 0 };
         for _ in 0..rival_edits {
             let mut edits = vec![Edit::Cancel, Edit::Cancel, Edit::Set(present.nodes.clone())];
-            for node in &added {
+            for node in added {
                 edits.extend([
                     Edit::Remove(node.id),
                     Edit::Promote(node.id),
@@ -121,15 +131,19 @@ impl World<'_> {
                 ]);
             }
             let pause = self.rng.any_scale(Duration::from_secs(4));
-            let edit = self.rng.index(edits.len());
-            self.after(pause, Event::Wish(edits.swap_remove(edit), None));
+            let edit = edits.swap_remove(self.rng.index(edits.len()));
+            self.after(pause, Event::Wish(edit, None));
         }
     }
 
     /// If the primary is to leave, some of the wanted voters decline to lead or are busy for a while.
     fn hinder_successors(&mut self, wanted: &MemberSet) {
         let voters = voters_of(wanted);
-        if self.is_healed() || self.serving_primaries().iter().any(|primary| voters.contains(&primary.node)) {
+        if self.is_healed() {
+            return;
+        }
+        let primary_stays = self.serving_primaries().iter().any(|primary| voters.contains(&primary.node));
+        if primary_stays {
             return;
         }
         for node in voters {
@@ -144,15 +158,7 @@ impl World<'_> {
 
     /// Begins a call at any running member. `repeats`: the index of the attempt that has had no result.
     pub(crate) fn state_wish(&mut self, edit: Edit, repeats: Option<usize>) {
-        let is_member = |pid: &ProcessId| {
-            let process = self.nodes[pid.node].process.as_ref();
-            !self.is_legacy(pid.node)
-                && process.is_some_and(|process| {
-                    process.state.configuration.lock().members.contains(member(pid.node))
-                })
-        };
-        let running: Vec<ProcessId> =
-            (0..self.plan.size()).filter_map(|node| self.pid_of(node)).filter(is_member).collect();
+        let running = self.processes_that_take_wishes();
         if running.is_empty() || self.is_healed() {
             return;
         }
@@ -162,17 +168,21 @@ impl World<'_> {
         self.trace.note(now, &[44, contacted.node as u64], || {
             format!("node {} gets the wish {index}: {edit:?}", contacted.node)
         });
+
+        // The added and moved members are asked for their status before the node gets the wish.
         let Some(process) = self.process(contacted) else { return };
-        let question = Engine::question_for_newcomers(process.state.progress.version());
-        let Ok(questions) = process.node.questions_for(process.clock.shows(now), &edit, false) else {
+        let status_query = Engine::question_for_newcomers(process.state.progress.version());
+        let is_forced = false;
+        let Ok(questions) = process.node.questions_for(process.clock.shows(now), &edit, is_forced) else {
             return;
         };
-        let new = questions.members.nodes.iter().map(|node| (Address::New, node));
-        let old = questions.left_behind().map(|node| (Address::Old, node));
-        for (address, node) in new.chain(old) {
+        let at_new = questions.members.nodes.iter().map(|node| (Address::New, node));
+        let at_old = questions.left_behind().map(|node| (Address::Old, node));
+        for (address, node) in at_new.chain(at_old) {
             let connection = ConnectionId(FIRST_CONNECTION + 2 * index as u64 + address as u64);
-            self.ask_at(connection, contacted, learn_address(node), question.clone());
+            self.ask_at(connection, contacted, learn_address(node), status_query.clone());
         }
+
         let decided = self.configuration_floor();
         let oldest_allowed = repeats.map_or(decided, |earlier| self.operators.calls[earlier].oldest_allowed);
         let answer_timeout =
@@ -190,6 +200,15 @@ impl World<'_> {
         self.after(answer_timeout, Event::Call(index));
     }
 
+    /// The running processes of this library that consider themselves members.
+    fn processes_that_take_wishes(&self) -> Vec<ProcessId> {
+        let takes_wishes = |pid: &ProcessId| {
+            let Some(process) = &self.nodes[pid.node].process else { return false };
+            !self.is_legacy(pid.node) && process.state.configuration.lock().members.contains(member(pid.node))
+        };
+        (0..self.plan.size()).filter_map(|node| self.pid_of(node)).filter(takes_wishes).collect()
+    }
+
     /// Intercepts a message that answers a question of a call. Returns whether it was one.
     pub(crate) fn intercept_answer_for_wish(
         &mut self,
@@ -204,6 +223,7 @@ impl World<'_> {
             return false;
         };
         if let Message::StatusResponse(status) = message {
+            // See `FIRST_CONNECTION` for the numbering.
             let asked_at = if number % 2 == 1 { Address::Old } else { Address::New };
             let answer = StatusAnswer { machine: from.node, asked_at, status: *status, announcement };
             self.operators.calls[number / 2].answers.push(answer);
@@ -214,9 +234,10 @@ impl World<'_> {
     /// Reviews the answers and hands the wish to the node, or reads what the node has reported.
     pub(crate) fn continue_call(&mut self, index: usize) -> Check {
         let Some(states) = &self.operators.calls[index].states else { return self.submit_wish(index) };
+        // Read the reports up to the first success.
         let mut last = None;
         let mut is_open = true;
-        while is_open && !matches!(last, Some(WishState::Recorded(_) | WishState::Done)) {
+        while is_open && !last.as_ref().is_some_and(is_success) {
             match states.try_recv() {
                 Ok(state) => last = Some(state),
                 Err(mpsc::TryRecvError::Empty) => break,
@@ -228,15 +249,19 @@ impl World<'_> {
         {
             self.trace.explain(|| vec![format!("wish {index} ends: {state:?}")]);
         }
-        match last {
-            Some(WishState::Recorded(_) | WishState::Done) => return self.check_success(index),
-            Some(WishState::Refused(_) | WishState::Invalid(_)) => {}
-            _ if is_open => self.after(POLL_INTERVAL, Event::Call(index)),
-            // The caller has given up, or its member has ended.
-            _ if self.rng.chance(600) => {
-                self.after(POLL_INTERVAL, Event::Wish(self.operators.calls[index].edit.clone(), Some(index)))
-            }
-            _ => {}
+
+        if last.as_ref().is_some_and(is_success) {
+            return self.check_success(index);
+        }
+        if matches!(last, Some(WishState::Refused(_) | WishState::Invalid(_))) {
+            return Ok(());
+        }
+        if is_open {
+            self.after(POLL_INTERVAL, Event::Call(index));
+        } else if self.rng.chance(600) {
+            // The caller has given up, or its member has ended. The operator tries again.
+            let edit = self.operators.calls[index].edit.clone();
+            self.after(POLL_INTERVAL, Event::Wish(edit, Some(index)));
         }
         Ok(())
     }
@@ -249,7 +274,7 @@ impl World<'_> {
             (node.id, answer.map(|answer| (answer.status, answer.announcement)))
         };
         let questions = call.questions.clone();
-        let probes: Vec<Probe> =
+        let at_new: Vec<Probe> =
             questions.members.nodes.iter().map(|node| probe(node, Address::New)).collect();
         let at_old: Vec<Probe> = questions.left_behind().map(|node| probe(node, Address::Old)).collect();
         let impostor = self.find_impostor(call);
@@ -272,12 +297,13 @@ impl World<'_> {
         let node = &mut process.node;
         let state = &process.state;
         let reviewed = questions
-            .review_newcomers(state, probes.clone(), |members, probes| node.introduce(&members, &probes))
-            .and_then(|newcomers| questions.review_moves(&probes, &at_old).map(|()| newcomers));
+            .review_newcomers(state, at_new.clone(), |members, probes| node.introduce(&members, &probes))
+            .and_then(|newcomers| questions.review_moves(&at_new, &at_old).map(|()| newcomers));
         let Ok(newcomers) = reviewed else {
             self.trace.note(now, &[54], || format!("wish {index} is refused: {reviewed:?}"));
             return Ok(());
         };
+        // The review has passed, although it must refuse an impostor.
         if let Some((id, machine)) = impostor {
             return Err(Violation::new(
                 "moved without its directory",
@@ -335,10 +361,10 @@ impl World<'_> {
         let fulfilling = decided.iter().filter(|&&(number, members)| {
             has_or_wants_result(number, members, edit) || is_cancelled(number, members)
         });
-        let last = fulfilling.map(|(number, _)| *number).max();
+        let last_fulfilling = fulfilling.map(|(number, _)| *number).max();
         let text = format!("no configuration since {oldest_allowed} has wish {index}: {edit:?}");
         let violation = Violation::new("false success", text);
-        match last {
+        match last_fulfilling {
             Some(number) if number >= *oldest_allowed => Ok(()),
             Some(_) => self.judge_outdated_answer(contacted.node, violation),
             None => Err(violation),
@@ -351,9 +377,10 @@ impl World<'_> {
             return Ok(());
         };
         let Configuration { number, members: present, .. } = process.state.configuration.lock().clone();
-        let is_direct = self.changes.iter().any(|change| change.proposal.members == **next);
+        // An operator who makes the steps by hand has no wish, and is not bound by these rules.
+        let is_manual_step = self.changes.iter().any(|change| change.proposal.members == **next);
         let is_first_proposal = self.operators.proposed.insert((number, vote.decree()));
-        if is_direct || !is_first_proposal {
+        if is_manual_step || !is_first_proposal {
             return Ok(());
         }
         if present.wish(number).is_some() {
@@ -365,9 +392,8 @@ impl World<'_> {
         if !keeps_vote && !self.plan.has_legacy() {
             return violation("left without a handover");
         }
-        if next
-            .before_wish(number + 1)
-            .is_some_and(|before| next.voters().count() > before.voters().count() + 1)
+        if let Some(before) = next.before_wish(number + 1)
+            && next.voters().count() > before.voters().count() + 1
         {
             return violation("two early votes");
         }
@@ -390,20 +416,21 @@ impl World<'_> {
         let can_work = |node: &Node| {
             node_of(node.id).is_some_and(|node| !self.nodes[node].is_stranded && Some(node) != self.plan.liar)
         };
-        let state = process.node.wanted(process.clock.shows(self.now));
-        let all_work = state.wanted.iter().chain([&state.members]).flat_map(|list| &list.nodes).all(can_work);
-        all_work && (state.wanted.is_some() || self.has_waiting_caller())
+        let lists = process.node.wanted(process.clock.shows(self.now));
+        let all_present_work = lists.members.nodes.iter().all(can_work);
+        let all_wanted_work = lists.wanted.as_ref().is_none_or(|wanted| wanted.nodes.iter().all(can_work));
+        let is_open = lists.wanted.is_some() || self.has_waiting_caller();
+        all_present_work && all_wanted_work && is_open
     }
 
     /// Whether a caller still waits for its wish at a member. Removed replicas do not count, because they may
     /// never learn of their removal.
     fn has_waiting_caller(&self) -> bool {
         let members = self.checker.history.members();
-        let waits = |(place, node): (usize, &super::Node)| {
-            members.contains(&member(place))
-                && node.process.as_ref().is_some_and(|process| process.node.has_open_wishes())
+        let has_caller = |node: usize| {
+            self.nodes[node].process.as_ref().is_some_and(|process| process.node.has_open_wishes())
         };
-        self.nodes.iter().enumerate().any(waits)
+        (0..self.nodes.len()).any(|node| members.contains(&member(node)) && has_caller(node))
     }
 }
 

@@ -54,19 +54,28 @@ struct Target {
     vote: Option<u64>,
 }
 
+/// The bytes at an offset of a file, before and after their damage.
+struct BadBytes {
+    file: usize,
+    offset: usize,
+    good: Vec<u8>,
+    bad: Vec<u8>,
+}
+
 /// Zeroes some of the pages that have survived after `synced`, but never the last one. Returns whether it has
 /// zeroed any.
-pub(super) fn tear(content: &mut Content, synced: usize, rng: &mut Rng) -> bool {
-    let first = synced.next_multiple_of(PAGE_SIZE);
-    let mut torn = false;
-    for at in (first..content.durable.len()).step_by(PAGE_SIZE) {
-        if at + PAGE_SIZE < content.durable.len() && rng.chance(300) {
-            content.durable[at..at + PAGE_SIZE].fill(0);
-            torn = true;
+pub(super) fn make_holes(content: &mut Content, synced: usize, rng: &mut Rng) -> bool {
+    let first_unsynced_page = synced.next_multiple_of(PAGE_SIZE);
+    let mut has_holes = false;
+    for offset in (first_unsynced_page..content.durable.len()).step_by(PAGE_SIZE) {
+        let is_last_page = offset + PAGE_SIZE >= content.durable.len();
+        if !is_last_page && rng.chance(300) {
+            content.durable[offset..offset + PAGE_SIZE].fill(0);
+            has_holes = true;
         }
     }
     content.live.clone_from(&content.durable);
-    torn
+    has_holes
 }
 
 fn put_page(content: &mut Content, offset: usize, page: &[u8]) {
@@ -91,7 +100,8 @@ fn record_targets(content: &Content, file: usize) -> Vec<Target> {
         targets.push(Target { file, offset: super::to_usize(offset), length, vote });
     }
     targets.pop();
-    if let Some(last) = last_vote.and_then(|at| targets.get_mut(at)) {
+    // The last vote is still among the targets if a Prepare or a Decision follows it.
+    if let Some(last) = last_vote.and_then(|index| targets.get_mut(index)) {
         last.vote = None;
     }
     targets
@@ -99,9 +109,10 @@ fn record_targets(content: &Content, file: usize) -> Vec<Target> {
 
 /// The blocks of a checkpoint, which have checksums from version 4 on.
 fn checkpoint_target(content: &Content, file: usize) -> Option<Target> {
+    // A checkpoint begins with its protocol version and the length of its header.
     let version = u16::from_le_bytes(*content.durable.first_chunk()?);
-    let header = u32::from_le_bytes(*content.durable.get(2..)?.first_chunk()?);
-    let offset = usize::try_from(header).ok()?;
+    let header_length = u32::from_le_bytes(*content.durable.get(2..)?.first_chunk()?);
+    let offset = usize::try_from(header_length).ok()?;
     let length = content.durable.len().checked_sub(offset).filter(|length| *length > 0)?;
     (version >= 4).then_some(Target { file, offset, length, vote: None })
 }
@@ -117,7 +128,8 @@ fn targets_of(harm: Harm, state: &State, may_hit: impl Fn(FileName) -> bool) -> 
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
         let first_bytes =
             |length: usize| Target { file, offset: 0, length: length.min(content.durable.len()), vote: None };
-        match (harm, FileName::parse(&name).filter(|name| may_hit(*name))) {
+        let allowed_file = FileName::parse(&name).filter(|parsed| may_hit(*parsed));
+        match (harm, allowed_file) {
             (Harm::SmallFile, _) if name.ends_with(".dat") => targets.push(first_bytes(usize::MAX)),
             (Harm::Journal, _) if path.starts_with(JOURNAL) => targets.push(first_bytes(16)),
             (Harm::Flip | Harm::Zero | Harm::Misdirected, Some(FileName::Log(_))) => {
@@ -132,6 +144,35 @@ fn targets_of(harm: Harm, state: &State, may_hit: impl Fn(FileName) -> bool) -> 
         targets.retain(|target| target.vote.is_some());
     }
     targets
+}
+
+/// Draws a place in one of the targets, and the wrong bytes for it. `None` if the draw finds no detectable
+/// damage.
+fn draw_damage(harm: Harm, state: &State, targets: &[Target], rng: &mut Rng) -> Option<BadBytes> {
+    let target = targets.get(rng.index(targets.len()))?;
+    let file = target.file;
+    let bytes = &state.files[file].durable;
+    let byte_offset = target.offset + rng.index(target.length);
+    if matches!(harm, Harm::Flip | Harm::SmallFile | Harm::Journal) {
+        let good = bytes[byte_offset];
+        let bad = good ^ (1 << rng.below(8));
+        return Some(BadBytes { file, offset: byte_offset, good: vec![good], bad: vec![bad] });
+    }
+
+    // The other kinds replace the whole page around that byte.
+    let offset = byte_offset - (byte_offset - target.offset) % PAGE_SIZE;
+    let good = bytes.get(offset..offset + PAGE_SIZE)?.to_vec();
+    let bad = if harm == Harm::Zero {
+        vec![0; PAGE_SIZE]
+    } else {
+        let other = &targets[rng.index(targets.len())];
+        // Another vote for the same decree would look like a superseded vote, so no reader could detect it.
+        if other.vote == target.vote {
+            return None;
+        }
+        state.files[other.file].durable.get(other.offset..other.offset + PAGE_SIZE)?.to_vec()
+    };
+    (good != bad).then_some(BadBytes { file, offset, good, bad })
 }
 
 /// Whether a file has a name, and is not set aside.
@@ -152,10 +193,23 @@ fn last_in_log(state: &State, id: usize) -> Option<Decree> {
     last
 }
 
+/// Where the good records of a log end, if a partial page or a bad record follows them.
+fn offset_of_bad_tail(log: &[u8]) -> Option<u64> {
+    let mut scanner = LogScanner::new(log).ok()?;
+    loop {
+        match scanner.step() {
+            Ok(Step::Record { .. }) => {}
+            Ok(Step::End(end)) if matches!(end.tail, Tail::PartialPage { .. }) => return Some(end.offset),
+            Ok(Step::End(_)) => return None,
+            Err(fault) => return Some(fault.offset),
+        }
+    }
+}
+
 impl SimDisk {
     /// The next power failure may leave holes.
     pub(crate) fn allow_holes(&self, allow: bool) {
-        self.condition.lock().holes = allow;
+        self.condition.lock().may_leave_holes = allow;
     }
 
     /// Damages a stored page. Returns a description, or `None` if there was nothing to damage.
@@ -172,37 +226,7 @@ impl SimDisk {
     ) -> Option<String> {
         let state = &mut *self.state();
         let targets = targets_of(harm, state, may_hit);
-        // Draw one place, and its wrong bytes.
-        let target = targets.get(rng.index(targets.len()))?;
-        let at = target.offset + rng.index(target.length);
-        let content = &state.files[target.file];
-        let bytes = &content.durable;
-        let (offset, good, bad) = match harm {
-            Harm::Flip | Harm::SmallFile | Harm::Journal => {
-                (at, vec![bytes[at]], vec![bytes[at] ^ (1 << rng.below(8))])
-            }
-            Harm::Zero | Harm::Misdirected => {
-                let offset = at - (at - target.offset) % PAGE_SIZE;
-                let good = bytes.get(offset..offset + PAGE_SIZE)?.to_vec();
-                let bad = if harm == Harm::Zero {
-                    vec![0; PAGE_SIZE]
-                } else {
-                    let other = &targets[rng.index(targets.len())];
-                    let page = state.files[other.file].durable.get(other.offset..other.offset + PAGE_SIZE)?;
-                    // Another vote for the same decree would look like a superseded vote, so no reader could
-                    // detect it.
-                    if other.vote == target.vote {
-                        return None;
-                    }
-                    page.to_vec()
-                };
-                (offset, good, bad)
-            }
-        };
-        if good == bad {
-            return None;
-        }
-        let file = target.file;
+        let BadBytes { file, offset, good, bad } = draw_damage(harm, state, &targets, rng)?;
         let text = format!("{harm:?} of file {file} at {offset}");
         put_page(&mut state.files[file], offset, &bad);
         self.condition.lock().has_been_harmed = true;
@@ -219,18 +243,7 @@ impl SimDisk {
             let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
             let Some(FileName::Log(_)) = FileName::parse(&name) else { continue };
             let content = &mut state.files[file];
-            let Ok(mut scanner) = LogScanner::new(&content.live[..]) else { continue };
-            let end = loop {
-                match scanner.step() {
-                    Ok(Step::Record { .. }) => {}
-                    Ok(Step::End(end)) if matches!(end.tail, Tail::PartialPage { .. }) => {
-                        break Some(end.offset);
-                    }
-                    Ok(Step::End(_)) => break None,
-                    Err(fault) => break Some(fault.offset),
-                }
-            };
-            if let Some(end) = end {
+            if let Some(end) = offset_of_bad_tail(&content.live) {
                 content.live.truncate(super::to_usize(end));
                 content.durable.clone_from(&content.live);
                 cut = true;
@@ -302,7 +315,7 @@ impl SimDisk {
             match wound {
                 Wound::Holes { file, synced } => {
                     let content = &mut state.files[file];
-                    // A journal may have filled the first holes.
+                    // The file is cut at its first remaining hole. A journal may have filled earlier ones.
                     let is_hole =
                         |at: &usize| content.durable[*at..].iter().take(PAGE_SIZE).all(|byte| *byte == 0);
                     let hole = (synced.next_multiple_of(PAGE_SIZE)..content.durable.len())
@@ -314,8 +327,8 @@ impl SimDisk {
                 Wound::Page { file, offset, good, bad } => {
                     is_whole &= is_used(state, file);
                     let content = &mut state.files[file];
-                    let same = |bytes: &[u8]| bytes.get(offset..offset + bad.len()) == Some(&bad[..]);
-                    if same(&content.durable) && same(&content.live) {
+                    let is_still_bad = |bytes: &[u8]| bytes.get(offset..offset + bad.len()) == Some(&bad[..]);
+                    if is_still_bad(&content.durable) && is_still_bad(&content.live) {
                         put_page(content, offset, &good);
                     }
                 }

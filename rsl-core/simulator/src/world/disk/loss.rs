@@ -42,30 +42,32 @@ pub(super) fn file_name(path: &Path) -> Option<FileName> {
 }
 
 impl SimDisk {
-    /// Deletes or empties files. Returns the name of the newest log that had a record.
+    /// Deletes or empties files. Returns the decree in the name of the newest log that had a record.
     pub(crate) fn lose(&self, loss: Loss, rng: &mut Rng) -> Option<Decree> {
         self.settle();
         let state = &mut *self.state();
-        let log = |path: &Path| match file_name(path) {
+        let decree_of_log = |path: &Path| match file_name(path) {
             Some(FileName::Log(decree)) => Some(decree),
             _ => None,
         };
         let written = state.names.iter().filter(|(_, file)| !state.files[**file].live.is_empty());
-        let newest = written.filter_map(|(path, _)| log(path)).max();
+        let newest = written.filter_map(|(path, _)| decree_of_log(path)).max();
         let is_hit = |path: &Path| match loss {
             Loss::Disk => true,
-            Loss::AllLogs | Loss::LogContents => log(path).is_some(),
+            Loss::AllLogs | Loss::LogContents => decree_of_log(path).is_some(),
+            // Later logs are empty, and are hit too.
             Loss::NewestLog | Loss::NewestLogContents | Loss::EndOfLog => {
-                newest.is_some() && log(path) >= newest
+                newest.is_some() && decree_of_log(path) >= newest
             }
         };
-        if matches!(loss, Loss::LogContents | Loss::NewestLogContents | Loss::EndOfLog) {
+        let keeps_names = matches!(loss, Loss::LogContents | Loss::NewestLogContents | Loss::EndOfLog);
+        if keeps_names {
             for (_, file) in state.names.iter().filter(|(path, _)| is_hit(path)) {
                 let content = &mut state.files[*file];
-                let pages =
+                let kept_pages =
                     if loss == Loss::EndOfLog { rng.index(content.live.len() / PAGE_SIZE) } else { 0 };
-                content.live.truncate(pages * PAGE_SIZE);
-                content.durable.truncate(pages * PAGE_SIZE);
+                content.live.truncate(kept_pages * PAGE_SIZE);
+                content.durable.truncate(kept_pages * PAGE_SIZE);
             }
         } else {
             state.names.retain(|path, _| !is_hit(path));
@@ -106,13 +108,13 @@ impl SimDisk {
             match file_name(path) {
                 Some(FileName::Checkpoint(decree)) => highest = highest.max(decree.next()),
                 Some(FileName::Log(_)) => {
-                    let each = |_, record: &Record| match record {
+                    let note_record = |_, record: &Record| match record {
                         Record::Vote(vote) => highest = highest.max(vote.decree()),
                         Record::Decision(header) => highest = highest.max(header.decree.next()),
                         Record::Prepare(_) => {}
                     };
                     LogScanner::new(&state.files[file].live[..])
-                        .and_then(|mut log| log.records_from(0, each))
+                        .and_then(|mut log| log.records_from(0, note_record))
                         .expect("memory can be read");
                 }
                 _ => {}

@@ -46,14 +46,19 @@ impl Inheritance {
     pub(crate) fn called(&mut self, node: usize, call: &Call) -> Check {
         match call {
             Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
-                let old = usize::try_from(decree.0).ok().and_then(|decree| self.states.get(decree));
-                if let Some(old) = old.filter(|old| **old != Some(*digest)) {
+                // A later decree is the new set's own, so there is nothing to compare it with.
+                let old = usize::try_from(decree.0).ok().and_then(|index| self.states.get(index));
+                if let Some(old) = old
+                    && *old != Some(*digest)
+                {
                     return Err(violation(format!(
                         "the state after {decree} is {digest:?} instead of {old:?}"
                     )));
                 }
             }
-            Call::Notified(Notification::PrimaryRecovered) => _ = self.primary.get_or_insert(node),
+            Call::Notified(Notification::PrimaryRecovered) if self.primary.is_none() => {
+                self.primary = Some(node)
+            }
             _ => {}
         }
         Ok(())
@@ -105,7 +110,9 @@ impl<'a> World<'a> {
         stores: Vec<Store>,
     ) -> World<'a> {
         let plan = self.plan.for_new_set(members.nodes.len(), self.rng.bits());
-        let mut world = World::empty(&plan, std::mem::replace(&mut self.trace, Trace::new(None)));
+        // The new world continues the trace of this one.
+        let trace = std::mem::replace(&mut self.trace, Trace::new(None));
+        let mut world = World::empty(&plan, trace);
         world.now = self.now;
         world.phase = Phase::BeyondFaultModel { until: self.now };
         world.checker.inherit(Inheritance::new(&self.checker.history, source.proved));
@@ -139,38 +146,43 @@ impl<'a> World<'a> {
     /// emptied.
     pub(super) fn run_until_it_serves(&mut self, source: &Source) -> Result<bool, Violation> {
         let until = self.now + self.plan.patience();
-        let proved = source.proved;
         while self.now < until {
             self.step_of_new_set()?;
             let lacks_state = self.processes().any(|process| process.state.progress.lacks_state());
             if lacks_state || self.nodes.iter().any(|node| node.is_stranded) {
-                return if source.node.is_some() {
-                    Ok(false)
-                } else {
-                    Err(violation("a new member has no state"))
-                };
+                let is_from_backup = source.node.is_none();
+                return if is_from_backup { Err(violation("a new member has no state")) } else { Ok(false) };
             }
+
             let primary = self.checker.inheritance.as_ref().and_then(|inheritance| inheritance.primary);
             let Some(primary) = primary.and_then(|node| self.nodes[node].process.as_ref()) else { continue };
-            if self.processes().count() < self.nodes.len() {
-                continue;
+            let all_run = self.processes().count() == self.nodes.len();
+            if all_run {
+                self.check_first_primary(primary, source.proved)?;
+                return Ok(true);
             }
-            let executed = primary.state.progress.executed();
-            // Another member may execute the new set's own decrees sooner than the primary does.
-            let reached = executed.next().max(primary.node.status().passed);
-            let mut states = self.processes().filter_map(|process| process.machine.view());
-            if let Some((stored, _)) = states.find(|(at, _)| *at > reached) {
-                return Err(violation(format!(
-                    "it serves with {executed}, and a member has a state of {stored}"
-                )));
-            } else if executed < proved {
-                return Err(violation(format!(
-                    "it serves with {executed}, and its source had executed {proved}"
-                )));
-            }
-            return Ok(true);
         }
         Err(violation(format!("it elects no primary: {}", self.describe_nodes())))
+    }
+
+    /// Checks that no member has a state beyond the primary's history, and that this history reaches
+    /// `proved`.
+    fn check_first_primary(&self, primary: &Process, proved: Decree) -> Check {
+        let executed = primary.state.progress.executed();
+        // Another member may execute the new set's own decrees sooner than the primary does.
+        let highest_allowed = executed.next().max(primary.node.status().passed);
+        for (stored, _) in self.processes().filter_map(|process| process.machine.view()) {
+            if stored > highest_allowed {
+                let text = format!("it serves with {executed}, and a member has a state of {stored}");
+                return Err(violation(text));
+            }
+        }
+        if executed < proved {
+            return Err(violation(format!(
+                "it serves with {executed}, and its source had executed {proved}"
+            )));
+        }
+        Ok(())
     }
 
     /// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that
@@ -178,6 +190,7 @@ impl<'a> World<'a> {
     /// ready [V7-47].
     pub(super) fn make_differ(&mut self, request: &[u8]) -> Check {
         let until = self.now + self.plan.patience();
+        // The victim is chosen anew after each event, until it has a vote to forge. That fixes the decree.
         let mut victim = 0;
         let mut forged_decree = None;
         // When all members had executed that decree.
@@ -245,15 +258,16 @@ impl<'a> World<'a> {
     }
 
     fn check_only_one_differs(&self, victim: usize) -> Check {
-        let select = |is_meant: &dyn Fn(&Process) -> bool| -> Vec<usize> {
-            self.processes()
-                .enumerate()
-                .filter(|(_, process)| is_meant(process))
-                .map(|(node, _)| node)
-                .collect()
-        };
-        let stopped = select(&|process| process.state.differs());
-        let unready = select(&|process| !process.is_ready(self.now));
+        let mut stopped = Vec::new();
+        let mut unready = Vec::new();
+        for (node, process) in self.processes().enumerate() {
+            if process.state.differs() {
+                stopped.push(node);
+            }
+            if !process.is_ready(self.now) {
+                unready.push(node);
+            }
+        }
         if stopped == [victim] && unready == [victim] {
             return Ok(());
         }

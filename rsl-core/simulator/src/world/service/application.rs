@@ -16,6 +16,10 @@ const ALARM_EVERY: u64 = 8;
 /// How far ahead an alarm may be set.
 const MAX_ALARM_MICROS: u64 = 1_000_000;
 
+/// The bits in the flags of a saved state.
+const STRAYED_FLAG: u8 = 1;
+const SPOILED_FLAG: u8 = 2;
+
 /// The state of the application.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Data {
@@ -62,13 +66,21 @@ impl Data {
     fn save(&self, build: &Build, into: &mut dyn Write) -> io::Result<()> {
         let into = &mut io::BufWriter::new(into);
         into.write_all(self.numbers().map(u64::to_le_bytes).as_flattened())?;
-        let is_spoiled =
-            self.is_spoiled || build.has(Flaw::Saves) || build.planted.get() == Some(Defect::Snapshot);
-        into.write_all(&[u8::from(self.has_strayed) | u8::from(is_spoiled) << 1])?;
+        let spoils_saves = build.has(Flaw::Saves) || build.planted.get() == Some(Defect::Snapshot);
+        let mut flags = 0;
+        if self.has_strayed {
+            flags |= STRAYED_FLAG;
+        }
+        if self.is_spoiled || spoils_saves {
+            flags |= SPOILED_FLAG;
+        }
+        into.write_all(&[flags])?;
         into.write_all(&build.version.to_le_bytes())?;
         if build.has(Flaw::SavesWhatNobodyLoads) {
+            // The save reports success, although `app` is missing.
             return Ok(());
-        } else if build.has(Flaw::FailsToSave) {
+        }
+        if build.has(Flaw::FailsToSave) {
             return Err(io::Error::other("this build cannot save"));
         }
         self.app.save(into)
@@ -87,14 +99,15 @@ impl Data {
         let mut app_bytes = Vec::new();
         let _ = from.read_to_end(&mut app_bytes);
         let app = App::load(&mut &app_bytes[..]).ok_or(io::ErrorKind::InvalidData)?;
+        let is_misread = u32::from_le_bytes(saved_version) > version;
         Ok(Data {
             app,
             time: Time(time),
             alarm: (alarm > 0).then_some(Time(alarm)),
             sum_of_alarm_times,
             missing_transactions,
-            has_strayed: flags[0] & 1 != 0,
-            is_spoiled: flags[0] & 2 != 0 || u32::from_le_bytes(saved_version) > version,
+            has_strayed: flags[0] & STRAYED_FLAG != 0,
+            is_spoiled: flags[0] & SPOILED_FLAG != 0 || is_misread,
         })
     }
 }
@@ -183,20 +196,15 @@ impl Application for Model {
         let notes = batch.run(|command, at| {
             if command.starts_with(POISON) && self.build.fails_at_poison {
                 if checksum(command).is_multiple_of(2) {
-                    // A panic without the hook, which would print it.
+                    // Half of the failures are panics. This one avoids the hook, which would print it.
                     std::panic::resume_unwind(Box::new("poison"));
                 }
                 return Err(io::Error::other("poison"));
             }
             let mut answer = data.execute(command, at, self.is_timed);
-            data.is_spoiled |= self.build.flaw.is_some_and(|(flaw, released_after)| match flaw {
-                Flaw::Replays => at.decree <= released_after,
-                Flaw::Applies | Flaw::AppliesAtSeveral => {
-                    at.decree > released_after && at.decree.0.is_multiple_of(16)
-                }
-                _ => false,
-            });
-            if command.starts_with(STRAY) && self.build.strays && !self.build.mended.is_done() {
+            data.is_spoiled |= self.build.spoils_commands_of(at.decree);
+            let strays = self.build.strays && !self.build.mended.is_done();
+            if strays && command.starts_with(STRAY) {
                 data.has_strayed = true;
                 answer.push(1);
             }
@@ -227,6 +235,7 @@ impl Application for Model {
             store.begin_load();
         }
         // Like a real store, this one destroys the old state before it knows that the new one is readable.
+        // It then loads in two more transactions, so that a crash can leave half a state.
         self.commit(Data { missing_transactions: 2, ..Data::default() }, Notes::default())?;
         let mut loaded = Data::load(from, self.build.version)?;
         loaded.is_spoiled |= self.build.has(Flaw::Loads) || self.build.planted.get() == Some(Defect::Load);

@@ -70,13 +70,13 @@ impl Audit {
         self.applied.retain(|_, request| request.position.decree <= last);
         self.set_after.retain(|decree, _| *decree <= last);
         self.resets.retain(|decree, _| *decree <= last);
-        self.keys.retain(|(_, at), _| at.decree <= last);
+        self.keys.retain(|(_, position), _| position.decree <= last);
     }
 
     /// Whether the time has been reset between the last use of a key and this position.
-    pub(super) fn is_reset_since_use(&self, key: &Key, at: Position) -> bool {
-        let Some((used_at, _)) = self.last_use(key.hash[0], at) else { return false };
-        self.resets.range(used_at.decree..at.decree).next().is_some()
+    pub(super) fn is_reset_since_use(&self, key: &Key, position: Position) -> bool {
+        let Some((used_at, _)) = self.last_use(key.hash[0], position) else { return false };
+        self.resets.range(used_at.decree..position.decree).next().is_some()
     }
 
     /// The last use of the key with this hash before a position.
@@ -95,7 +95,9 @@ impl Audit {
     /// The set's time in microseconds, with its resets undone. Only those after the first use of any key
     /// count.
     fn time_without_resets(&self, time: Time, decree: Decree) -> u64 {
-        let Some(first_use) = self.keys.keys().map(|(_, at)| at.decree).min() else { return time.0 };
+        let Some(first_use) = self.keys.keys().map(|(_, position)| position.decree).min() else {
+            return time.0;
+        };
         let resets = self.resets.range(..=decree).filter(|(reset_in, _)| **reset_in > first_use);
         time.0 + resets.map(|(_, micros)| micros).sum::<u64>()
     }
@@ -108,7 +110,9 @@ impl Audit {
     /// Checks the outcome of each request of a decree, and the resulting time and version of the set.
     pub(super) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
         let Executed { outcomes, commands, time, .. } = executed;
-        if executed.error.is_some() && outcomes.len() < vote.request_count() as usize {
+        // An error that ends the member leaves some requests without an outcome to check.
+        let is_cut_short = executed.error.is_some() && outcomes.len() < vote.request_count() as usize;
+        if is_cut_short {
             return Ok(());
         }
         let decree = vote.decree();
@@ -117,21 +121,22 @@ impl Audit {
             let text = format!("decree {decree} applies {commands} commands, with the outcomes {outcomes:?}");
             return Err(Violation::new("outcomes", text));
         }
+
         // Derive the time and the version from those of the previous decree, and from the requests.
         let previous = self.set_after.range(..decree).next_back().map(|(_, set)| *set).unwrap_or_default();
-        let mut latest = previous.time;
+        let mut latest_time = previous.time;
         let mut version = previous.version;
-        let mut reset = None;
-        if *time < latest {
-            self.resets.insert(decree, latest.0 - time.0);
+        let mut time_of_reset = None;
+        if *time < previous.time {
+            self.resets.insert(decree, previous.time.0 - time.0);
         }
         for ((index, request), done) in (0..).zip(vote.request_slices()).zip(outcomes) {
             let request =
                 Request::parse(request).map_err(|error| Violation::new("simulator", error.to_string()))?;
-            latest = latest.max(request.time.unwrap_or_default());
+            latest_time = latest_time.max(request.time.unwrap_or_default());
             match request.kind {
                 Kind::Version(higher) => version = version.max(higher),
-                Kind::ResetTime => reset = request.time,
+                Kind::ResetTime => time_of_reset = request.time,
                 kind if kind.has_command() && needed_version(request.command) > previous.version => {
                     return Err(Violation::new(
                         "V7-53",
@@ -145,13 +150,15 @@ impl Audit {
                 self.check_outcome(&request, Position { decree, index }, *time, done)?;
             }
         }
+
         if executed.version != version {
             return Err(Violation::new(
                 "V7-53",
                 format!("decree {decree} is applied in version {}, not {version}", executed.version),
             ));
-        } else if *time != reset.unwrap_or(latest) {
-            let text = format!("decree {decree} has {time:?}, and the latest in the log is {latest:?}");
+        }
+        if *time != time_of_reset.unwrap_or(latest_time) {
+            let text = format!("decree {decree} has {time:?}, and the latest in the log is {latest_time:?}");
             return Err(Violation::new("time never goes back", text));
         }
         self.set_after.insert(decree, SetState { time: *time, version });
@@ -162,29 +169,31 @@ impl Audit {
     fn check_outcome(
         &mut self,
         request: &Request<'_>,
-        at: Position,
+        position: Position,
         time: Time,
         done: &Done<Vec<u8>>,
     ) -> Check {
         let fingerprint = fingerprint(request.command);
         match (request.kind, done) {
-            (Kind::Keyed(key), _) => self.check_keyed(key, request, at, time, done),
+            (Kind::Keyed(key), _) => self.check_keyed(key, request, position, time, done),
             (Kind::Numbered(id) | Kind::Checked(id), Done::Applied(answer)) => {
-                if self.answer_to_repeat((id, fingerprint), at).is_some() {
-                    let text =
-                        format!("{id:?} is applied at {at:?}, after itself or a later request of its client");
+                if self.answer_to_repeat(id, fingerprint, position).is_some() {
+                    let text = format!(
+                        "{id:?} is applied at {position:?}, after itself or a later request of its client"
+                    );
                     return Err(Violation::new("at most once", text));
                 }
                 self.applied.entry((id.client, id.number)).or_insert_with(|| AppliedRequest {
-                    position: at,
+                    position,
                     answer: answer.clone(),
                     fingerprint,
                 });
                 Ok(())
             }
             (Kind::Numbered(id) | Kind::Checked(id), Done::Repeated(answer)) => {
-                self.repeated((id, fingerprint), at, answer)
+                self.check_repeat(id, fingerprint, position, answer)
             }
+            // The library's other requests have no outcome of their own, and end like an alarm.
             (Kind::Command, Done::Applied(_))
             | (Kind::Checkpoint, Done::Checkpoint)
             | (
@@ -197,7 +206,9 @@ impl Audit {
                 | Kind::Readable(_),
                 Done::Alarm,
             ) => Ok(()),
-            (kind, done) => Err(Violation::new("outcomes", format!("{kind:?} at {at:?} ends as {done:?}"))),
+            (kind, done) => {
+                Err(Violation::new("outcomes", format!("{kind:?} at {position:?} ends as {done:?}")))
+            }
         }
     }
 
@@ -206,35 +217,39 @@ impl Audit {
         &mut self,
         key: Key,
         request: &Request<'_>,
-        at: Position,
+        position: Position,
         time: Time,
         done: &Done<Vec<u8>>,
     ) -> Check {
         let fingerprint = fingerprint(request.command);
         let hash = key.hash[0];
-        let now = self.time_without_resets(time, at.decree);
-        let retained = self.retained_use(hash, at, now);
-        let is_too_old = request.time.unwrap_or_default().0 + key.turned_back + key.retention <= now;
+        let now = self.time_without_resets(time, position.decree);
+        let retained = self.retained_use(hash, position, now);
+        // `turned_back` undoes the resets in the request's time, as `now` does in the set's.
+        let submitted_at = request.time.unwrap_or_default().0 + key.turned_back;
+        let is_too_old = submitted_at + key.retention <= now;
 
         // The lasting keys outlive every run, unless an incident has taken the set's time into the future.
-        let has_expired = retained.is_none() && (is_too_old || self.last_use(hash, at).is_some());
+        let has_expired = retained.is_none() && (is_too_old || self.last_use(hash, position).is_some());
         if hash < LASTING_KEYS && has_expired {
             let is_ahead = |time: Time| time.0 > EPOCH + YEAR / 2;
             let was_ever_ahead = is_ahead(time) || self.set_after.values().any(|set| is_ahead(set.time));
             if !was_ever_ahead {
-                let text = format!("{key:?} has expired at {at:?}, within its retention");
+                let text = format!("{key:?} has expired at {position:?}, within its retention");
                 return Err(Violation::new("V7-62", text));
             }
         }
 
+        // The hashes of the requests decide if both have one, and the fingerprints otherwise.
         let is_repeat_of = |first: &KeyUse| match (first.request, key.request) {
-            (Some(first), Some(later)) => first == later,
+            (Some(first_hash), Some(later_hash)) => first_hash == later_hash,
             _ => first.fingerprint == fingerprint,
         };
         let is_table_full = || {
-            let retained_keys = (0..KEYS).filter(|hash| self.retained_use(*hash, at, now).is_some());
+            let retained_keys = (0..KEYS).filter(|hash| self.retained_use(*hash, position, now).is_some());
             retained_keys.count() as u64 >= key.memory / KEY_COST
         };
+        // `None` means that the request must be applied.
         let expected: Option<StoredAnswer> = match retained {
             Some(first) if is_repeat_of(first) => Some(Ok(first.answer.clone())),
             Some(_) => Some(Err(NoAnswer::OtherCommand)),
@@ -244,7 +259,7 @@ impl Audit {
         };
         match (expected, done) {
             (None, Done::Applied(answer)) => {
-                self.keys.entry((hash, at)).or_insert(KeyUse {
+                self.keys.entry((hash, position)).or_insert(KeyUse {
                     until: now + key.retention,
                     answer: answer.clone(),
                     fingerprint,
@@ -253,17 +268,19 @@ impl Audit {
                 Ok(())
             }
             (Some(expected), Done::Repeated(answer)) if expected == *answer => Ok(()),
-            (expected, _) => {
-                Err(Violation::new("V7-62", format!("{key:?} at {at:?} ends as {done:?}, not {expected:?}")))
-            }
+            (expected, _) => Err(Violation::new(
+                "V7-62",
+                format!("{key:?} at {position:?} ends as {done:?}, not {expected:?}"),
+            )),
         }
     }
 
     /// The answer that a repeat at this position must get, or `None` for a new request. The clients are too
     /// few for the set to evict any.
-    fn answer_to_repeat(&self, (id, fingerprint): (RequestId, u64), at: Position) -> Option<StoredAnswer> {
+    fn answer_to_repeat(&self, id: RequestId, fingerprint: u64, position: Position) -> Option<StoredAnswer> {
         let same_or_later = self.applied.range((id.client, id.number)..=(id.client, u64::MAX));
-        let ((_, number), newest) = same_or_later.take_while(|(_, request)| request.position < at).last()?;
+        let ((_, number), newest) =
+            same_or_later.take_while(|(_, request)| request.position < position).last()?;
         Some(if *number != id.number {
             Err(NoAnswer::Outdated)
         } else if newest.fingerprint != fingerprint {
@@ -273,14 +290,21 @@ impl Audit {
         })
     }
 
-    pub(super) fn repeated(&self, id: (RequestId, u64), at: Position, answer: &StoredAnswer) -> Check {
-        let expected = self.answer_to_repeat(id, at);
+    /// Checks the answer that a repeat of a numbered request has got.
+    pub(super) fn check_repeat(
+        &self,
+        id: RequestId,
+        fingerprint: u64,
+        position: Position,
+        answer: &StoredAnswer,
+    ) -> Check {
+        let expected = self.answer_to_repeat(id, fingerprint, position);
         if expected.as_ref() == Some(answer) {
             return Ok(());
         }
         Err(Violation::new(
             "a repeat gets the first answer",
-            format!("{id:?} gets {answer:?} at {at:?}, not {expected:?}"),
+            format!("({id:?}, {fingerprint}) gets {answer:?} at {position:?}, not {expected:?}"),
         ))
     }
 }

@@ -147,6 +147,17 @@ impl Build {
         self.flaw.is_some_and(|(own, _)| own == flaw)
     }
 
+    /// Whether the flaw of this build spoils the state when it applies a command of `decree`.
+    pub(super) fn spoils_commands_of(&self, decree: Decree) -> bool {
+        let Some((flaw, released_after)) = self.flaw else { return false };
+        let is_new = decree > released_after;
+        match flaw {
+            Flaw::Replays => !is_new,
+            Flaw::Applies | Flaw::AppliesAtSeveral => is_new && decree.0.is_multiple_of(16),
+            _ => false,
+        }
+    }
+
     /// Whether this build explains why a member ends with the message `why`.
     pub(crate) fn may_end_with(&self, why: &str) -> bool {
         (self.fails_at_poison && why.starts_with("poison")) || why.starts_with("the set has version")

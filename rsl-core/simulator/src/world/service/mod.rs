@@ -140,7 +140,10 @@ impl Service {
 
     pub(crate) fn on_disk(store: &Store, build: &Build) -> Service {
         let mut data = store.data();
-        data.is_spoiled |= data.app.count > 0 && build.planted.get() == Some(Defect::Open);
+        let has_data_to_lose = data.app.count > 0;
+        if has_data_to_lose && build.planted.get() == Some(Defect::Open) {
+            data.is_spoiled = true;
+        }
         let store = Some(store.clone());
         let model =
             Model { data, store, has_snapshots: true, is_timed: true, build: build.clone(), version: 0 };
@@ -185,7 +188,7 @@ impl Service {
     pub(crate) fn execute(&self, vote: &Vote, set: Option<SetId>, now: Instant) -> Executed {
         assert!(vote.request_count() > 0, "a decree without requests does not reach the application");
         let mut executed = Executed::default();
-        let before = self.core.state().application().data.app.count;
+        let commands_before = self.core.state().application().data.app.count;
         executed.from = self.state_id();
         let (due_digest, error) = match self.core.apply_decree(vote, &self.member(set, now), &mut executed) {
             Ok(due) => (due, None),
@@ -200,7 +203,7 @@ impl Service {
         Executed {
             error,
             due_digest,
-            commands: data.app.count - before,
+            commands: data.app.count - commands_before,
             time: data.time,
             version: state.application().version,
             ..executed
@@ -246,6 +249,7 @@ impl Service {
 
     pub(crate) fn notify_status(&self, is_primary: bool) {
         if is_primary {
+            // Only the primary submits the alarm's requests, so a service with a time has to poll now.
             lock(&self.timer).has_changed |= self.core.keeps_time();
         } else {
             self.core.end_term();

@@ -32,8 +32,9 @@ pub(super) const LASTING_KEYS: u64 = 3;
 /// microseconds.
 pub(super) const EPOCH: u64 = 1_800_000_000_000_000;
 const MAX_SKEW: u64 = 2_000_000;
+const DAY: u64 = 86_400_000_000;
 /// How far a wrong clock is off, in microseconds.
-pub(crate) const YEAR: u64 = 365 * 86_400_000_000;
+pub(crate) const YEAR: u64 = 365 * DAY;
 /// How far the time of a request may be ahead of the true time. Members extrapolate clock reports with clocks
 /// that may run fast.
 const MAX_AHEAD: u64 = 60_000_000;
@@ -100,6 +101,7 @@ struct ClockFault {
 /// One write at any member, with all its attempts.
 #[derive(Clone, Debug)]
 struct Forwarded {
+    /// The envelope, which all attempts share.
     head: Bytes,
     retries: Retries,
     begun: Instant,
@@ -109,7 +111,8 @@ struct Forwarded {
 }
 
 impl Forwarded {
-    fn check(&self) -> Check {
+    /// Checks that a write is not both denied and applied.
+    fn check_denial(&self) -> Check {
         let Some(position) = self.applied else { return Ok(()) };
         if !self.is_denied {
             return Ok(());
@@ -141,7 +144,7 @@ pub(crate) struct Population {
     /// A primary has proposed such a record. A start is judged by it even before it is committed.
     pub(crate) is_spoiled_proposed: bool,
     forwarded: Vec<Forwarded>,
-    /// The place in `forwarded` of each attempt, by its token and by the checksum of its request.
+    /// The index in `forwarded` of each attempt, by its token and by the checksum of its request.
     by_token: BTreeMap<u64, usize>,
     by_request: BTreeMap<u64, usize>,
     forks: Forks,
@@ -234,12 +237,16 @@ impl Population {
     /// afterwards.
     fn choose_id(&mut self) -> Option<RequestId> {
         let client = self.rng.index(2 * CLIENTS);
-        let number = self.numbers.get_mut(client)?;
+        if client >= CLIENTS {
+            return None;
+        }
+        let number = &mut self.numbers[client];
         let last = RequestId { client: client as u64, number: *number };
         let is_applied = self.forks.audits().any(|audit| audit.is_applied(last));
         if self.rng.chance(if is_applied { 700 } else { 200 }) {
             *number += 1;
         }
+        // A delayed request arrives after the client's next one.
         let is_delayed = self.rng.chance(50);
         Some(RequestId { number: if is_delayed { *number - 1 } else { *number }, ..last })
     }
@@ -254,21 +261,24 @@ impl Population {
         let core = &attempt.service.core;
         let shared = &attempt.service.shared;
         let hash = self.rng.below(KEYS);
-        let short = self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]);
-        let retention = if hash < LASTING_KEYS { YEAR / 365 } else { short };
+        let short_retention = self.rng.pick(&[1_000_000, 3_000_000, 20_000_000]);
+        let retention = if hash < LASTING_KEYS { DAY } else { short_retention };
         let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
-        let plain = core.key([hash, 0], retention, memory);
+        let key_without_hash = core.key([hash, 0], retention, memory);
         // Mix `write_with_key` (`None`) and `write_idempotent` under one key. The latter has one of two
         // request hashes, whatever the command's fingerprint is.
-        let request = match checksum(attempt.payload) % 7 {
+        let request_hash = match checksum(attempt.payload) % 7 {
             0 | 1 => None,
             2 | 3 => Some([1; 32]),
             _ => Some([2; 32]),
         };
-        let mut admit =
-            |key| core.admit((0, Kind::Keyed(key)), shared, || (self.wall_time(node, attempt.now), local));
-        match admit(Key { request, ..plain }) {
-            Err(TooEarly::Keys { .. }) => admit(plain).ok(),
+        let min_version = 0;
+        let mut admit = |key| {
+            let read_clocks = || (self.wall_time(node, attempt.now), local);
+            core.admit((min_version, Kind::Keyed(key)), shared, read_clocks)
+        };
+        match admit(Key { request: request_hash, ..key_without_hash }) {
+            Err(TooEarly::Keys { .. }) => admit(key_without_hash).ok(),
             admitted => admitted.ok(),
         }
     }
@@ -288,15 +298,14 @@ impl Population {
     pub(crate) fn write(&mut self, attempt: WriteAttempt<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(attempt)) };
         let core = &attempt.service.core;
-        let numbered = (id, fingerprint(attempt.payload));
         let head = || Kind::Numbered(id).bare(attempt.time);
         match core.submit_numbered((id, core.fingerprint(attempt.payload)), is_leader, head) {
             Submission::Submitted(head) => return Ok(with_payload(&head, attempt.payload)),
             Submission::Known(answer) => {
                 self.repeats_kept_out += 1;
-                let next = core.state().next_position();
-                let (audit, next) = self.forks.audit_at(attempt.service.state_id(), next)?;
-                audit.repeated(numbered, next, &answer)?;
+                let next_position = core.state().next_position();
+                let (audit, position) = self.forks.audit_at(attempt.service.state_id(), next_position)?;
+                audit.check_repeat(id, fingerprint(attempt.payload), position, &answer)?;
             }
             Submission::NotLeader | Submission::Recovering => {}
         }
@@ -335,13 +344,12 @@ impl Population {
         failure: Failure,
         now: Instant,
     ) -> Result<Option<Duration>, Violation> {
-        let Some(write) = self.by_token.get(&token).map(|write| &mut self.forwarded[*write]) else {
-            return Ok(None);
-        };
+        let Some(&index) = self.by_token.get(&token) else { return Ok(None) };
+        let write = &mut self.forwarded[index];
         let elapsed = now.since(write.begun);
         let next = write.retries.failed(failure, elapsed);
         write.is_denied = next == Next::Fail && failure != Failure::Unknown;
-        write.check()?;
+        write.check_denial()?;
         Ok((next == Next::Retry).then(|| write.retries.time_left(elapsed)))
     }
 
@@ -367,7 +375,8 @@ impl Population {
 
     /// Checks the execution of a vote. Call it for every execution at every member, replays included.
     pub(crate) fn executed(&mut self, vote: &Vote, executed: &Executed) -> Check {
-        if executed.error.is_some() && executed.outcomes.is_empty() {
+        let has_failed_at_once = executed.error.is_some() && executed.outcomes.is_empty();
+        if has_failed_at_once {
             return Ok(());
         }
         let branch = self.forks.follow(vote.decree(), executed.from, executed.to)?;
@@ -394,10 +403,10 @@ impl Population {
             }
             // Of all attempts of a forwarded write, only one may be applied.
             if let Done::Applied(_) = done
-                && let Some(write) = self.by_request.get(&checksum(request))
+                && let Some(&write_index) = self.by_request.get(&checksum(request))
             {
-                let first = *branch.writes.entry(*write).or_insert(position);
-                let write = &mut self.forwarded[*write];
+                let first = *branch.writes.entry(write_index).or_insert(position);
+                let write = &mut self.forwarded[write_index];
                 write.applied = Some(position);
                 if first != position {
                     return Err(Violation::new(
@@ -405,7 +414,7 @@ impl Population {
                         format!("a write is applied at {first:?} and {position:?}"),
                     ));
                 }
-                write.check()?;
+                write.check_denial()?;
             }
         }
         Ok(())

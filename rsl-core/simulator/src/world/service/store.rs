@@ -135,9 +135,11 @@ impl Store {
     fn write(&self, write: impl FnOnce(&mut Database)) -> io::Result<()> {
         let fuse = lock(&self.0).fuse;
         if let Fuse::Burning(writes) = fuse {
-            self.set_fuse(writes.checked_sub(1).map_or(Fuse::Blown, Fuse::Burning));
+            self.set_fuse(if writes == 0 { Fuse::Blown } else { Fuse::Burning(writes - 1) });
         }
-        self.check().map(|()| write(&mut lock(&self.0)))
+        self.check()?;
+        write(&mut lock(&self.0));
+        Ok(())
     }
 
     pub(super) fn commit(&self, data: Data, notes: Notes) -> io::Result<()> {
