@@ -103,6 +103,7 @@ impl Weather {
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) seed: u64,
+    /// The protocol version in which each node first starts.
     pub(super) versions: Vec<ProtocolVersion>,
     /// Which nodes begin as the model of the legacy library.
     pub(super) begins_as_legacy: Vec<bool>,
@@ -177,6 +178,7 @@ pub(super) struct Plan {
     pub(super) interruptions: u64,
     /// `Some` if the faults include an operator's slips.
     pub(super) slips: Option<Slips>,
+    /// The faults with their times since the beginning of the run, in that order.
     pub(super) faults: Vec<(Duration, Fault)>,
 }
 
@@ -198,7 +200,8 @@ impl Plan {
                 .with_durations()
                 .with_slips()
                 .with_defect();
-        } else if profile == Profile::Belonging {
+        }
+        if profile == Profile::Belonging {
             return Plan::belonging(seed);
         }
         Plan::common(seed, profile, is_recommended)
@@ -208,7 +211,7 @@ impl Plan {
     fn common(seed: u64, profile: Profile, is_recommended: bool) -> Plan {
         let mut rng = Rng::new(seed, 1);
         let mixture = (profile == Profile::Mixed).then(|| Mixture::of(seed));
-        let damages = profile == Profile::Damage;
+        let damages_disk = profile == Profile::Damage;
         let loses_minority = profile == Profile::Minority;
         let has_long_tails = match profile {
             Profile::Pipelining => true,
@@ -220,13 +223,13 @@ impl Plan {
         let drawn_size = rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
         let initial = match mixture {
             Some(mixture) => mixture.members,
-            None if damages => 3,
+            None if damages_disk => 3,
             None => drawn_size,
         };
         // New members need string ids, so a mixed cluster must have version 4 or higher.
-        let has_string_ids = mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
-        let reconfigures = rng.chance(if has_long_tails { 600 } else { 300 }) && has_string_ids;
-        let bootstrap = rng.chance(if reconfigures { 500 } else { 50 }) && has_string_ids;
+        let can_change_members = mixture.is_none_or(|mixture| mixture.version >= ProtocolVersion::V4);
+        let reconfigures = rng.chance(if has_long_tails { 600 } else { 300 }) && can_change_members;
+        let bootstrap = rng.chance(if reconfigures { 500 } else { 50 }) && can_change_members;
         let joiners = if reconfigures { rng.index(4) } else { 0 };
         let members = initial + joiners;
 
@@ -261,10 +264,11 @@ impl Plan {
         let settings = settings(defaults, &mut rng);
         let mut faults = faults(&mut rng, members, safety, reconfigures);
         let can_spare_a_disk = initial >= 3 && mixture.is_none();
+        // The node whose disk damages what it has stored.
         let mut frail = None;
-        if can_spare_a_disk && (damages || rng.chance(300)) {
+        if can_spare_a_disk && (damages_disk || rng.chance(300)) {
             let node = rng.index(members);
-            let count = 1 + rng.below(if damages { 16 } else { 6 });
+            let count = 1 + rng.below(if damages_disk { 16 } else { 6 });
             for _ in 0..count {
                 faults.push(storage_damage(&mut rng, node, safety));
             }
@@ -349,7 +353,7 @@ impl Plan {
         .with_node()
         .with_recommendation(is_recommended);
         if mixture.is_some() {
-            plan = plan.with_features();
+            plan = plan.with_features_beside_legacy();
         }
         plan = plan.with_defaults();
         if has_long_tails {

@@ -108,9 +108,10 @@ impl Plan {
             self.service.saves_in_turn = is_new;
             self.node.accept_all_messages = is_new;
         }
-        self.service.spaces_checkpoints = self
-            .defaults
-            .map_or_else(|| Rng::new(self.seed, 89).chance(500), |defaults| defaults == Defaults::New);
+        self.service.spaces_checkpoints = match self.defaults {
+            Some(defaults) => defaults == Defaults::New,
+            None => Rng::new(self.seed, 89).chance(500),
+        };
         self.service.saves_memory = Rng::new(self.seed, 90).chance(200);
         self.other_defaults = rng.chance(150).then(|| rng.pick(&[Defaults::Ported, Defaults::New]));
         self

@@ -194,6 +194,8 @@ impl Fault {
 
 /// The number of kinds that [`common`] knows, without the change of members.
 pub(super) const COMMON_KINDS: u64 = 18;
+/// The kind that changes the members. It follows the other kinds.
+const RECONFIGURE_KIND: u64 = COMMON_KINDS;
 
 /// Draws the kinds of faults for this seed, then faults of these kinds at random times.
 pub(super) fn faults(
@@ -202,12 +204,14 @@ pub(super) fn faults(
     safety: Duration,
     reconfigures: bool,
 ) -> Vec<(Duration, Fault)> {
+    // A few runs have none of these faults.
     if rng.chance(30) {
         return Vec::new();
     }
     let mut kinds: Vec<u64> = (0..COMMON_KINDS).filter(|_| rng.chance(550)).collect();
     if reconfigures {
-        kinds.extend([COMMON_KINDS; 2]);
+        // A kind that is listed twice happens twice as often.
+        kinds.extend([RECONFIGURE_KIND; 2]);
     }
     let pause = rng.millis(300, 4_000);
     let mut faults = Vec::new();
@@ -242,6 +246,7 @@ pub(super) fn draw_liar(
 ) -> Option<(usize, Duration, Misreport)> {
     let legacy_nodes: Vec<usize> =
         (0..begins_as_legacy.len()).filter(|node| begins_as_legacy[*node]).collect();
+    // A node that is faulty anyway is preferred, so that the set has only one such member.
     let node = frail.or(legacy_nodes.first().copied()).unwrap_or_else(|| rng.index(begins_as_legacy.len()));
     let time = rng.between(Duration::ZERO, safety);
     let says = Misreport::draw(rng);
@@ -304,7 +309,8 @@ pub(super) fn common(rng: &mut Rng, kind: u64, members: usize) -> Fault {
         14 => Fault::Relinquish,
         15 => Fault::Promote { node },
         17 => Fault::Drain { lasts },
-        COMMON_KINDS => Fault::Reconfigure,
+        RECONFIGURE_KIND => Fault::Reconfigure,
+        // Kind 16.
         _ => {
             if rng.chance(600) {
                 Fault::SaveState

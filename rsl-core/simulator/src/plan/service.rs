@@ -83,7 +83,7 @@ pub(crate) enum Incident {
 
 impl Plan {
     /// The features that our members may have beside legacy ones.
-    pub(super) fn with_features(mut self) -> Plan {
+    pub(super) fn with_features_beside_legacy(mut self) -> Plan {
         let rng = &mut Rng::new(self.seed, 15);
         let delay = self.settings.election_delay;
         if rng.chance(500) {
@@ -152,8 +152,10 @@ impl Plan {
         } else {
             Defect::DigestFails { every: rng.pick(&[1, 1, 3]) }
         };
+        // The defect takes the place of a release without a flaw.
         service.incident = None;
-        service.defect = Some((defect, if defect == Defect::Open { 150 } else { rng.pick(&[300, 1000]) }));
+        let starts_per_mille = if defect == Defect::Open { 150 } else { rng.pick(&[300, 1000]) };
+        service.defect = Some((defect, starts_per_mille));
         if service.spoils_stores() {
             self.add_copies(rng);
         }
@@ -259,16 +261,19 @@ impl Plan {
         let stores_state = self.service.stores_state;
         // A store has no checkpoints to prove, and replays little. `with_defect` spoils its copies.
         let in_memory = [Flaw::Nothing, Flaw::Saves, Flaw::SavesWhatNobodyLoads, Flaw::Loads, Flaw::Replays];
-        let flaw = if stores_state { Flaw::Nothing } else { rng.pick(&in_memory) };
+        let fallback = if stores_state { Flaw::Nothing } else { rng.pick(&in_memory) };
         if self.initial > 1 && rng.chance(if stores_state { 600 } else { 300 }) {
-            Flaw::AppliesAtSeveral
-        } else if can_outvote_one && !stores_state && rng.chance(300) {
-            Flaw::Applies
-        } else if flaw == Flaw::SavesWhatNobodyLoads && Rng::new(self.seed, 76).chance(500) {
-            Flaw::FailsToSave
-        } else {
-            flaw
+            return Flaw::AppliesAtSeveral;
         }
+        let may_flaw_one_member = can_outvote_one && !stores_state;
+        if may_flaw_one_member && rng.chance(300) {
+            return Flaw::Applies;
+        }
+        // Half of the builds that cannot save report their error.
+        if fallback == Flaw::SavesWhatNobodyLoads && Rng::new(self.seed, 76).chance(500) {
+            return Flaw::FailsToSave;
+        }
+        fallback
     }
 
     /// Adds the rollout of a new build with this flaw.
@@ -295,11 +300,12 @@ impl Plan {
             let time = rng.between(Duration::ZERO, self.safety);
             let lasts = rng.any_scale(self.safety);
             self.faults.push((time, Fault::WrongClock { ahead: rng.chance(500), lasts }));
-            // While all members run, the right clocks outvote the wrong one.
+            // A crash makes the case harder: while all members run, the right clocks outvote the wrong one.
             if crash_rng.chance(500) {
-                let node = crash_rng.index(self.initial);
+                let crashed = crash_rng.index(self.initial);
                 let down = crash_rng.between(Duration::ZERO, lasts).min(self.safety - time);
-                self.faults.push((time, Fault::Crash { node, crash: Crash::Kill, fuse: None, down }));
+                self.faults
+                    .push((time, Fault::Crash { node: crashed, crash: Crash::Kill, fuse: None, down }));
             }
         }
         self.faults.sort_by_key(|(time, _)| *time);

@@ -86,6 +86,7 @@ pub(crate) enum Step {
     RestoreAll {
         first: usize,
     },
+    /// A machine loses its directory. With `is_listed`, it always restarts with the list of the founders.
     Wipe {
         host: usize,
         is_listed: bool,
@@ -208,8 +209,12 @@ impl Plan {
         plan.node.pipelining = false;
         plan.node.found_with_pipelining = is_new;
         plan.node.waits_for_all_founders = rng.chance(400);
+
         let mut kinds = vec![Kind::Ordinary; rng.index(4)];
-        kinds.extend((0..rng.pick(&[0, 1, 1, 1, 1, 1, 2, 2])).map(|_| rng.pick(&SLIPS)));
+        let slip_count = rng.pick(&[0, 1, 1, 1, 1, 1, 2, 2]);
+        for _ in 0..slip_count {
+            kinds.push(rng.pick(&SLIPS));
+        }
         plan.with_episodes(rng, unit, &kinds)
     }
 

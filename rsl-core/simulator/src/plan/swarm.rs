@@ -112,20 +112,21 @@ fn faults(
     delay: Duration,
     safety: Duration,
 ) -> Vec<(Duration, Fault)> {
-    let pause = delay * rng.pick(&[1, 2, 6]);
+    let max_pause = delay * rng.pick(&[1, 2, 6]);
     let longest = delay * rng.pick(&[1, 4, 12, 24]) / 4;
-    let burst = rng.pick(&[1, 2, 4]);
-    let aimed = rng.pick(&[0, 300, 700]);
+    let max_burst = rng.pick(&[1, 2, 4]);
+    let aimed_per_mille = rng.pick(&[0, 300, 700]);
     let mut faults = Vec::new();
     let mut at = rng.between(Duration::ZERO, delay * 4);
     while at < safety && !kinds.is_empty() {
-        for _ in 0..1 + rng.below(burst) {
+        for _ in 0..1 + rng.below(max_burst) {
             let kind = rng.pick(kinds);
             let fault = fault(rng, kind, nodes, longest);
-            faults.push((at, if rng.chance(aimed) { Fault::AtPrimary(Box::new(fault)) } else { fault }));
+            let is_aimed = rng.chance(aimed_per_mille);
+            faults.push((at, if is_aimed { Fault::AtPrimary(Box::new(fault)) } else { fault }));
             at += rng.any_scale(delay);
         }
-        at += rng.between(Duration::ZERO, pause);
+        at += rng.between(Duration::ZERO, max_pause);
     }
     faults
 }
@@ -134,16 +135,18 @@ impl Plan {
     pub(super) fn swarm(seed: u64, is_recommended: bool) -> Plan {
         let rng = &mut Rng::new(seed, 11);
         let kinds = kinds(rng);
-        let changes = kinds.iter().any(|kind| matches!(kind, Kind::Step | Kind::Replace));
-        let initial = rng.pick(if changes { &[1, 1, 2, 3, 3, 4, 5] } else { &[2, 3, 3, 4, 5, 5, 5] });
-        let nodes = if changes { (initial + rng.index(4)).max(3) } else { initial };
+        let changes_members = kinds.iter().any(|kind| matches!(kind, Kind::Step | Kind::Replace));
+        let initial = rng.pick(if changes_members { &[1, 1, 2, 3, 3, 4, 5] } else { &[2, 3, 3, 4, 5, 5, 5] });
+        let nodes = if changes_members { (initial + rng.index(4)).max(3) } else { initial };
         let window = (rng.chance(300) || is_recommended)
             .then(|| Window { votes: rng.pick(&[1, 4, 1024]), ..Window::default() });
         let bootstrap = rng.chance(200);
-        let lowest = match (window, changes || bootstrap) {
-            (Some(_), _) => ProtocolVersion::V6,
-            (None, true) => ProtocolVersion::V4,
-            (None, false) => ProtocolVersion::V1,
+        let lowest = if window.is_some() {
+            ProtocolVersion::V6
+        } else if changes_members || bootstrap {
+            ProtocolVersion::V4
+        } else {
+            ProtocolVersion::V1
         };
         let defaults = Defaults::of(seed, is_recommended);
         let mut settings = settings(defaults, rng);
@@ -218,8 +221,9 @@ impl Plan {
         if rng.chance(100) {
             self.long_packet_takes = rng.between(delay, delay * 3);
             self.long_requests = false;
-            self.faults
-                .extend((0..1 + rng.below(3)).map(|_| (rng.between(delay, self.safety), Fault::LongRequest)));
+            for _ in 0..1 + rng.below(3) {
+                self.faults.push((rng.between(delay, self.safety), Fault::LongRequest));
+            }
         }
         for _ in 0..rng.pick(&[0, 0, 0, 4]) {
             let fault = Fault::HandOver { node: rng.index(nodes), at_primary: rng.chance(500) };
