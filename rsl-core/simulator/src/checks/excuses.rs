@@ -33,6 +33,7 @@ const ONE_HISTORY: &[&str] = &[
     "PROTO-19",
     "PROTO-20",
     "PROTO-23",
+    "V7-12",
     "consistent reads",
 ];
 /// The rules that take their place after an operator's mistake that may fork the history.
