@@ -64,12 +64,13 @@ pub struct Stdout;
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let text =
+        // Bytes that are not UTF-8 are written as they are.
+        let escaped =
             str::from_utf8(bytes).map(|text| text.split_inclusive('\n').map(escape_line).collect::<String>());
+        let to_write = escaped.as_ref().map_or(bytes, String::as_bytes);
         let mut state = STATE.lock();
         if matches!(*state, State::Open)
-            && let Err(error) =
-                write_all(&mut io::stdout().lock(), text.as_ref().map_or(bytes, String::as_bytes))
+            && let Err(error) = write_all(&mut io::stdout().lock(), to_write)
         {
             *state = State::of(error);
         }
@@ -148,14 +149,18 @@ pub fn announce(text: impl Display) {
 pub fn print_usage(usage: &clap::Error) -> ExitCode {
     let typed: Vec<String> =
         std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-    // The error quotes the arguments, so escape it if they contain control characters.
-    let printed = if usage.use_stderr() && typed.iter().any(|word| Escaped(word).to_string() != *word) {
+    let is_error = usage.use_stderr();
+    let has_control_characters = typed.iter().any(|word| Escaped(word).to_string() != *word);
+    let printed = if is_error && has_control_characters {
+        // The error quotes the arguments, so its first paragraph is printed as one escaped line.
         print_error(usage.to_string().split("\n\n").next().unwrap_or_default());
         Ok(())
     } else {
         usage.print()
     };
-    if usage.use_stderr() {
+
+    if is_error {
+        // A typographic dash looks like the beginning of an option.
         if let Some(word) = typed.iter().find(|word| word.starts_with(['–', '—', '−'])) {
             print_error("");
             print_error(format_args!("{word}: {}", text_input::explain(word).unwrap_or_default()));

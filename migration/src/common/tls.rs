@@ -48,7 +48,7 @@ impl TlsArgs {
                 ));
             }
         }
-        self.apply_after(Vec::new())
+        self.apply_variables_then_flags(Vec::new())
     }
 
     /// Like [`apply`](Self::apply), but a setting without a flag comes from its environment variable. So the
@@ -57,10 +57,11 @@ impl TlsArgs {
     /// # Errors
     /// The same.
     pub fn apply_with_environment(&self) -> Result<(), String> {
-        self.apply_after(variables())
+        self.apply_variables_then_flags(variables())
     }
 
-    fn apply_after(&self, variables: Vec<(String, OsString)>) -> Result<(), String> {
+    /// Applies `variables` and then the flags, which thus take precedence.
+    fn apply_variables_then_flags(&self, variables: Vec<(String, OsString)>) -> Result<(), String> {
         for warning in unknown_variables() {
             output::print_error(format_args!("warning: {warning}"));
         }
@@ -103,14 +104,14 @@ impl clap::Args for TlsArgs {
                 arg.default_missing_values(setting.alone).help_heading("TLS")
             };
             let is_switch = setting.alone.is_some();
+            let min_values = usize::from(!is_switch);
             let also = setting.other_name.map(|other| format!(" Also --{other}.")).unwrap_or_default();
             let help = format!("{} VALUE is {}.{also}", setting.about(), setting.form);
-            command = command.arg(arg(flag(setting)).num_args(usize::from(!is_switch)..=1).help(help));
+            command = command.arg(arg(flag(setting)).num_args(min_values..=1).help(help));
             // A switch under its earlier name takes no value, so an address may follow it.
-            let earlier = setting
-                .other_name
-                .map(|other| arg(other.to_owned()).num_args(usize::from(!is_switch)).hide(true));
-            command = command.args(earlier);
+            if let Some(other) = setting.other_name {
+                command = command.arg(arg(other.to_owned()).num_args(min_values).hide(true));
+            }
         }
         command
     }

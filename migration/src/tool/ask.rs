@@ -95,6 +95,7 @@ fn find_among(
             Ok((index, Err(error))) => {
                 errors.insert(index, error);
             }
+            // No result yet, so the next address is asked too.
             Err(_) => {}
         }
     }
@@ -117,22 +118,23 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
     // Nobody waits for this thread once the next port has answered.
     let asking = std::thread::Builder::new().spawn(move || drop(sender.send(query_status(given, timeout))));
     asking.map_err(|error| format!("no thread to ask it: {error}"))?;
+
     let answer = match receiver.recv_timeout(PACKET_PORT_SILENCE) {
         Ok(answer) => answer,
         Err(_) => {
             let next = SocketAddrV4::new(*given.ip(), given.port().wrapping_add(1));
-            // A legacy replica does not say which its packet port is.
-            let is_same_replica =
-                |answer: &Answer| answer.announcement.is_none_or(|own| own.rsl_port == given.port());
-            let at_next = query_status(next, PACKET_PORT_SILENCE).ok().filter(is_same_replica);
-            match (receiver.try_recv(), at_next) {
-                (Ok(Ok(at_given)), _) => Ok(at_given),
+            let at_next = query_as_learn_port_of(given, next);
+            let at_given_meanwhile = receiver.try_recv().ok();
+            match (at_given_meanwhile, at_next) {
+                (Some(Ok(at_given)), _) => Ok(at_given),
                 (_, Some(at_next)) => return Ok((next, at_next)),
-                (Ok(Err(error)), None) => Err(error),
-                (Err(_), None) => receiver.recv().unwrap_or(Err(LearnError::NoAnswer(given))),
+                (Some(Err(error)), None) => Err(error),
+                // Neither port has answered yet. `given` gets the rest of its timeout.
+                (None, None) => receiver.recv().unwrap_or(Err(LearnError::NoAnswer(given))),
             }
         }
     };
+
     // Without an answer, nothing tells which of the replica's two ports the user has given.
     answer.map(|answer| (given, answer)).map_err(|error| match error {
         LearnError::Io { error, .. } if error.kind() == std::io::ErrorKind::TimedOut => {
@@ -141,6 +143,15 @@ fn find_at(given: SocketAddrV4, timeout: Duration) -> Result<(SocketAddrV4, Answ
         LearnError::Io { error, .. } => format!("port {}: {error}", real(given)),
         error => error.to_string(),
     })
+}
+
+/// The answer at `learn_port`, unless it comes from a replica that announces another packet port.
+fn query_as_learn_port_of(packet_port: SocketAddrV4, learn_port: SocketAddrV4) -> Option<Answer> {
+    let answer = query_status(learn_port, PACKET_PORT_SILENCE).ok()?;
+    // A legacy replica does not say which its packet port is.
+    let is_same_replica =
+        answer.announcement.is_none_or(|announced| announced.rsl_port == packet_port.port());
+    is_same_replica.then_some(answer)
 }
 
 fn query_status(port: SocketAddrV4, timeout: Duration) -> Result<Answer, LearnError> {
@@ -164,11 +175,12 @@ pub(crate) fn learn_address(node: &Node) -> String {
 
 /// The address of a member, or else its name.
 pub(crate) fn host(node: &Node) -> String {
-    match String::from_utf8_lossy(node.host()) {
-        _ if !node.ip.is_unspecified() => node.ip.to_string(),
-        ipv6 if ipv6.contains(':') => format!("[{ipv6}]"),
-        name => name.into_owned(),
+    if !node.ip.is_unspecified() {
+        return node.ip.to_string();
     }
+    let name = String::from_utf8_lossy(node.host());
+    let is_ipv6_address = name.contains(':');
+    if is_ipv6_address { format!("[{name}]") } else { name.into_owned() }
 }
 
 /// Whether a replica describes its set, and takes the other requests of tools.
@@ -215,6 +227,8 @@ pub(crate) fn members_in_checkpoint(
 ) -> Option<MemberSet> {
     let request = Message::FetchCheckpoint(header(status.log.checkpointed_decree));
     let mut stream = learn::open(port, &request, timeouts(timeout), &LearnCanceller::default()).ok()?;
+
+    // The first page gives the length of the whole header.
     let mut bytes = Vec::new();
     (&mut stream).take(PAGE).read_to_end(&mut bytes).ok()?;
     let length = CheckpointHeader::length_from(&bytes.clone().into(), MAX_HEADER).ok()?;

@@ -99,8 +99,11 @@ fn answer_lines(
     let mut number = 0;
     while let Some(is_whole) = read_line(&mut input, &mut line, MAX_LINE)? {
         number += 1;
-        let answers =
-            if is_whole { answers(&line, number) } else { vec![refusal(Value::Null, &LineError::TooLong)] };
+        let answers = if is_whole {
+            answers_for(&line, number)
+        } else {
+            vec![refusal(Value::Null, &LineError::TooLong)]
+        };
         for answer in answers {
             serde_json::to_writer(&mut output, &answer)?;
             output.write_all(b"\n")?;
@@ -121,7 +124,9 @@ fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>, limit: u64) -> io::Re
     if input.by_ref().take(limit + 1).read_until(b'\n', line)? == 0 {
         return Ok(None);
     }
-    if line.pop_if(|last| *last == b'\n').is_none() {
+    let is_terminated = line.pop_if(|last| *last == b'\n').is_some();
+    if !is_terminated {
+        // Discard the rest of a line that is too long.
         input.skip_until(b'\n')?;
     }
     Ok(Some(line.len() as u64 <= limit))
@@ -129,7 +134,7 @@ fn read_line(input: &mut impl BufRead, line: &mut Vec<u8>, limit: u64) -> io::Re
 
 /// Returns the answers for input line `number`. Usually there is one. A blank line or a lone `[` or
 /// `]` has none, and input with CR line endings can have several.
-fn answers(line: &[u8], number: usize) -> Vec<Value> {
+fn answers_for(line: &[u8], number: usize) -> Vec<Value> {
     // Each line is parsed separately, so errors say "line 1". Substitute the real line number.
     let with_line_number = |mut answer: Value| {
         if let Some(Value::String(error)) = answer.get_mut("error") {
@@ -139,6 +144,7 @@ fn answers(line: &[u8], number: usize) -> Vec<Value> {
     };
     match text_input::decode_part(line) {
         Ok(text) => {
+            // The input may be a JSON array with one element on each line.
             let lines = text.lines().map(str::trim).filter(|line| !matches!(*line, "" | "[" | "]"));
             lines.map(|line| with_line_number(answer(line.strip_suffix(',').unwrap_or(line)))).collect()
         }
@@ -181,6 +187,7 @@ fn decode(input: Value) -> Result<(Message, Bytes), LineError> {
     let bytes = Bytes::from(text_input::parse_hex(&hex)?);
     match kind {
         Kind::Message => {
+            // The bytes may be a bare message, or the payload of a packet.
             let message = Message::decode(&bytes).or_else(|_| Message::decode_packet_payload(&bytes))?;
             let reencoded = message.encode_announcing(None)?;
             Ok((message, reencoded))

@@ -75,7 +75,43 @@ impl Args {
         }
     }
 
+    /// Returns false if it has printed why no new set can be made.
     fn recover(&self) -> io::Result<bool> {
+        let survivors = self.examine_all()?;
+        let best = match choose_survivor(&ToolDisk::InPlace, &survivors) {
+            Ok(best) => best,
+            Err(why) => {
+                let label = if why == NoChoice::NoSurvivor { "" } else { "problem  " };
+                output::print_line(format_args!("{label}{why}"));
+                return Ok(false);
+            }
+        };
+        for survivor in &survivors {
+            warn_about_losses(survivor, best.start().accepted.decree());
+        }
+        print_choice(best);
+        warn_about_newer_build(best);
+
+        let (Some(List(nodes)), Some(into)) = (&self.members, &self.into) else {
+            output::print_line("Nothing was written: --members and --into make the new set.");
+            return Ok(true);
+        };
+        if let Some(problem) = best.problem(nodes) {
+            output::print_line(format_args!("problem  {problem}"));
+            return Ok(false);
+        }
+        warn_about(nodes);
+        self.warn_about_old_addresses(best.start(), nodes);
+        if self.dry_run {
+            output::print_line("Nothing was written, because of --dry-run.");
+            return Ok(true);
+        }
+        make_set(best, nodes, into)?;
+        Ok(true)
+    }
+
+    /// Prints a line about each directory, and returns those on which a replica would start.
+    fn examine_all(&self) -> io::Result<Vec<Survivor>> {
         let mut survivors = Vec::new();
         for path in &self.directories {
             match examine(path).map_err(|error| with_path(path, &error))? {
@@ -94,47 +130,7 @@ impl Args {
                 Err(why) => output::print_line(format_args!("{}: cannot be used: {why}", path.display())),
             }
         }
-        let best = match choose_survivor(&ToolDisk::InPlace, &survivors) {
-            Ok(best) => best,
-            Err(why) => {
-                let label = if why == NoChoice::NoSurvivor { "" } else { "problem  " };
-                output::print_line(format_args!("{label}{why}"));
-                return Ok(false);
-            }
-        };
-        let last = best.start().accepted.decree();
-        for survivor in &survivors {
-            warn_about_losses(survivor, last);
-        }
-        output::print_line("");
-        output::print_line(format_args!("The new set continues from {}.", best.path().display()));
-        output::print_line(format_args!(
-            "Lost: every request after decree {last} that only the lost members had. These files do not show whether there are any. \
-             Decree {last} itself counts as accepted by the set, although it may not have been."
-        ));
-        if let Some(position) = store::needed_by(best.path(), best.start()) {
-            output::print_line(format_args!(
-                "The state is on disk, and no directory holds it. Each new member needs a copy of the store that belongs to {}, \
-                 at {position} or later. Copy it while its service is stopped, and keep the original.",
-                best.path().display()
-            ));
-        }
-        warn_about_newer_build(best);
-        let (Some(List(nodes)), Some(into)) = (&self.members, &self.into) else {
-            output::print_line("Nothing was written: --members and --into make the new set.");
-            return Ok(true);
-        };
-        if let Some(problem) = best.problem(nodes) {
-            output::print_line(format_args!("problem  {problem}"));
-            return Ok(false);
-        }
-        warn_about(nodes);
-        self.warn_about_old_addresses(best.start(), nodes);
-        if self.dry_run {
-            output::print_line("Nothing was written, because of --dry-run.");
-            return Ok(true);
-        }
-        make_set(best, nodes, into)
+        Ok(survivors)
     }
 
     /// Warns if a new member reuses an old id or address, because a returning legacy member does
@@ -156,11 +152,30 @@ impl Args {
     }
 }
 
+/// Says from which directory the new set continues, what may be lost, and which store it needs.
+fn print_choice(best: &Survivor) {
+    let last = best.start().accepted.decree();
+    output::print_line("");
+    output::print_line(format_args!("The new set continues from {}.", best.path().display()));
+    output::print_line(format_args!(
+        "Lost: every request after decree {last} that only the lost members had. These files do not show whether there are any. \
+         Decree {last} itself counts as accepted by the set, although it may not have been."
+    ));
+    if let Some(position) = store::needed_by(best.path(), best.start()) {
+        output::print_line(format_args!(
+            "The state is on disk, and no directory holds it. Each new member needs a copy of the store that belongs to {}, \
+             at {position} or later. Copy it while its service is stopped, and keep the original.",
+            best.path().display()
+        ));
+    }
+}
+
 /// Warns if the new set would begin with a checkpoint that the service's earlier build refuses. The files do
 /// not show whether the operator has gone back to that build [V7-63].
 fn warn_about_newer_build(survivor: &Survivor) {
     let Some(checkpoint) = survivor.start().checkpoint else { return };
     let path = survivor.path().join(FileName::Checkpoint(checkpoint.decree).to_string());
+    // `saved_by` gives 0 unless the saving build was newer than the set's version.
     if let Ok(mut state) = CheckpointReader::open(&ToolDisk::InPlace, &path)
         && let Ok(version @ 1..) = saved_by(&mut state)
     {
@@ -175,17 +190,20 @@ fn warn_about_newer_build(survivor: &Survivor) {
 /// Warns if a directory shows signs that it once held votes after `last` and has lost them.
 fn warn_about_losses(survivor: &Survivor, last: Decree) {
     let path = survivor.path().display();
-    let relearn = survivor.start().relearn;
-    if relearn.and_then(Promise::lost_in).is_some() {
-        output::print_line(format_args!(
+    let mut lost_up_to = None;
+    // `relearn` is either a marker for a loss of unknown extent, or the position of the newest lost vote.
+    match survivor.start().relearn {
+        Some(marker) if Promise::lost_in(marker).is_some() => output::print_line(format_args!(
             "Warning: {path} was learning what it had lost. It may have acknowledged more than it has now."
-        ));
+        )),
+        Some(newest_lost) => lost_up_to = Some(newest_lost.decree),
+        None => {}
     }
-    let missing =
-        relearn.filter(|missing| Promise::lost_in(*missing).is_none()).map(|missing| missing.decree);
+
     let progress =
         fs::read(survivor.path().join(PROGRESS_FILE)).ok().and_then(|bytes| Progress::decode(&bytes.into()));
-    let once_held = missing.max(progress.map(|progress| progress.chosen));
+    let chosen_up_to = progress.map(|progress| progress.chosen);
+    let once_held = lost_up_to.max(chosen_up_to);
     if let Some(held) = once_held
         && held > last
     {
@@ -210,7 +228,7 @@ fn examine(path: &Path) -> io::Result<Result<Survivor, String>> {
 }
 
 /// Creates the new members' directories.
-fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
+fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<()> {
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
     create_directories(&*disk, into)?;
     let stage = into.join(format!("recover-{:x}", u128::from_le_bytes(random()?)));
@@ -232,7 +250,7 @@ fn make_set(from: &Survivor, nodes: &[Node], into: &Path) -> io::Result<bool> {
         "Copy each directory to its machine{with_store}, and start the members with their new ids and addresses. The set has the \
          identity {set}."
     ));
-    Ok(true)
+    Ok(())
 }
 
 fn random() -> io::Result<[u8; 16]> {

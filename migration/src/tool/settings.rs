@@ -6,12 +6,12 @@ use rsl_core::settings::{ALL, Group, Setting};
 
 use crate::common::output;
 
-const HEAD: &str = "# Settings
+const INTRODUCTION: &str = "# Settings
 
 Every setting has a default. Most services change only settings from the first table. The tables show the defaults for new services.
 `Replicated` uses those defaults. To change a setting, see [How to set them](#how-to-set-them).";
 
-const HOW: &str = r#"## How to set them
+const HOW_TO_SET: &str = r#"## How to set them
 
 | where | how |
 |---|---|
@@ -72,7 +72,7 @@ const GROUPS: [(Group, &str, &str); 8] = [
     ),
 ];
 
-const NAMES: &str = "## Defaults of ported services, and other names
+const OTHER_NAMES_HEAD: &str = "## Defaults of ported services, and other names
 
 These settings have a different default in ported services, or also have an older name. If you use a name that ends in `Sec`, `MB` or `GB`,
 write the value without a unit.
@@ -80,7 +80,7 @@ write the value without a unit.
 | name | default of ported services | other name |
 |---|---|---|";
 
-const FOOT: &str = "`rsl settings` prints this page from `rsl-core/src/settings/table.rs`.";
+const FOOTER: &str = "`rsl settings` prints this page from `rsl-core/src/settings/table.rs`.";
 
 /// List the settings of a replica with their defaults and limits, as Markdown.
 #[derive(Debug, clap::Args)]
@@ -94,37 +94,44 @@ impl Args {
 }
 
 fn page() -> String {
-    let mut parts = vec![HEAD.to_owned()];
+    let mut parts = vec![INTRODUCTION.to_owned()];
     for (group, heading, text) in GROUPS {
         let rows: String = ALL.iter().filter(|setting| setting.group == group).map(row).collect();
         parts.push(format!(
             "## {heading}\n\n{text}\n\n| name | default | limits | meaning |\n|---|---|---|---|{rows}"
         ));
         if group == Group::First {
-            parts.push(HOW.to_owned());
+            parts.push(HOW_TO_SET.to_owned());
         }
     }
-    let differs = |setting: &&Setting| setting.for_new_services.is_some() || setting.other_name.is_some();
-    parts.push(ALL.iter().filter(differs).fold(NAMES.to_owned(), |table, setting| table + &names(setting)));
-    parts.push(FOOT.to_owned());
+
+    let mut other_names = OTHER_NAMES_HEAD.to_owned();
+    for setting in ALL {
+        if setting.for_new_services.is_some() || setting.other_name.is_some() {
+            other_names += &other_names_row(setting);
+        }
+    }
+    parts.push(other_names);
+    parts.push(FOOTER.to_owned());
     parts.join("\n\n")
 }
 
 fn row(setting: &Setting) -> String {
+    // The tables show the default of new services. Only that of the ported services shows both.
     let default = match (setting.group, setting.for_new_services) {
         (Group::Ported, Some(new)) => format!("{}; {new} in new services", setting.default),
-        (_, new) => shown(new.unwrap_or(setting.default)).to_owned(),
+        (_, new) => or_not_set(new.unwrap_or(setting.default)).to_owned(),
     };
     let limits = setting.range.map(|(low, high)| format!("{low} to {high}")).unwrap_or_default();
     format!("\n| `{}` | {default} | {limits} | {} |", setting.name, setting.about())
 }
 
-fn names(setting: &Setting) -> String {
+fn other_names_row(setting: &Setting) -> String {
     let other = setting.other_name.map(|name| format!("`{name}`")).unwrap_or_default();
-    format!("\n| `{}` | {} | {other} |", setting.name, shown(setting.default))
+    format!("\n| `{}` | {} | {other} |", setting.name, or_not_set(setting.default))
 }
 
-const fn shown(default: &str) -> &str {
+const fn or_not_set(default: &str) -> &str {
     if default.is_empty() { "not set" } else { default }
 }
 

@@ -131,7 +131,8 @@ fn print_notes(replicas: &[Replica<'_>]) {
     }
 }
 
-/// A replica that is neither primary nor secondary may need the operator, so it gets no reassurance.
+/// Whether the note [`NO_IDENTITY`] applies. It reassures the operator, so it is not for a replica that is
+/// neither primary nor secondary, which may need help.
 fn serves_without_identity(answer: &Answer) -> bool {
     let is_primary_or_secondary = matches!(answer.status.state, 1 | 2);
     let is_legacy = answer.announcement.is_none();
@@ -146,9 +147,12 @@ fn duplicates(answers: &[(&str, &Answer)]) -> Vec<String> {
         let Answer { status, announcement: Some(announcement) } = answer else { continue };
         let member = status.header.member;
         let (first_name, first) = *first_of_id.entry(member).or_insert((name, announcement));
-        let is_one_set =
-            first.claim.settled.zip(announcement.claim.settled).is_none_or(|(one, other)| one == other);
-        if first.incarnation != announcement.incarnation && is_one_set {
+        let is_other_process = first.incarnation != announcement.incarnation;
+        let may_be_same_set = match (first.claim.settled, announcement.claim.settled) {
+            (Some(one), Some(other)) => one == other,
+            _ => true,
+        };
+        if is_other_process && may_be_same_set {
             lines.push(format!(
                 "two processes run as member {member}, at {first_name} and at {name}: stop the one that the list of members \
                  does not name (see docs/RECOVERY.md#a-member-has-moved)"

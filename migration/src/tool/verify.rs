@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rsl_core::storage::tools::is_unchecked;
-use rsl_core::storage::{CheckpointReader, IdentityAtStart, Note, ToolDisk};
+use rsl_core::storage::{CheckpointReader, IdentityAtStart, Note, StoredPosition, ToolDisk};
 use serde_json::json;
 
 use crate::common::output;
+use crate::tool::inspect::dir::WorkingDir;
 use crate::tool::inspect::restart::{Members, VOUCH, plan_start, refusal, shortfall};
-use crate::tool::inspect::survey::{ShowNothing, Surveyed, survey};
+use crate::tool::inspect::survey::{Problems, ShowNothing, Surveyed, survey};
 use crate::tool::inspect::{identity, store, write_problems};
 
 /// Check a log, a checkpoint, defunct.txt or a whole member directory, block checksums included.
@@ -37,6 +38,44 @@ pub(crate) fn unchecked_note(path: &Path) -> Option<&'static str> {
     )
 }
 
+/// Adds the reasons why a replica would not start, or not vote, on this directory. If its checkpoint only
+/// points to a state on disk, returns the position that the store needs.
+fn check_start(dir: &WorkingDir, problems: &mut Problems) -> io::Result<Option<StoredPosition>> {
+    let plan = plan_start(dir, &Members::Assumed)?;
+    for note in &plan.notes {
+        // A file can be valid by itself and still contradict the others.
+        if let Note::CheckpointSkipped { decree, reason, .. } = note {
+            let prefix = format!("{decree}.codex: ");
+            let is_reported = problems.lines.iter().any(|line| line.starts_with(&prefix));
+            if !is_reported {
+                problems.lines.push(format!("{prefix}{reason}"));
+            }
+        }
+    }
+    if let Some(why) = refusal(dir, &plan) {
+        problems.lines.push(why);
+    }
+
+    let Ok(start) = &plan.outcome else { return Ok(None) };
+    if let Some(note) = shortfall(dir)? {
+        problems.lines.push(format!("{note}. {VOUCH}"));
+    }
+    Ok(store::needed_by(&dir.path, start))
+}
+
+/// Adds a problem if this file is a checkpoint that only points to a state on disk, and returns the position
+/// of that state. Whoever checks a single checkpoint is about to rely on it, and `rsl restore` refuses such a
+/// one.
+fn check_holds_state(file: &Path, problems: &mut Problems) -> Option<StoredPosition> {
+    let position = store::pointer_in(file)?;
+    problems.lines.push(format!(
+        "{}: it holds no state and is no backup. It only points to a state on disk, at {position}. Keep the store, \
+         and take a backup with `rsl backup`",
+        file.file_name().unwrap_or_default().display()
+    ));
+    Some(position)
+}
+
 impl Args {
     /// Runs the check. The exit code says whether something is wrong.
     #[must_use]
@@ -51,45 +90,25 @@ impl Args {
         }
     }
 
+    /// Writes the result to `out`, and returns whether everything is intact.
     fn check(&self, out: &mut impl Write) -> io::Result<bool> {
         let (surveyed, mut problems) = survey(&self.path, &mut ShowNothing)?;
         let mut identity = None;
-        let pointer;
-        if let Surveyed::Directory(dir) = &surveyed {
+        let store_position = if let Surveyed::Directory(dir) = &surveyed {
             identity = Some(identity::to_json(&IdentityAtStart::read(&ToolDisk::InPlace, &dir.path)));
-            let start = plan_start(dir, &Members::Assumed)?;
-            for note in &start.notes {
-                // A file can be valid by itself and still contradict the others.
-                if let Note::CheckpointSkipped { decree, reason, .. } = note {
-                    let line = format!("{decree}.codex: {reason}");
-                    if !problems.lines.iter().any(|known| known.starts_with(&format!("{decree}.codex: "))) {
-                        problems.lines.push(line);
-                    }
-                }
-            }
-            problems.lines.extend(refusal(dir, &start));
-            let shortfall = if start.outcome.is_ok() { shortfall(dir)? } else { None };
-            problems.lines.extend(shortfall.map(|note| format!("{note}. {VOUCH}")));
-            pointer = start.outcome.as_ref().ok().and_then(|start| store::needed_by(&dir.path, start));
+            check_start(dir, &mut problems)?
         } else {
-            pointer = store::pointer_in(&self.path);
-            // Whoever checks a single checkpoint is about to rely on it, and `rsl restore` refuses this one.
-            problems.lines.extend(pointer.map(|position| {
-                format!(
-                    "{}: it holds no state and is no backup. It only points to a state on disk, at {position}. Keep the store, \
-                     and take a backup with `rsl backup`",
-                    self.path.file_name().unwrap_or_default().display()
-                )
-            }));
-        }
+            check_holds_state(&self.path, &mut problems)
+        };
         let unchecked = unchecked_note(&self.path);
+
         if self.json {
             let mut value =
                 json!({ "ok": problems.is_empty(), "problems": problems.lines, "more": problems.more });
             if let Some(identity) = identity {
                 value["identity"] = identity;
             }
-            if let Some(position) = pointer {
+            if let Some(position) = store_position {
                 value["store"] = store::to_json(position);
             }
             if unchecked.is_some() {
@@ -97,7 +116,7 @@ impl Args {
             }
             writeln!(out, "{value}")?;
         } else {
-            if let (Surveyed::Directory(_), Some(position)) = (&surveyed, pointer) {
+            if let (Surveyed::Directory(_), Some(position)) = (&surveyed, store_position) {
                 writeln!(
                     out,
                     "note: the checkpoint only points to a state on disk, at {position}. The store is not checked, and the \

@@ -44,11 +44,12 @@ pub fn parse_hex(text: &str) -> Result<Vec<u8>, HexError> {
     let groups: Vec<&str> = text.split(is_separator).filter(|group| !group.is_empty()).collect();
     let mut bytes = Vec::with_capacity(text.len() / 2);
     for group in &groups {
-        let digits = group.strip_prefix("0x").or_else(|| group.strip_prefix("0X"));
-        if digits.is_some_and(|digits| digits.len() > 2) && groups.len() > 1 {
+        let after_0x = group.strip_prefix("0x").or_else(|| group.strip_prefix("0X"));
+        let is_multi_byte_number = after_0x.is_some_and(|digits| digits.len() > 2);
+        if is_multi_byte_number && groups.len() > 1 {
             return Err(HexError::Number(start_of(group)));
         }
-        let digits = digits.unwrap_or(group);
+        let digits = after_0x.unwrap_or(group);
         if let Some(found) = digits.chars().find(|found| !found.is_ascii_hexdigit()) {
             // Quote from up to eight digits before the wrong character.
             let prefix_len = group.len() - digits.len();

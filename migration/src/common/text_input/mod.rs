@@ -77,12 +77,15 @@ impl Encoding {
             [0xFE, 0xFF, ..] => return Encoding::Utf16Be,
             _ => {}
         }
-        let zeros = |first: usize| start.iter().skip(first).step_by(2).filter(|byte| **byte == 0).count();
-        match (zeros(0), zeros(1)) {
-            (0, 0) => Encoding::Utf8,
-            (even, odd) if even < odd => Encoding::Utf16Le,
-            (even, odd) if even > odd => Encoding::Utf16Be,
-            _ => Encoding::Utf8,
+        let zeros_from =
+            |offset: usize| start.iter().skip(offset).step_by(2).filter(|byte| **byte == 0).count();
+        let zeros_at_even_offsets = zeros_from(0);
+        let zeros_at_odd_offsets = zeros_from(1);
+        // In UTF-16, the high byte of an ASCII character is zero.
+        match zeros_at_even_offsets.cmp(&zeros_at_odd_offsets) {
+            std::cmp::Ordering::Less => Encoding::Utf16Le,
+            std::cmp::Ordering::Greater => Encoding::Utf16Be,
+            std::cmp::Ordering::Equal => Encoding::Utf8,
         }
     }
 
@@ -95,13 +98,12 @@ impl Encoding {
             },
             Encoding::Utf16Le | Encoding::Utf16Be => {
                 let encoding = if self == Encoding::Utf16Le { UTF_16LE } else { UTF_16BE };
-                match encoding.decode_without_bom_handling(bytes) {
-                    (text, false) => text.into_owned(),
-                    (text, true) => {
-                        let valid = text.split('\u{FFFD}').next().unwrap_or_default();
-                        return Err(TextError::BrokenUtf16 { line: lines_in(valid) });
-                    }
+                let (text, has_errors) = encoding.decode_without_bom_handling(bytes);
+                if has_errors {
+                    let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+                    return Err(TextError::BrokenUtf16 { line: lines_in(valid) });
                 }
+                text.into_owned()
             }
         };
         match text.find('\0') {
@@ -117,15 +119,15 @@ fn lines_in(text: &str) -> usize {
     1 + text.matches('\n').count().max(text.matches('\r').count())
 }
 
+/// The error for the invalid byte at `position`. It quotes the part of the line around that byte.
 fn not_utf8(bytes: &[u8], position: usize) -> TextError {
-    let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
-    let start =
-        bytes[..position].iter().rposition(is_end).map_or(0, |end| end + 1).max(position.saturating_sub(30));
-    let end = bytes[position..]
-        .iter()
-        .position(is_end)
-        .map_or(bytes.len(), |end| position + end)
-        .min(position + 30);
+    const QUOTED_PER_SIDE: usize = 30;
+    let is_line_break = |byte: &u8| matches!(byte, b'\n' | b'\r');
+    let line_start = bytes[..position].iter().rposition(is_line_break).map_or(0, |index| index + 1);
+    let line_end =
+        bytes[position..].iter().position(is_line_break).map_or(bytes.len(), |index| position + index);
+    let start = line_start.max(position.saturating_sub(QUOTED_PER_SIDE));
+    let end = line_end.min(position + QUOTED_PER_SIDE);
     TextError::NotUtf8 {
         line: lines_in(&String::from_utf8_lossy(&bytes[..position])),
         text: String::from_utf8_lossy(&bytes[start..end]).trim().to_owned(),

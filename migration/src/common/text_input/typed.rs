@@ -25,8 +25,8 @@ pub fn explain(text: &str) -> Option<String> {
             return Some(format!("it holds {found} (U+{code:04X}); type {plain}"));
         }
         let (_, plain) = LOOK_ALIKES.iter().find(|(like, _)| like.contains(found))?;
-        let shown =
-            if found.is_whitespace() || *plain == "nothing" { String::new() } else { format!("{found} ") };
+        let is_invisible = found.is_whitespace() || *plain == "nothing";
+        let shown = if is_invisible { String::new() } else { format!("{found} ") };
         Some(format!("it holds {shown}(U+{code:04X}); type {plain}"))
     })
 }
@@ -46,13 +46,14 @@ pub fn explained(message: &str, text: &str) -> String {
 /// # Errors
 /// When an item between two commas is empty, because something may be missing there.
 pub fn list_items(text: &str, joints: &[char]) -> Result<Vec<String>, String> {
-    let mut before = 0;
+    let mut items_before = 0;
     let pieces: Vec<&str> = text.split([',', ';']).collect();
+    // The last piece may be empty, after a trailing comma.
     for piece in &pieces[..pieces.len() - 1] {
         if piece.replace('\u{FEFF}', "").trim().is_empty() {
-            return Err(format!("item {} of the list is empty: {}", before + 1, text.trim()));
+            return Err(format!("item {} of the list is empty: {}", items_before + 1, text.trim()));
         }
-        before += forms::list_items(piece, joints, |_| true).len();
+        items_before += forms::list_items(piece, joints, |_| true).len();
     }
     Ok(forms::list_items(text, joints, |_| true))
 }

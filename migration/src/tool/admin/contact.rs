@@ -34,10 +34,14 @@ pub(super) fn with_reasons<'a>(
     what: impl std::fmt::Display,
     members: impl IntoIterator<Item = &'a Contact>,
 ) -> String {
-    let unready = members.into_iter().filter(|member| !member.description.unready.is_empty());
-    let reasons =
-        unready.map(|member| format!("member {} is not ready: {}", member.id(), member.description.unready));
-    std::iter::once(what.to_string()).chain(reasons).collect::<Vec<_>>().join("; ")
+    let mut parts = vec![what.to_string()];
+    for member in members {
+        let reason = &member.description.unready;
+        if !reason.is_empty() {
+            parts.push(format!("member {} is not ready: {reason}", member.id()));
+        }
+    }
+    parts.join("; ")
 }
 
 /// A replica has not answered a request, so it may or may not have carried it out.
@@ -54,6 +58,7 @@ pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
 fn is_on_this_machine(path: &Path) -> bool {
     match path.components().next() {
         Some(Component::Prefix(prefix)) => matches!(prefix.kind(), Prefix::Disk(_) | Prefix::VerbatimDisk(_)),
+        // On Windows, only a drive letter shows that a path is local.
         _ => cfg!(unix),
     }
 }
@@ -80,7 +85,8 @@ pub(super) struct Contact {
 }
 
 impl Endpoint {
-    fn with<T>(&self, call: impl FnOnce(Way<'_>) -> T) -> T {
+    /// Runs `call` with this endpoint in the form that the library takes.
+    fn with_way<T>(&self, call: impl FnOnce(Way<'_>) -> T) -> T {
         match self {
             Endpoint::Port(port) => call(Way::Port(*port, &Tls::process())),
             Endpoint::Socket(path) => call(Way::Socket(path)),
@@ -88,12 +94,13 @@ impl Endpoint {
     }
 
     fn ask(&self, request: &Request, limit: Duration) -> io::Result<Answered> {
-        self.with(|way| admin::ask(way, request, limit))
+        self.with_way(|way| admin::ask(way, request, limit))
     }
 
+    /// Asks the replica at this endpoint to describe itself.
     fn contact(self) -> Result<Contact, String> {
         Ok(Contact {
-            description: self.with(|way| ask::describe(way, QUERY_TIMEOUT))?,
+            description: self.with_way(|way| ask::describe(way, QUERY_TIMEOUT))?,
             endpoint: self,
             set: None,
             ballot: None,
@@ -102,7 +109,7 @@ impl Endpoint {
 }
 
 impl Contact {
-    /// The replica that an operator has named.
+    /// The replica that an operator has named by its address, its directory or its socket.
     pub(super) fn open(name: &str) -> Result<Contact, String> {
         let path = Path::new(name);
         let looks_like_address = || !name.contains(['/', '\\']) || address(name).is_ok();
@@ -119,8 +126,8 @@ impl Contact {
     /// The replica at `HOST:PORT`.
     pub(super) fn at(address: &str) -> Result<Contact, String> {
         let (port, answer) = ask::find(address, QUERY_TIMEOUT).map_err(|why| {
-            let is_refused = Tls::process().is_enabled() && why.contains("TLS");
-            if is_refused { format!("{why}; it must accept this certificate") } else { why }
+            let may_refuse_certificate = Tls::process().is_enabled() && why.contains("TLS");
+            if may_refuse_certificate { format!("{why}; it must accept this certificate") } else { why }
         })?;
         if !ask::describes(&answer) {
             return Err(format!("{address} {RUNS_LEGACY}, which takes no commands"));
@@ -142,6 +149,7 @@ impl Contact {
         let request = Request::Leadership(u32::try_from(limit.as_millis()).unwrap_or(u32::MAX));
         let asked = self.endpoint.ask(&request, limit + QUERY_TIMEOUT);
         let (answer, _) = asked.map_err(|error| format!("the primary is member {id}: {error}"))?;
+
         let is_before_1_3 = matches!(answer, Answer::Description(_));
         let current = match answer {
             Answer::Leadership(found) => {
@@ -153,9 +161,13 @@ impl Contact {
             Answer::Failed(why) => return Err(format!("member {id}: {why}")),
             _ => return Err(format!("member {id} gives an answer of another kind")),
         };
-        if current.id() != id || !current.leads() {
-            Err(with_reasons(format_args!("member {id} no longer leads"), [&current]))
-        } else if current.ballot.is_some() || is_before_1_3 {
+
+        let still_claims_to_lead = current.id() == id && current.leads();
+        if !still_claims_to_lead {
+            return Err(with_reasons(format_args!("member {id} no longer leads"), [&current]));
+        }
+        let has_majority = current.ballot.is_some();
+        if has_majority || is_before_1_3 {
             Ok(current)
         } else {
             Err(with_reasons(format_args!("member {id} {UNCONFIRMED}"), [&current]))
@@ -181,7 +193,9 @@ impl Contact {
         if admin == "tls" || matches!(self.endpoint, Endpoint::Socket(_)) {
             return Ok(self.endpoint.clone());
         }
-        // A replica of another member or set may listen at the same path on this machine.
+
+        // The replica was reached at its port, but takes commands only through its socket. A replica of
+        // another member or set may listen at the same path on this machine.
         let is_this_replica =
             |local: &Contact| local.id() == id && local.description.members == self.description.members;
         if is_on_this_machine(Path::new(admin))
@@ -195,6 +209,7 @@ impl Contact {
         ))
     }
 
+    /// Fails, with the reason, unless the replica takes commands from this machine.
     pub(super) fn takes_commands(&self) -> Result<(), String> {
         self.command_endpoint().map(drop)
     }
@@ -232,13 +247,16 @@ impl Contact {
     /// Asks for a backup, and returns the stream with the answer and the data.
     pub(super) fn open_backup(&self, is_unchecked: bool) -> io::Result<Box<dyn Read>> {
         let timeouts = LearnTimeouts::default();
-        let request = match Request::copy(None, timeouts.receive, false) {
+        let at_least_decree = None;
+        let is_spare = false;
+        // An unchecked backup needs the same interval of keep-alives as a copy.
+        let request = match Request::copy(at_least_decree, timeouts.receive, is_spare) {
             Request::Copy { pause_ms, .. } if is_unchecked => Request::UncheckedBackup(pause_ms),
             request => request,
         };
         self.command_endpoint()
             .map_err(io::Error::other)?
-            .with(|way| admin::open_copy(way, &request, timeouts))
+            .with_way(|way| admin::open_copy(way, &request, timeouts))
     }
 
     /// How many bytes of checkpoints the member has written. Releases before 1.3.0 do not answer.
@@ -251,7 +269,8 @@ impl Contact {
 
     /// The last decree that the member has applied. Releases before 1.3.0 do not tell it.
     pub(super) fn applied(&self) -> Option<Decree> {
-        match self.endpoint.ask(&Request::Leadership(0), QUERY_TIMEOUT) {
+        let wait_for_majority_ms = 0;
+        match self.endpoint.ask(&Request::Leadership(wait_for_majority_ms), QUERY_TIMEOUT) {
             Ok((Answer::Leadership(found), _)) => Some(found.applied),
             _ => None,
         }
@@ -266,6 +285,7 @@ impl Contact {
         }
     }
 
+    /// Sends a command and returns the answer as it is, even if that is a refusal.
     pub(super) fn ask(&self, request: &Request, limit: Duration) -> Result<Answered, Unanswered> {
         let limit = limit.clamp(MIN_COMMAND_TIMEOUT, COMMAND_TIMEOUT);
         let asked = self.command_endpoint().map_err(Unanswered)?.ask(request, limit);
@@ -279,11 +299,13 @@ impl Contact {
         self.command_within(request, COMMAND_TIMEOUT)
     }
 
+    /// Like [`command`](Self::command), with a time limit for the answer.
     pub(super) fn command_within(
         &self,
         request: &Request,
         limit: Duration,
     ) -> Result<Option<Answered>, String> {
+        // `ask` would fail too, but would leave no trace of the attempt in the replica's log.
         self.command_endpoint_for(request)?;
         match self.ask(request, limit).map_err(|Unanswered(why)| why)? {
             (Answer::Failed(why), _) => Err(why),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use comfy_table::{ContentArrangement, Table, presets};
-use rsl_core::types::{Decree, MemberSet, Node};
+use rsl_core::types::{Decree, MemberId, MemberSet, Node};
 use serde_json::{Value, json};
 
 use super::contact::{Contact, RUNS_LEGACY};
@@ -44,43 +44,64 @@ impl MemberState {
     fn unready(decree: Option<Decree>, why: &str) -> MemberState {
         MemberState { decree, is_ready: false, text: why.to_owned() }
     }
+
+    /// The state of a member that has described itself. `claim` is the result of confirming its claim to
+    /// lead, if it has made one.
+    fn of_described(contact: &Contact, claim: Option<&Result<Contact, String>>) -> MemberState {
+        let accepted = contact.description.accepted;
+        if !contact.description.unready.is_empty() {
+            MemberState::unready(Some(accepted), &contact.description.unready)
+        } else if let Some(Err(why)) = claim {
+            MemberState::unready(Some(accepted), why)
+        } else if contact.leads() {
+            MemberState::ready(accepted, "primary")
+        } else {
+            MemberState::ready(accepted, "secondary")
+        }
+    }
+
+    /// The state of a member that has not described itself, for the reason `why`. It may work nevertheless:
+    /// the primary may list it as a follower, or it may be the legacy primary.
+    fn of_undescribed(
+        id: MemberId,
+        why: &str,
+        primary: Option<&Contact>,
+        legacy_primary: Option<(MemberId, Decree)>,
+    ) -> MemberState {
+        if let Some(primary) = primary
+            && let Some((_, acknowledged)) =
+                primary.description.followers.iter().find(|(follower, _)| *follower == id)
+        {
+            return MemberState::ready(*acknowledged, "secondary, says the primary");
+        }
+        if let Some((legacy_id, accepted)) = legacy_primary
+            && legacy_id == id
+        {
+            return MemberState::ready(accepted, &format!("primary, {RUNS_LEGACY}"));
+        }
+        MemberState::unready(None, why)
+    }
 }
 
 pub(super) fn list(set: &mut Set) -> Done {
-    let all = set.survey();
-    let claimants = all.values().flatten().filter(|contact| contact.leads());
+    let contacts = set.survey();
     let limit = LIST_TIMEOUT.min(set.timeout);
+    let claimants = contacts.values().flatten().filter(|contact| contact.leads());
     let claims: BTreeMap<_, _> = claimants.map(|contact| (contact.id(), contact.confirmed(limit))).collect();
     // Prefer a primary that a majority has confirmed to an earlier release, which only claims to lead.
-    let confirmed = claims.values().flatten().min_by_key(|contact| contact.ballot.is_none());
-    let primary = confirmed.map(|contact| contact.description.clone());
-    let legacy = if primary.is_none() { set.legacy_primary(all.values().flatten()) } else { None };
+    let upheld_claims = || claims.values().flatten();
+    let primary = upheld_claims().find(|contact| contact.ballot.is_some()).or_else(|| upheld_claims().next());
+    let legacy_primary =
+        if primary.is_none() { set.legacy_primary(contacts.values().flatten()) } else { None };
 
     let mut table = Table::new();
     table.load_preset(presets::UTF8_FULL_CONDENSED).set_content_arrangement(ContentArrangement::Dynamic);
     table.set_header(["id", "address", "vote", "decree", "state"]);
     let mut members = Vec::new();
     for node in &set.members.nodes {
-        let acknowledged =
-            primary.iter().flat_map(|description| &description.followers).find(|(id, _)| *id == node.id);
-        let MemberState { decree, is_ready, text: state } = match (&all[&node.id], acknowledged) {
-            (Ok(contact), _) if !contact.description.unready.is_empty() => {
-                MemberState::unready(Some(contact.description.accepted), &contact.description.unready)
-            }
-            (Ok(contact), _) if let Some(Err(why)) = claims.get(&node.id) => {
-                MemberState::unready(Some(contact.description.accepted), why)
-            }
-            (Ok(contact), _) if contact.leads() => {
-                MemberState::ready(contact.description.accepted, "primary")
-            }
-            (Ok(contact), _) => MemberState::ready(contact.description.accepted, "secondary"),
-            (Err(_), Some((_, decree))) => MemberState::ready(*decree, "secondary, says the primary"),
-            (Err(why), None) => match legacy {
-                Some((id, decree)) if id == node.id => {
-                    MemberState::ready(decree, &format!("primary, {RUNS_LEGACY}"))
-                }
-                _ => MemberState::unready(None, why),
-            },
+        let MemberState { decree, is_ready, text: state } = match &contacts[&node.id] {
+            Ok(contact) => MemberState::of_described(contact, claims.get(&node.id)),
+            Err(why) => MemberState::of_undescribed(node.id, why, primary, legacy_primary),
         };
 
         let address = format!("{}:{}", host(node), node.rsl_port);
@@ -94,20 +115,24 @@ pub(super) fn list(set: &mut Set) -> Done {
         members.push(member);
     }
 
-    let primary =
-        primary.map(|description| description.member).or(legacy.map(|(id, _)| id)).map(|id| id.to_string());
-    let mut fields = json!({ "configuration": set.configuration, "primary": primary, "members": members });
+    let primary_id = primary.map(Contact::id).or(legacy_primary.map(|(id, _)| id));
+    let primary_name = primary_id.map(|id| id.to_string());
+    let mut fields =
+        json!({ "configuration": set.configuration, "primary": primary_name, "members": members });
     let mut text = format!("{table}\nconfiguration {}", set.configuration);
 
-    let mut current: Vec<&Contact> = all
+    let mut current: Vec<&Contact> = contacts
         .values()
         .flatten()
         .filter(|contact| contact.description.configuration == set.configuration)
         .collect();
+    // The primary is asked first. The others follow, because a primary of an earlier release knows no wishes.
     current.sort_by_key(|contact| !contact.leads());
-    // The other members are asked too, because a primary of an earlier release knows no wishes.
-    let state = current.into_iter().find_map(Contact::wanted);
-    if let Some((wanted, obstacle)) = state.and_then(|state| state.wanted.zip(state.obstacle)) {
+    let change = current.into_iter().find_map(Contact::wanted);
+    if let Some(change) = change
+        && let Some(wanted) = change.wanted
+        && let Some(obstacle) = change.obstacle
+    {
         let names = names(&wanted);
         text = format!("{text}\n{}", escaped(format_args!("wanted members: {names}; waiting: {obstacle}")));
         fields["wanted"] = wanted.nodes.iter().map(node_json).collect();

@@ -102,18 +102,20 @@ impl RestoreArgs {
     }
 
     fn restore_with_logs(&self, logs: &Path, nodes: Vec<Node>) -> Result<Done, String> {
-        let until = self.until.map_or(Until::End, |moment| match moment {
-            Moment::Position(position) => Until::Position(position),
-            Moment::Time(time) => Until::Time(time.system()),
-        });
+        let until = match self.until {
+            None => Until::End,
+            Some(Moment::Position(position)) => Until::Position(position),
+            Some(Moment::Time(time)) => Until::Time(time.system()),
+        };
         let point = find_restore_point(&self.file, logs, until).map_err(|error| error.to_string())?;
         let members = point.members(nodes);
         let (made, set) = self.make_directories(&members, |directory, id| {
             restore_to_point(&point, directory, id, members.clone(), self.token.trim())
         })?;
+
         let decree = point.backup_decree();
         let cut = point.cut().to_string();
-        let source = point.source_set().map(|set| set.to_string());
+        let old_set = point.source_set().map(|set| set.to_string());
         let left_out = point.unproved_requests();
         if left_out > 0 && !self.json {
             crate::common::output::print_error(format_args!(
@@ -121,14 +123,14 @@ impl RestoreArgs {
                  committed, but they may have been acknowledged. `rsl recover` keeps them (see docs/RECOVERY.md#a-majority-is-gone)"
             ));
         }
+        let of_old_set = old_set.as_ref().map(|id| format!(" of set {id}")).unwrap_or_default();
         let text = escaped(format_args!(
-            "the state after decree {decree} and the requests{} before {cut} are in {}; the new set is {set}",
-            source.as_ref().map(|set| format!(" of set {set}")).unwrap_or_default(),
+            "the state after decree {decree} and the requests{of_old_set} before {cut} are in {}; the new set is {set}",
             made.join(", ")
         ));
         Ok(Done::new(
             text,
-            json!({ "decree": decree.0, "until": cut, "leftOut": left_out, "oldSet": source, "directories": made, "set": set }),
+            json!({ "decree": decree.0, "until": cut, "leftOut": left_out, "oldSet": old_set, "directories": made, "set": set }),
         ))
     }
 
@@ -138,17 +140,25 @@ impl RestoreArgs {
         members: &MemberSet,
         fill: impl Fn(&Path, MemberId) -> Result<SetId, BackupError>,
     ) -> Result<(Vec<String>, String), String> {
-        if let Some(id) = self.id.filter(|id| !members.contains(*id)) {
+        if let Some(id) = self.id
+            && !members.contains(id)
+        {
             return Err(format!("--id {id} is not among --members"));
         }
         warn_about(&members.nodes);
-        let wanted = members.nodes.iter().filter(|node| self.id.is_none_or(|id| id == node.id));
+
         // All directories are checked before the first one is written.
-        let directories =
-            wanted.map(|node| Ok((self.directory(node.id)?, node.id))).collect::<Result<Vec<_>, String>>()?;
+        let mut directories = Vec::new();
+        for node in &members.nodes {
+            if self.id.is_none_or(|only_id| only_id == node.id) {
+                directories.push((self.directory(node.id)?, node.id));
+            }
+        }
+
         let mut made = Vec::new();
         let mut set = String::new();
         for (directory, id) in directories {
+            // Every directory gets the same identity.
             set = fill(&directory, id).map_err(|error| error.to_string())?.to_string();
             made.push(directory.display().to_string());
         }

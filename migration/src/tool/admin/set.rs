@@ -19,6 +19,7 @@ pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The primary of a set.
 pub(super) enum Primary {
+    /// A primary that takes commands.
     Ours(Box<Contact>),
     /// A primary that takes no commands, with its newest accepted decree.
     Legacy(MemberId, Decree),
@@ -36,6 +37,7 @@ pub(super) struct Set {
     /// The replica that the operator has named. It may be reached through its local socket instead of its
     /// address.
     named: Contact,
+    /// Caches the result of [`identity`](Self::identity).
     identity: OnceLock<Option<SetId>>,
     /// The newest configuration that any replica has reported.
     pub(super) configuration: u32,
@@ -46,6 +48,7 @@ pub(super) struct Set {
     confirmation_timeout: Duration,
     /// When the latest [`wait`](Self::wait) gives up.
     deadline: Instant,
+    /// The value of `--timeout`, which limits every wait.
     pub(super) timeout: Duration,
     pub(super) shows_progress: bool,
 }
@@ -110,42 +113,45 @@ impl Set {
         ids.find(|id| id.as_bytes().trim_ascii() == typed.as_bytes()).unwrap_or(typed)
     }
 
-    /// Asks a member to describe itself.
+    /// Asks a member to describe itself. Fails if another replica answers at its address.
     pub(super) fn contact(&self, id: MemberId) -> Result<Contact, String> {
         let contact = if id == self.named.id() {
-            self.named.refreshed()
+            self.named.refreshed()?
         } else {
-            Contact::at(&learn_address(self.node(id)?))
-        }?;
+            Contact::at(&learn_address(self.node(id)?))?
+        };
         if contact.id() != id {
-            Err(format!("member {} answers at its address", contact.id()))
-        } else if contact.set.is_some_and(|theirs| self.identity().is_some_and(|own| own != theirs)) {
-            Err("the replica at its address belongs to another set (see docs/RECOVERY.md#a-member-of-another-set)".to_owned())
-        } else {
-            Ok(contact)
+            return Err(format!("member {} answers at its address", contact.id()));
         }
+        if let Some(their_set) = contact.set
+            && let Some(own_set) = self.identity()
+            && their_set != own_set
+        {
+            return Err("the replica at its address belongs to another set (see docs/RECOVERY.md#a-member-of-another-set)".to_owned());
+        }
+        Ok(contact)
     }
 
-    /// The identity of the named replica's set. A local socket does not tell it, so that replica is then
-    /// asked at its address.
+    /// The identity of the named replica's set.
     fn identity(&self) -> Option<SetId> {
-        let Set { named, identity, .. } = self;
-        let at_its_address = || {
-            let found = Contact::at(&learn_address(named.description.members.get(named.id())?)).ok()?;
-            // The replica may have moved, and left its address to another one.
-            if found.id() == named.id() && found.description.admin == named.description.admin {
-                found.set
-            } else {
-                None
-            }
-        };
-        *identity.get_or_init(|| named.set.or_else(at_its_address))
+        *self.identity.get_or_init(|| self.named.set.or_else(|| self.ask_identity_at_address()))
+    }
+
+    /// Asks the named replica at its network address, because a local socket does not tell the identity.
+    fn ask_identity_at_address(&self) -> Option<SetId> {
+        let named = &self.named;
+        let node = named.description.members.get(named.id())?;
+        let found = Contact::at(&learn_address(node)).ok()?;
+        // The replica may have moved, and left its address to another one.
+        let is_same_replica = found.id() == named.id() && found.description.admin == named.description.admin;
+        if is_same_replica { found.set } else { None }
     }
 
     pub(super) const fn named(&self) -> MemberId {
         self.named.id()
     }
 
+    /// Adopts these members if their configuration is newer than the known one.
     pub(super) fn learn(&mut self, configuration: u32, members: &MemberSet) {
         if configuration > self.configuration {
             self.configuration = configuration;
@@ -183,68 +189,75 @@ impl Set {
 
     /// Waits for a primary of the newest configuration, whichever library it runs.
     pub(super) fn any_primary(&mut self) -> Result<Primary, String> {
-        self.wait(ELECTION_TIMEOUT, |set| {
-            // The last known primary is asked first, which avoids waiting for members that are down.
-            let last = set.contact(set.last_primary).ok().filter(Contact::leads);
-            let mut rejection = None;
-            if let Some(primary) = set.first_confirmed(&last, &mut rejection) {
-                return Ok(Step::Done(Primary::Ours(Box::new(primary))));
-            }
-            let all = set.survey();
-            let is_other = |other: &&Contact| last.as_ref().is_none_or(|last| last.id() != other.id());
-            if let Some(primary) =
-                set.first_confirmed(all.values().flatten().filter(is_other), &mut rejection)
-            {
-                return Ok(Step::Done(Primary::Ours(Box::new(primary))));
-            }
+        self.wait(ELECTION_TIMEOUT, |set| Ok(set.look_for_primary()))
+    }
 
-            // No member that takes commands is confirmed. Look for a legacy primary.
-            let current = || {
-                all.values()
-                    .flatten()
-                    .filter(|contact| contact.description.configuration == set.configuration)
-            };
-            let none_takes_commands = all.values().all(Result::is_err);
-            let legacy =
-                if none_takes_commands { set.primary_of_legacy_set() } else { set.legacy_primary(current()) };
-            if let Some((id, accepted)) = legacy {
-                return Ok(Step::Done(Primary::Legacy(id, accepted)));
-            }
+    /// One poll of [`any_primary`](Self::any_primary).
+    fn look_for_primary(&mut self) -> Step<Primary> {
+        let mut last_rejection = None;
 
-            // Say why the wait continues. A primary that others follow, but that does not answer, comes
-            // first.
-            for follower in current() {
-                let id = follower.description.primary;
-                if let Some(Err(why)) = all.get(&id) {
-                    return Ok(Step::Waits(format!("the primary is member {id}: {why}")));
-                }
+        // The last known primary is asked first, which avoids waiting for members that are down.
+        let first_claimant = self.contact(self.last_primary).ok().filter(Contact::leads);
+        if let Some(primary) = self.first_confirmed(first_claimant.iter(), &mut last_rejection) {
+            return Step::Done(Primary::Ours(Box::new(primary)));
+        }
+
+        let contacts = self.survey();
+        let rejected_id = first_claimant.as_ref().map(Contact::id);
+        let others = contacts.values().flatten().filter(|contact| Some(contact.id()) != rejected_id);
+        if let Some(primary) = self.first_confirmed(others, &mut last_rejection) {
+            return Step::Done(Primary::Ours(Box::new(primary)));
+        }
+
+        // No member that takes commands is confirmed. Look for a legacy primary.
+        let in_newest_configuration: Vec<&Contact> = contacts
+            .values()
+            .flatten()
+            .filter(|contact| contact.description.configuration == self.configuration)
+            .collect();
+        let none_takes_commands = contacts.values().all(Result::is_err);
+        let legacy_primary = if none_takes_commands {
+            self.primary_of_legacy_set()
+        } else {
+            self.legacy_primary(in_newest_configuration.iter().copied())
+        };
+        if let Some((id, accepted)) = legacy_primary {
+            return Step::Done(Primary::Legacy(id, accepted));
+        }
+
+        // Say why the wait continues. A primary that others follow, but that does not answer, comes first.
+        for follower in &in_newest_configuration {
+            let id = follower.description.primary;
+            if let Some(Err(why)) = contacts.get(&id) {
+                return Step::Waits(format!("the primary is member {id}: {why}"));
             }
-            Ok(Step::Waits(if none_takes_commands {
-                "no member takes commands, and none says yet that it leads".to_owned()
-            } else {
-                rejection.unwrap_or_else(|| with_reasons("the set has no primary", current()))
-            }))
-        })
+        }
+        if none_takes_commands {
+            return Step::Waits("no member takes commands, and none says yet that it leads".to_owned());
+        }
+        match last_rejection {
+            Some(why) => Step::Waits(why),
+            None => Step::Waits(with_reasons("the set has no primary", in_newest_configuration)),
+        }
     }
 
     /// The first of these members that claims to lead the newest configuration, and is
-    /// [confirmed](Contact::confirmed). `rejection` gets the reason why a claim has failed.
+    /// [confirmed](Contact::confirmed). `last_rejection` gets the reason why a claim has failed.
     fn first_confirmed<'a>(
         &mut self,
-        members: impl IntoIterator<Item = &'a Contact>,
-        rejection: &mut Option<String>,
+        members: impl Iterator<Item = &'a Contact>,
+        last_rejection: &mut Option<String>,
     ) -> Option<Contact> {
         let newest = self.configuration;
-        for member in
-            members.into_iter().filter(|member| member.leads() && member.description.configuration >= newest)
-        {
-            match self.confirm(member) {
+        let claimants = members.filter(|member| member.leads() && member.description.configuration >= newest);
+        for claimant in claimants {
+            match self.confirm(claimant) {
                 Ok(primary) => {
                     self.last_primary = primary.id();
                     self.learn_from(&primary);
                     return Some(primary);
                 }
-                Err(why) => *rejection = Some(why),
+                Err(why) => *last_rejection = Some(why),
             }
         }
         None
@@ -268,6 +281,7 @@ impl Set {
     pub(super) fn command_primary(&mut self, request: &Request) -> Result<(), String> {
         self.wait(ELECTION_TIMEOUT, |set| {
             let primary = set.primary()?;
+            // Checked ahead of the command only to add the advice to the error.
             primary
                 .command_endpoint_for(request)
                 .map_err(|why| format!("{why}; or make a member here the primary with `rsl transfer`"))?;
@@ -286,20 +300,22 @@ impl Set {
         mut step: impl FnMut(&mut Set) -> Result<Step<T>, String>,
     ) -> Result<T, String> {
         let begun = Instant::now();
-        let mut allowed = limit.min(self.timeout);
+        let mut allowed_time = limit.min(self.timeout);
         let mut last_progress_line = begun;
         loop {
-            self.deadline = begun + allowed;
+            self.deadline = begun + allowed_time;
             let why = match step(self)? {
                 Step::Done(result) => return Ok(result),
                 Step::Waits(why) => why,
                 Step::Advances(why) => {
-                    allowed = (Duration::from_secs(begun.elapsed().as_secs()) + limit).min(self.timeout);
+                    // The time is rounded down to whole seconds. The error below prints the sum.
+                    let waited = Duration::from_secs(begun.elapsed().as_secs());
+                    allowed_time = (waited + limit).min(self.timeout);
                     why
                 }
             };
-            if begun.elapsed() >= allowed {
-                return Err(format!("after {} s: {why}", allowed.as_secs_f64()));
+            if begun.elapsed() >= allowed_time {
+                return Err(format!("after {} s: {why}", allowed_time.as_secs_f64()));
             }
             if last_progress_line.elapsed() >= PROGRESS_INTERVAL {
                 self.progress(format_args!("waiting: {why}"));

@@ -60,6 +60,14 @@ pub(crate) struct SkipArgs {
     json: bool,
 }
 
+/// Says what will happen to the command at `position`.
+fn report(position: CommandPosition, outcome: &str) -> Done {
+    Done::new(
+        format!("the command at position {position} {outcome}"),
+        json!({ "position": position.to_string() }),
+    )
+}
+
 impl SkipArgs {
     pub(crate) fn run(self) -> ExitCode {
         let failed = |error: std::io::Error| escaped(format_args!("{}: {error}", self.directory.display()));
@@ -68,26 +76,20 @@ impl SkipArgs {
 
     fn act(&self) -> std::io::Result<Done> {
         let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
-        let directory = &self.directory;
-        let (position, text) = match self.position {
-            Some(position) => {
-                self.order(&disk, position)?;
-                if self.without.is_empty() {
-                    (position, "is skipped when all members have this order and run")
-                } else {
-                    (
-                        position,
-                        "is skipped when all members but those of --without have this order and run, if they are a majority",
-                    )
-                }
-            }
-            None if self.cancel => (cancel_skip(&disk, directory)?, "is applied at the next start"),
-            None => return self.show(),
-        };
-        Ok(Done::new(
-            format!("the command at position {position} {text}"),
-            json!({ "position": position.to_string() }),
-        ))
+        if let Some(position) = self.position {
+            self.order(&disk, position)?;
+            let outcome = if self.without.is_empty() {
+                "is skipped when all members have this order and run"
+            } else {
+                "is skipped when all members but those of --without have this order and run, if they are a majority"
+            };
+            Ok(report(position, outcome))
+        } else if self.cancel {
+            let position = cancel_skip(&disk, &self.directory)?;
+            Ok(report(position, "is applied at the next start"))
+        } else {
+            self.show()
+        }
     }
 
     /// Writes the order. Retries while the directory is locked: a service manager restarts the member, which
@@ -95,37 +97,40 @@ impl SkipArgs {
     fn order(&self, disk: &Arc<dyn Disk>, position: CommandPosition) -> std::io::Result<()> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         let has_crashed = || {
-            read_execution(&ToolDisk::InPlace, &self.directory).is_ok_and(|note| note.unfinished.is_some())
+            read_execution(&ToolDisk::InPlace, &self.directory)
+                .is_ok_and(|last_run| last_run.unfinished.is_some())
         };
         loop {
-            match order_skip(disk, &self.directory, position, &self.without) {
-                Err(error)
-                    if error.kind() == ErrorKind::ResourceBusy
-                        && has_crashed()
-                        && Instant::now() < deadline =>
-                {
-                    std::thread::sleep(LOCK_RETRY_INTERVAL)
-                }
-                ordered => return ordered,
+            let ordered = order_skip(disk, &self.directory, position, &self.without);
+            let is_locked = ordered.as_ref().is_err_and(|error| error.kind() == ErrorKind::ResourceBusy);
+            let will_be_unlocked = is_locked && has_crashed();
+            if !will_be_unlocked || Instant::now() >= deadline {
+                return ordered;
             }
+            std::thread::sleep(LOCK_RETRY_INTERVAL);
         }
     }
 
+    /// Reports the command in which the last run has ended, and the pending and committed skips.
     fn show(&self) -> std::io::Result<Done> {
         if let Some(why) = without_history(&ToolDisk::InPlace, &self.directory) {
             return Err(std::io::Error::other(why));
         }
-        let note = read_execution(&ToolDisk::InPlace, &self.directory)?;
+        let last_run = read_execution(&ToolDisk::InPlace, &self.directory)?;
         let repairs = read_repairs(&ToolDisk::InPlace, &self.directory)?;
-        let unfinished = note.unfinished.map(|unfinished| (unfinished, note.why));
-        let mut lines = vec![match &unfinished {
-            Some((unfinished, why)) if why.is_empty() => format!("the last run has ended in {unfinished}"),
-            Some((unfinished, why)) => escaped(format_args!("the last run has ended in {unfinished}: {why}")),
+
+        let why = &last_run.why;
+        let mut lines = vec![match &last_run.unfinished {
+            Some(unfinished) if why.is_empty() => format!("the last run has ended in {unfinished}"),
+            Some(unfinished) => escaped(format_args!("the last run has ended in {unfinished}: {why}")),
             None => "the last run has not ended in a command. One that ends the whole process is named after two more starts".to_owned(),
         }];
-        if let Some(cure) = unfinished.as_ref().and_then(|(_, why)| cure_of_unreadable(why)) {
+        if last_run.unfinished.is_some()
+            && let Some(cure) = cure_of_unreadable(why)
+        {
             lines.push(format!("do not skip it: {cure}"));
         }
+
         let pending_skip = match repairs.pending {
             Some(Repair::Skip { position, .. }) => Some(position.to_string()),
             _ => None,
@@ -138,12 +143,12 @@ impl SkipArgs {
             lines.push(format!("the command at position {position} is skipped"));
         }
 
-        let ended = unfinished.map(
-            |(command, why)| json!({ "decree": command.decree.0, "index": command.index, "reason": why }),
-        );
+        let unfinished = last_run
+            .unfinished
+            .map(|command| json!({ "decree": command.decree.0, "index": command.index, "reason": why }));
         Ok(Done::new(
             lines.join("\n"),
-            json!({ "unfinished": ended, "waits_to_skip": pending_skip, "skipped": skipped }),
+            json!({ "unfinished": unfinished, "waits_to_skip": pending_skip, "skipped": skipped }),
         ))
     }
 }

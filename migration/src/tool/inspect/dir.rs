@@ -63,18 +63,20 @@ impl WorkingDir {
     /// When it cannot be listed.
     pub fn open(path: &Path) -> io::Result<WorkingDir> {
         let mut dir = WorkingDir { path: path.into(), ..WorkingDir::default() };
-        for name in names(path)? {
+        for name in sorted_names(path)? {
             let is_file = path.join(&name).is_file();
             match FileName::parse(&name) {
                 Some(FileName::Log(decree)) if is_file => dir.logs.push(decree.0),
                 Some(FileName::Checkpoint(decree)) if is_file => dir.checkpoints.push(decree.0),
                 _ if name == DEFUNCT_FILE && is_file => dir.defunct = true,
                 _ if name == TEMP_DIRECTORY && !is_file => {
-                    let mut names = names(&path.join(TEMP_DIRECTORY))?;
+                    // The markers that earlier releases keep there are not leftovers.
+                    let mut names = sorted_names(&path.join(TEMP_DIRECTORY))?;
                     names.retain(|name| ![SIGN_FILE, SIGN_DIRECTORY].contains(&name.as_str()));
                     dir.temp = Some(names);
                 }
-                _ if name == IDENTITY_FILE || name == JOURNAL_FILE || name == LEGACY_GUARD_FILE => {}
+                // These files belong to this library, so they are not among the unknown names.
+                _ if [IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE].contains(&name.as_str()) => {}
                 _ => dir.others.push(name),
             }
         }
@@ -121,12 +123,14 @@ impl WorkingDir {
     /// log.
     #[must_use]
     pub fn files(&self) -> Vec<(Kind, PathBuf)> {
-        let logs = self.logs.iter().map(|&decree| (decree, 1, Kind::Log, self.log(decree)));
         let checkpoints =
-            self.checkpoints.iter().map(|&decree| (decree, 0, Kind::Checkpoint, self.checkpoint(decree)));
-        let mut files: Vec<_> = checkpoints.chain(logs).collect();
-        files.sort();
-        let mut files: Vec<_> = files.into_iter().map(|(_, _, kind, path)| (kind, path)).collect();
+            self.checkpoints.iter().map(|&decree| (decree, Kind::Checkpoint, self.checkpoint(decree)));
+        let logs = self.logs.iter().map(|&decree| (decree, Kind::Log, self.log(decree)));
+        let mut by_decree: Vec<_> = checkpoints.chain(logs).collect();
+        // The sort is stable, so a checkpoint stays before the log of the same decree.
+        by_decree.sort_by_key(|(decree, _, _)| *decree);
+
+        let mut files: Vec<_> = by_decree.into_iter().map(|(_, kind, path)| (kind, path)).collect();
         if self.defunct {
             files.push((Kind::Defunct, self.path.join(DEFUNCT_FILE)));
         }
@@ -150,7 +154,7 @@ impl WorkingDir {
     }
 }
 
-fn names(path: &Path) -> io::Result<Vec<String>> {
+fn sorted_names(path: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(path)? {
         names.push(entry?.file_name().to_string_lossy().into_owned());

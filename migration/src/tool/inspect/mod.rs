@@ -99,7 +99,7 @@ impl Args {
         if self.selection.is_given() {
             self.selection.write(&self.path, self.json, out)
         } else if self.json {
-            inspect_json(&self.path, &members, out).map(|(sound, _)| sound)
+            inspect_json(&self.path, &members, out).map(|(is_intact, _)| is_intact)
         } else {
             inspect_text(&self.path, &members, out)
         }
@@ -132,14 +132,14 @@ pub fn inspect_json<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
     if problems.more > 0 {
         trailing_fields.insert("moreProblems".into(), problems.more.into());
     }
-    let mut sound = problems.is_empty();
+    let mut is_intact = problems.is_empty();
     if let Surveyed::Directory(dir) = &surveyed {
         let restart = Restart::of(dir, members)?;
-        sound &= restart.succeeds();
+        is_intact &= restart.succeeds();
         trailing_fields.insert("identity".into(), identity::to_json(&restart.identity));
         trailing_fields.insert("restart".into(), restart.json());
     }
-    Ok((sound, show.finish(&trailing_fields)?))
+    Ok((is_intact, show.finish(&trailing_fields)?))
 }
 
 /// Inspects `path` and writes text to `out`. Returns whether everything is intact.
@@ -153,14 +153,14 @@ pub fn inspect_text<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
         problems.lines.extend(dir.without_history());
     }
     let mut out = show.finish();
-    let mut sound = problems.is_empty();
+    let mut is_intact = problems.is_empty();
     if let Surveyed::Directory(dir) = &surveyed {
         if !dir.others.is_empty() {
             writeln!(out, "other names: {}", dir.others.join(", "))?;
             writeln!(out)?;
         }
         let restart = Restart::of(dir, members)?;
-        sound &= restart.succeeds();
+        is_intact &= restart.succeeds();
         writeln!(out, "{IDENTITY_FILE}")?;
         identity::write_text(&restart.identity, &dir.path, &mut out)?;
         // Bypass the one-line writer: `restart` prints several lines and escapes each itself.
@@ -168,7 +168,7 @@ pub fn inspect_text<W: Write>(path: &Path, members: &Members, out: W) -> io::Res
     }
     write_problems(&problems, &mut out)?;
     out.flush()?;
-    Ok(sound)
+    Ok(is_intact)
 }
 
 /// One line for each problem.

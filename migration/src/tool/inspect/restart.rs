@@ -101,9 +101,11 @@ impl Restart {
             Ok(start) => insert_start(&mut fields, start),
             Err(error) => insert_error(&mut fields, error),
         }
-        fields.extend(self.store.map(|position| ("store".into(), store::to_json(position))));
+        if let Some(position) = self.store {
+            fields.insert("store".into(), store::to_json(position));
+        }
         fields.insert("defunct".into(), self.ours.defunct.into());
-        fields.insert("notes".into(), self.ours.notes.iter().map(describe).collect());
+        fields.insert("notes".into(), self.ours.notes.iter().map(note_json).collect());
         fields.insert("clauses".into(), json!(self.clauses()));
         fields.insert("legacy".into(), self.legacy.outcome.name().into());
         fields.insert("legacyNotes".into(), json!(self.legacy.notes));
@@ -124,7 +126,8 @@ pub fn plan_start(dir: &WorkingDir, members: &Members) -> io::Result<Plan> {
     };
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::InPlace);
     let is_reference_host = legacy::is_host_directory(dir)?;
-    Ok(tools::plan_start(&disk, &dir.path, initial_members, 0, &mut |state| {
+    let zeroes_ahead = 0;
+    Ok(tools::plan_start(&disk, &dir.path, initial_members, zeroes_ahead, &mut |state| {
         is_usable(state, is_reference_host)
     }))
 }
@@ -173,7 +176,7 @@ fn insert_start(fields: &mut Fields, start: &PlannedStart) {
     fields.insert("checkpointedDecree".into(), checkpointed.into());
     fields.insert("configNumber".into(), start.voting_configuration.number.into());
     fields.insert("stateConfigNumber".into(), start.state_configuration.number.into());
-    fields.insert("configuration".into(), configuration(&start.voting_configuration));
+    fields.insert("configuration".into(), configuration_json(&start.voting_configuration));
     let logs: Vec<Value> = start
         .logs
         .iter()
@@ -184,7 +187,7 @@ fn insert_start(fields: &mut Fields, start: &PlannedStart) {
         .collect();
     fields.insert("logs".into(), logs.into());
     fields.insert("newLog".into(), start.new_log.map(|decree| decree.0).into());
-    if returns_empty(start) {
+    if is_refilling_empty_directory(start) {
         fields.insert("returning".into(), true.into());
     } else if let Some(Position { decree, ballot: wanted }) = start.relearn {
         fields.insert("relearn".into(), json!([decree.0, ballot(wanted)]));
@@ -193,7 +196,7 @@ fn insert_start(fields: &mut Fields, start: &PlannedStart) {
 
 /// Whether the replica started with an empty directory while the others had a history, and has not
 /// caught up yet.
-fn returns_empty(start: &PlannedStart) -> bool {
+fn is_refilling_empty_directory(start: &PlannedStart) -> bool {
     start.relearn.is_some_and(|relearn| Promise::lost_in(relearn).is_some())
 }
 
@@ -202,7 +205,7 @@ fn insert_error(fields: &mut Fields, error: String) {
     fields.insert("error".into(), error.into());
 }
 
-fn configuration(configuration: &Configuration) -> Value {
+fn configuration_json(configuration: &Configuration) -> Value {
     json!({
         "number": configuration.number,
         "initialDecree": configuration.initial_decree.0,
@@ -210,7 +213,7 @@ fn configuration(configuration: &Configuration) -> Value {
     })
 }
 
-fn describe(note: &Note) -> Value {
+fn note_json(note: &Note) -> Value {
     json!({ "note": note.to_string(), "clause": note.clause() })
 }
 
@@ -238,73 +241,92 @@ fn ballot_text(ballot: Ballot) -> String {
     if ballot == Ballot::EMPTY { "none".into() } else { ballot.to_string() }
 }
 
+/// Writes one line of the prediction, with the values in one column.
+fn write_row(f: &mut fmt::Formatter<'_>, name: &str, value: impl fmt::Display) -> fmt::Result {
+    writeln!(f, "  {name:<16} {}", Escaped(value))
+}
+
+fn checkpoint_text(decree: Option<u64>) -> String {
+    decree.map_or_else(|| "none".to_owned(), |decree| format!("{decree}.codex"))
+}
+
 impl fmt::Display for Restart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut pair = |name: &str, value: String| writeln!(f, "  {name:<16} {}", Escaped(value));
-        let none = || "none".to_owned();
         match self.start() {
-            Ok(start) => {
-                pair("this library", "starts".into())?;
-                let checkpoint = start.checkpoint;
-                pair(
-                    "  checkpoint",
-                    checkpoint.map_or_else(none, |found| format!("{}.codex", found.decree)),
-                )?;
-                if let Some(position) = self.store {
-                    let needs =
-                        format!("needs its store, at {position} or later, or copies that of a member");
-                    pair("  state on disk", needs)?;
-                }
-                pair("  executed", format!("through decree {}", start.executed))?;
-                let accepted = &start.accepted;
-                pair(
-                    "  accepted",
-                    format!("decree {}, ballot {}", accepted.decree(), ballot_text(accepted.ballot())),
-                )?;
-                pair("  promised", format!("ballot {}", ballot_text(start.promised)))?;
-                let configuration = &start.voting_configuration;
-                let members = configuration.members.nodes.len();
-                pair("  configuration", format!("{}, {members} members known", configuration.number))?;
-                for log in &start.logs {
-                    let votes = match log.votes {
-                        Some((first, last)) => format!("entries {first} to {last}, {} bytes", log.len),
-                        None => "no entries".into(),
-                    };
-                    pair("  log", format!("{}.log, {votes}", log.name))?;
-                }
-                if let Some(decree) = start.new_log {
-                    pair("  log", format!("{decree}.log is started"))?;
-                }
-                if returns_empty(start) {
-                    pair("  learns first", "everything, from all others: the directory was empty".into())?;
-                } else if let Some(position) = start.relearn {
-                    pair("  learns first", format!("everything through {position}"))?;
-                }
-            }
-            Err(error) => pair("this library", format!("does not start: {error}"))?,
+            Ok(start) => self.write_our_start(f, start)?,
+            Err(error) => write_row(f, "this library", format!("does not start: {error}"))?,
         }
         for note in &self.ours.notes {
-            pair("  note", note.to_string())?;
+            write_row(f, "  note", note.to_string())?;
         }
-        pair("legacy replica", self.legacy.outcome.name().replace('_', " "))?;
+
+        self.write_legacy_start(f)?;
+
+        let clauses = self.clauses();
+        if !clauses.is_empty() {
+            write_row(f, "differences", clauses.join(", "))?;
+        }
+        Ok(())
+    }
+}
+
+impl Restart {
+    fn write_our_start(&self, f: &mut fmt::Formatter<'_>, start: &PlannedStart) -> fmt::Result {
+        write_row(f, "this library", "starts")?;
+        write_row(
+            f,
+            "  checkpoint",
+            checkpoint_text(start.checkpoint.map(|checkpoint| checkpoint.decree.0)),
+        )?;
+        if let Some(position) = self.store {
+            let needs = format!("needs its store, at {position} or later, or copies that of a member");
+            write_row(f, "  state on disk", needs)?;
+        }
+        write_row(f, "  executed", format!("through decree {}", start.executed))?;
+        let accepted = &start.accepted;
+        write_row(
+            f,
+            "  accepted",
+            format!("decree {}, ballot {}", accepted.decree(), ballot_text(accepted.ballot())),
+        )?;
+        write_row(f, "  promised", format!("ballot {}", ballot_text(start.promised)))?;
+        let configuration = &start.voting_configuration;
+        let members = configuration.members.nodes.len();
+        write_row(f, "  configuration", format!("{}, {members} members known", configuration.number))?;
+        for log in &start.logs {
+            let votes = match log.votes {
+                Some((first, last)) => format!("entries {first} to {last}, {} bytes", log.len),
+                None => "no entries".into(),
+            };
+            write_row(f, "  log", format!("{}.log, {votes}", log.name))?;
+        }
+        if let Some(decree) = start.new_log {
+            write_row(f, "  log", format!("{decree}.log is started"))?;
+        }
+        if is_refilling_empty_directory(start) {
+            write_row(f, "  learns first", "everything, from all others: the directory was empty")?;
+        } else if let Some(position) = start.relearn {
+            write_row(f, "  learns first", format!("everything through {position}"))?;
+        }
+        Ok(())
+    }
+
+    fn write_legacy_start(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_row(f, "legacy replica", self.legacy.outcome.name().replace('_', " "))?;
         if self.legacy.outcome == Outcome::Started {
             let state = &self.legacy.state;
-            let checkpoint = state.checkpoint;
-            pair("  checkpoint", checkpoint.map_or_else(none, |decree| format!("{decree}.codex")))?;
-            pair("  executed", format!("through decree {}", state.executed))?;
+            write_row(f, "  checkpoint", checkpoint_text(state.checkpoint))?;
+            write_row(f, "  executed", format!("through decree {}", state.executed))?;
             let accepted = &state.accepted;
-            pair(
+            write_row(
+                f,
                 "  accepted",
                 format!("decree {}, ballot {}", accepted.decree, ballot_text(accepted.ballot)),
             )?;
-            pair("  promised", format!("ballot {}", ballot_text(state.promised)))?;
+            write_row(f, "  promised", format!("ballot {}", ballot_text(state.promised)))?;
         }
         for note in &self.legacy.notes {
-            pair("  note", note.clone())?;
-        }
-        let clauses = self.clauses();
-        if !clauses.is_empty() {
-            pair("differences", clauses.join(", "))?;
+            write_row(f, "  note", note)?;
         }
         Ok(())
     }

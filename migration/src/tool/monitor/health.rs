@@ -34,33 +34,50 @@ pub(super) struct Health {
 
 /// The health of the set at the latest sample.
 pub(super) fn health(history: &History) -> Health {
-    let answered = || history.last().into_iter().flat_map(|now| now.answered());
-    let count = history.addresses.len();
+    let answered: Vec<&ReplicaStatus> =
+        history.last().into_iter().flat_map(|sample| sample.answered()).collect();
+    let member_count = history.addresses.len();
+    let up_count = answered.iter().filter(|status| status.role != INACTIVE).count();
+    let stable_count = answered.iter().filter(|status| is_stable(status)).count();
+    let all_are_up_and_stable = up_count == member_count && stable_count == up_count;
+
     let majority = history.voters().count() / 2 + 1;
-    let voters = || history.voters().filter_map(|index| history.last()?.replicas[index].as_ref().ok());
-    let is_stable =
-        |status: &&ReplicaStatus| matches!(status.role, PRIMARY | SECONDARY) && status.unready.is_none();
-    let up = answered().filter(|status| status.role != INACTIVE).count();
-    let stable = answered().filter(is_stable).count();
-    // Of two primaries, the one with the older ballot is about to step down.
-    let primary = answered().filter(|status| status.role == PRIMARY).max_by_key(|status| status.ballot);
-    let primary_text = primary.map(|status| format!("primary is {}", status.member));
-    let primary_text =
-        primary_text.or_else(|| makes_progress(history).then(|| "primary not among them".to_owned()));
+    let answering_voters: Vec<&ReplicaStatus> =
+        history.voters().filter_map(|index| history.last()?.replicas[index].as_ref().ok()).collect();
+    let has_spare_voter = answering_voters.iter().filter(|status| is_stable(status)).count() > majority;
     let has_only_notes = advice(history).iter().all(|advice| advice.urgency == Urgency::Note);
-    let (state, detail) = match primary_text {
-        _ if voters().count() < majority => (State::Down, "no majority, so no requests are taken".to_owned()),
-        None => (State::Down, "no primary, so no requests are taken".to_owned()),
-        Some(primary_text) if has_only_notes && stable == up && up == count => (State::Healthy, primary_text),
-        Some(primary_text) if up < count && voters().filter(is_stable).count() <= majority => {
+
+    let (state, detail) = if answering_voters.len() < majority {
+        (State::Down, "no majority, so no requests are taken".to_owned())
+    } else if let Some(primary_text) = describe_primary(history, &answered) {
+        if all_are_up_and_stable && has_only_notes {
+            (State::Healthy, primary_text)
+        } else if up_count < member_count && !has_spare_voter {
             (State::Degraded, primary_text + "; one more failure stops the set")
+        } else if stable_count < up_count {
+            (State::Degraded, format!("{primary_text}; {} not yet following", up_count - stable_count))
+        } else {
+            (State::Degraded, primary_text)
         }
-        Some(primary_text) if stable < up => {
-            (State::Degraded, format!("{primary_text}; {} not yet following", up - stable))
-        }
-        Some(primary_text) => (State::Degraded, primary_text),
+    } else {
+        (State::Down, "no primary, so no requests are taken".to_owned())
     };
-    Health { state, text: format!("{state}: {up} of {count} members up, {detail}") }
+    Health { state, text: format!("{state}: {up_count} of {member_count} members up, {detail}") }
+}
+
+fn is_stable(status: &ReplicaStatus) -> bool {
+    matches!(status.role, PRIMARY | SECONDARY) && status.unready.is_none()
+}
+
+/// Says who the primary is, or `None` if there is no sign of one.
+fn describe_primary(history: &History, answered: &[&ReplicaStatus]) -> Option<String> {
+    // Of two primaries, the one with the older ballot is about to step down.
+    let primary = answered.iter().filter(|status| status.role == PRIMARY).max_by_key(|status| status.ballot);
+    if let Some(primary) = primary {
+        return Some(format!("primary is {}", primary.member));
+    }
+    // If the set makes progress, it has a primary that the monitor does not reach.
+    makes_progress(history).then(|| "primary not among them".to_owned())
 }
 
 #[cfg(test)]

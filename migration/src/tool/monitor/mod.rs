@@ -111,21 +111,28 @@ fn report_swap_readiness(mut watcher: Watcher, interval: Duration) -> ExitCode {
     let begun = Instant::now();
     let history = Arc::clone(&watcher.history);
     let mut reasons = swap::obstacles(&history.lock());
-    let stalls = loop {
+    loop {
         std::thread::sleep(interval);
         watcher.poll();
         let history = history.lock();
-        let found: Vec<String> =
-            swap::obstacles(&history).into_iter().filter(|new| !reasons.contains(new)).collect();
-        reasons.extend(found);
+        // An obstacle counts if any sample has shown it.
+        let new_obstacles: Vec<String> =
+            swap::obstacles(&history).into_iter().filter(|obstacle| !reasons.contains(obstacle)).collect();
+        reasons.extend(new_obstacles);
+
+        // A stall counts only after the whole window, because the member may still advance.
         let stalls = swap::stalls(&history);
-        if begun.elapsed() >= swap::PROGRESS_WINDOW || (reasons.is_empty() && stalls.is_empty()) {
-            break stalls;
-        } else if !reasons.is_empty() {
-            break Vec::new();
+        if begun.elapsed() >= swap::PROGRESS_WINDOW {
+            reasons.extend(stalls);
+            break;
         }
-    };
-    reasons.extend(stalls);
+        let has_obstacle = !reasons.is_empty();
+        let all_have_advanced = stalls.is_empty();
+        if has_obstacle || all_have_advanced {
+            break;
+        }
+    }
+
     let is_ready = reasons.is_empty();
     output::print_line(if is_ready {
         "ready: any one replica may be stopped and swapped; secondaries first"
@@ -153,7 +160,8 @@ struct Watcher {
 impl Watcher {
     /// Asks every replica, and once more if they tell of further members.
     fn poll(&mut self) {
-        if self.sample() {
+        let addresses_have_changed = self.sample();
+        if addresses_have_changed {
             self.sample();
         }
     }
@@ -187,7 +195,10 @@ impl Watcher {
     fn discover_members(&mut self, replies: &[Reply]) -> Option<MemberSet> {
         let newest = replies.iter().map(Reply::source).max()?;
         let previous = self.source.replace(newest);
-        if previous.is_none_or(|previous| previous.configuration != newest.configuration) {
+        let is_new_configuration =
+            previous.is_none_or(|previous| previous.configuration != newest.configuration);
+        if is_new_configuration {
+            // The known members are out of date.
             self.history.lock().members = None;
         } else if self.history.lock().members.is_some() {
             return None;

@@ -19,30 +19,38 @@ pub(super) fn reasons_against_swap(history: &History) -> Vec<String> {
 
 /// The reasons that the latest sample shows by itself.
 pub(super) fn obstacles(history: &History) -> Vec<String> {
-    let Some(now) = history.last() else { return vec!["nobody was asked yet".to_owned()] };
+    let Some(latest) = history.last() else { return vec!["nobody was asked yet".to_owned()] };
     let mut reasons = Vec::new();
     let mut seen = BTreeSet::new();
     if history.voters().count() < 3 {
         reasons.push("with fewer than 3 voting members the set stops while one is swapped".to_owned());
     }
     for index in history.voters() {
-        reasons.extend(match &now.replicas[index] {
-            Err(why) => Some(format!("{} does not answer: {why}", history.name(index))),
-            Ok(status) if !seen.insert(&status.member) => Some(format!("{} is named twice", status.member)),
-            Ok(status) if status.role != PRIMARY && status.role != SECONDARY => {
-                Some(format!("{} is {}", status.member, crate::tool::ask::role(status.role)))
+        let status = match &latest.replicas[index] {
+            Ok(status) => status,
+            Err(why) => {
+                reasons.push(format!("{} does not answer: {why}", history.name(index)));
+                continue;
             }
-            Ok(status) if now.newest() - status.decree > LAG_TOLERANCE => {
-                Some(format!("{} lags by {} decrees", status.member, now.newest() - status.decree))
-            }
-            Ok(status) => status.unready.as_ref().map(|why| format!("{} is not ready: {why}", status.member)),
-        });
+        };
+        let member = &status.member;
+        let is_duplicate = !seen.insert(member);
+        if is_duplicate {
+            reasons.push(format!("{member} is named twice"));
+        } else if !matches!(status.role, PRIMARY | SECONDARY) {
+            reasons.push(format!("{member} is {}", crate::tool::ask::role(status.role)));
+        } else if latest.newest() - status.decree > LAG_TOLERANCE {
+            reasons.push(format!("{member} lags by {} decrees", latest.newest() - status.decree));
+        } else if let Some(why) = &status.unready {
+            reasons.push(format!("{member} is not ready: {why}"));
+        }
     }
-    let primaries = now.answered().filter(|status| status.role == PRIMARY).count();
+
+    let primaries = latest.answered().filter(|status| status.role == PRIMARY).count();
     if primaries != 1 {
         reasons.push(format!("there are {primaries} primaries"));
     }
-    let configurations: BTreeSet<u32> = now.answered().map(|status| status.configuration).collect();
+    let configurations: BTreeSet<u32> = latest.answered().map(|status| status.configuration).collect();
     if configurations.len() > 1 {
         reasons.push("the members have different configurations".to_owned());
     }
@@ -55,11 +63,11 @@ pub(super) fn obstacles(history: &History) -> Vec<String> {
 /// replica. Members with this library are exempt, because they report their own readiness, and log nothing in
 /// an idle set.
 pub(super) fn stalls(history: &History) -> Vec<String> {
-    let Some(now) = history.last() else { return Vec::new() };
-    // The previous sample counts however old it is.
+    let Some(latest) = history.last() else { return Vec::new() };
+    // The latest sample is compared with the previous one, however old, and with all others in the window.
     let mut earlier = history.samples.iter().rev().skip(1);
     let mut recent = Vec::from_iter(earlier.next());
-    recent.extend(earlier.take_while(|sample| now.at - sample.at <= PROGRESS_WINDOW));
+    recent.extend(earlier.take_while(|sample| latest.at - sample.at <= PROGRESS_WINDOW));
     let problem = if recent.is_empty() {
         "has been asked only once so far"
     } else {
@@ -68,10 +76,11 @@ pub(super) fn stalls(history: &History) -> Vec<String> {
 
     let mut stalls = Vec::new();
     for index in history.voters() {
-        let Ok(status) = &now.replicas[index] else { continue };
+        let Ok(status) = &latest.replicas[index] else { continue };
         let was_lower =
             |sample: &&Sample| sample.replicas[index].as_ref().is_ok_and(|then| then.decree < status.decree);
-        let is_seen_to_work = status.is_described || recent.iter().any(was_lower);
+        let reports_own_readiness = status.is_described;
+        let is_seen_to_work = reports_own_readiness || recent.iter().any(was_lower);
         if !is_seen_to_work {
             stalls.push(format!("{} {problem}", status.member));
         }

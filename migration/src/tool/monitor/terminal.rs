@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use indicatif::HumanBytes;
 use parking_lot::Mutex;
-use ratatui::Frame;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Borders, Paragraph, Wrap};
+use ratatui::{DefaultTerminal, Frame};
 use rsl_core::types::Escaped;
 
 use super::advice::{Advice, Urgency, advice};
@@ -25,32 +25,36 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(250);
 const HEADINGS: [&str; 8] = ["replica", "id", "role", "decree", "lag", "version", "log from", "checkpoint"];
 /// The number of columns that even a narrow terminal shows.
 const ESSENTIAL_COLUMNS: usize = 3;
+/// The spaces between two columns.
+const NARROW_GAP: usize = 1;
+const WIDE_GAP: usize = 2;
 /// The width that plain text aims at.
 const PLAIN_WIDTH: usize = 80;
 
 /// Shows the set until `q`, Escape or Ctrl-C is typed.
 pub(super) fn show(history: &Mutex<History>) -> io::Result<()> {
     let mut terminal = ratatui::try_init()?;
-    let ended = loop {
-        if let Err(error) = terminal.draw(|frame| draw(frame, &history.lock())) {
-            break Err(error);
-        }
-        match event::poll(REDRAW_INTERVAL)
-            .and_then(|typed| if typed { event::read().map(Some) } else { Ok(None) })
-        {
-            Ok(Some(Event::Key(key))) if key.kind == KeyEventKind::Press => {
-                let interrupt =
-                    key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
-                if interrupt || matches!(key.code, KeyCode::Char('q' | 'Q') | KeyCode::Esc) {
-                    break Ok(());
-                }
-            }
-            Ok(_) => {}
-            Err(error) => break Err(error),
-        }
-    };
+    let result = redraw_until_quit(&mut terminal, history);
+    // The terminal is restored after an error too.
     ratatui::try_restore()?;
-    ended
+    result
+}
+
+fn redraw_until_quit(terminal: &mut DefaultTerminal, history: &Mutex<History>) -> io::Result<()> {
+    loop {
+        terminal.draw(|frame| draw(frame, &history.lock()))?;
+        let has_event = event::poll(REDRAW_INTERVAL)?;
+        if has_event && asks_to_quit(&event::read()?) {
+            return Ok(());
+        }
+    }
+}
+
+fn asks_to_quit(event: &Event) -> bool {
+    let Event::Key(key) = event else { return false };
+    let is_ctrl_c = key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL);
+    let is_quit_key = is_ctrl_c || matches!(key.code, KeyCode::Char('q' | 'Q') | KeyCode::Esc);
+    key.kind == KeyEventKind::Press && is_quit_key
 }
 
 /// The table of replicas. The first row has the headings.
@@ -62,8 +66,8 @@ struct Cells {
 impl Cells {
     fn of(history: &History) -> Cells {
         let mut rows = vec![(HEADINGS.map(str::to_owned).to_vec(), None)];
-        let Some(now) = history.last() else { return Cells { rows } };
-        for ((address, id), replica) in history.addresses.iter().zip(&history.ids).zip(&now.replicas) {
+        let Some(latest) = history.last() else { return Cells { rows } };
+        for ((address, id), replica) in history.addresses.iter().zip(&history.ids).zip(&latest.replicas) {
             let mut cells = vec![address.clone(), id.clone().unwrap_or_else(|| "?".to_owned())];
             match replica {
                 // The advice says why.
@@ -71,7 +75,7 @@ impl Cells {
                 Ok(status) => cells.extend([
                     role(status.role),
                     status.decree.to_string(),
-                    (now.newest() - status.decree).to_string(),
+                    (latest.newest() - status.decree).to_string(),
                     format!("{}{}", status.version, if status.is_legacy { ", legacy" } else { "" }),
                     first_decree(status.log_from),
                     status.checkpoint.map_or_else(
@@ -86,6 +90,7 @@ impl Cells {
         Cells { rows }
     }
 
+    /// The width of each column.
     fn widths(&self) -> Vec<usize> {
         let width = |column| {
             self.rows
@@ -105,13 +110,13 @@ impl Cells {
     /// Leaves out what matters least until the table fits: the size of the checkpoint, then whole columns
     /// from the right. A number that is cut off would read as another one.
     fn shorten(&mut self, width: usize) {
-        if self.width(1) > width {
+        if self.width(NARROW_GAP) > width {
             for cell in self.rows.iter_mut().filter_map(|(cells, _)| cells.get_mut(HEADINGS.len() - 1)) {
                 cell.truncate(cell.find(" (").unwrap_or(cell.len()));
             }
         }
         for columns in (ESSENTIAL_COLUMNS..HEADINGS.len()).rev() {
-            if self.width(1) > width {
+            if self.width(NARROW_GAP) > width {
                 for (cells, _) in &mut self.rows {
                     cells.truncate(columns);
                 }
@@ -122,7 +127,7 @@ impl Cells {
     /// The rows as text, with wide gaps if they fit into `width`.
     fn lines(&self, width: usize) -> impl Iterator<Item = (String, Option<u32>)> {
         let widths = self.widths();
-        let gap = if self.width(2) <= width { 2 } else { 1 };
+        let gap = if self.width(WIDE_GAP) <= width { WIDE_GAP } else { NARROW_GAP };
         self.rows.iter().map(move |(cells, role)| {
             let padded = |(cell, width): (&String, &usize)| {
                 cell.clone() + &" ".repeat(width + gap - Line::raw(cell).width())
@@ -132,7 +137,7 @@ impl Cells {
     }
 }
 
-fn verdict(history: &History) -> String {
+fn swap_verdict(history: &History) -> String {
     match reasons_against_swap(history).first() {
         None => "one replica may be stopped and swapped".to_owned(),
         Some(reason) => format!("do not stop a replica now: {}", Escaped(reason)),
@@ -141,12 +146,12 @@ fn verdict(history: &History) -> String {
 
 fn draw(frame: &mut Frame<'_>, history: &History) {
     let health = health(history);
-    let (text, colour) = match health.state {
+    let (foreground, background) = match health.state {
         State::Healthy => (Color::Black, Color::Green),
         State::Degraded => (Color::Black, Color::Yellow),
         State::Down => (Color::White, Color::Red),
     };
-    let style = Style::new().fg(text).bg(colour).add_modifier(Modifier::BOLD);
+    let style = Style::new().fg(foreground).bg(background).add_modifier(Modifier::BOLD);
     let headline = Paragraph::new(Escaped(&health.text).to_string()).style(style).wrap(Wrap { trim: true });
     let width = usize::from(frame.area().width).max(1);
     let mut cells = Cells::of(history);
@@ -161,6 +166,7 @@ fn draw(frame: &mut Frame<'_>, history: &History) {
     ])
     .areas(frame.area());
     frame.render_widget(headline, top);
+
     let row = |(index, (text, role))| {
         let style = match role {
             _ if index == 0 => Style::new().add_modifier(Modifier::BOLD),
@@ -172,15 +178,16 @@ fn draw(frame: &mut Frame<'_>, history: &History) {
         Line::styled::<String, _>(text, style)
     };
     frame.render_widget(Paragraph::new(cells.lines(width).enumerate().map(row).collect::<Vec<_>>()), table);
+
     let advice = advice(history);
-    let mut lines: Vec<Line<'_>> = advice.iter().map(line).collect();
-    lines.push(Line::from(verdict(history)));
+    let mut lines: Vec<Line<'_>> = advice.iter().map(advice_line).collect();
+    lines.push(Line::from(swap_verdict(history)));
     let block = Block::new().borders(Borders::TOP).title("advice ");
     frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: true }).block(block), list);
     frame.render_widget(Line::from("q ends"), keys);
 }
 
-fn line(advice: &Advice) -> Line<'_> {
+fn advice_line(advice: &Advice) -> Line<'_> {
     let colour = match advice.urgency {
         Urgency::Alarm => Color::Red,
         Urgency::Warning => Color::Yellow,
@@ -195,8 +202,8 @@ pub(super) fn plain(history: &History) -> String {
     let mut lines = vec![Escaped(&health(history).text).to_string(), String::new()];
     lines.extend(Cells::of(history).lines(PLAIN_WIDTH).map(|(text, _)| text));
     lines.push(String::new());
-    lines.extend(advice(history).iter().map(|advice| line(advice).to_string()));
-    lines.push(verdict(history));
+    lines.extend(advice(history).iter().map(|advice| advice_line(advice).to_string()));
+    lines.push(swap_verdict(history));
     lines.join("\n") + "\n"
 }
 

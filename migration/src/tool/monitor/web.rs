@@ -57,10 +57,13 @@ pub(super) fn serve(address: SocketAddr, history: Shared) -> io::Result<()> {
 fn state(history: &History) -> Value {
     let replicas: Vec<Value> = match history.last() {
         None => Vec::new(),
-        Some(now) => {
-            let named = history.addresses.iter().zip(&history.ids).zip(&now.replicas);
+        Some(latest) => {
+            // The three lists have one entry for each address, in the same order.
+            let named = history.addresses.iter().zip(&history.ids).zip(&latest.replicas);
             named
-                .map(|((address, id), replica)| replica_state(address, id.as_deref(), replica, now.newest()))
+                .map(|((address, id), replica)| {
+                    replica_state(address, id.as_deref(), replica, latest.newest())
+                })
                 .collect()
         }
     };
@@ -70,14 +73,14 @@ fn state(history: &History) -> Value {
         .iter()
         .map(|sample| {
             let newest = sample.newest();
-            let seen = |replica: &Result<ReplicaStatus, String>| match replica {
+            let role_and_lag = |replica: &Result<ReplicaStatus, String>| match replica {
                 Ok(status) => json!([status.role, newest - status.decree]),
                 Err(_) => Value::Null,
             };
             json!({
                 "ago": now.duration_since(sample.at).as_secs_f64(),
                 "newest": newest,
-                "replicas": sample.replicas.iter().map(seen).collect::<Vec<_>>(),
+                "replicas": sample.replicas.iter().map(role_and_lag).collect::<Vec<_>>(),
             })
         })
         .collect();
@@ -142,9 +145,10 @@ fn metrics_text(history: &History) -> String {
     let checkpoint = gauge("checkpoint_decree", "The decree of its newest checkpoint");
     let size = gauge("checkpoint_bytes", "The size of its newest checkpoint");
     let swap = gauge("ready_for_swap", "1 if one replica may be stopped for a swap");
+
     swap.get_or_create(&Vec::new()).set(reasons_against_swap(history).is_empty().into());
-    let Some(now) = history.last() else { return written(&registry) };
-    for (address, replica) in history.addresses.iter().zip(&now.replicas) {
+    let Some(latest) = history.last() else { return encode(&registry) };
+    for (address, replica) in history.addresses.iter().zip(&latest.replicas) {
         let labels = vec![("address", address.clone())];
         up.get_or_create(&labels).set(replica.is_ok().into());
         let Ok(status) = replica else { continue };
@@ -154,7 +158,7 @@ fn metrics_text(history: &History) -> String {
         set(&primary, (status.role == PRIMARY).into());
         set(&stable, (status.role == PRIMARY || status.role == super::history::SECONDARY).into());
         set(&decree, status.decree);
-        set(&lag, now.newest() - status.decree);
+        set(&lag, latest.newest() - status.decree);
         set(&ballot, status.ballot.into());
         set(&configuration, status.configuration.into());
         set(&version, status.version.into());
@@ -164,10 +168,10 @@ fn metrics_text(history: &History) -> String {
             set(&size, bytes);
         }
     }
-    written(&registry)
+    encode(&registry)
 }
 
-fn written(registry: &Registry) -> String {
+fn encode(registry: &Registry) -> String {
     let mut text = String::new();
     prometheus_text::encode(&mut text, registry).expect("writing to a string succeeds");
     text
