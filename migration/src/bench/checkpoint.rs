@@ -73,30 +73,36 @@ pub(crate) fn measure(
     let padded =
         cluster.control(primary).and_then(|control| control.ask(&pad, ANSWER_TIMEOUT)).map_err(text)?;
     let decree = padded["seq"].as_u64().ok_or("the host's answer to `pad` has no decree")?;
+
     let is_saving = AtomicBool::new(false);
-    let done = AtomicBool::new(false);
+    let is_finished = AtomicBool::new(false);
     let mut during = Vec::new();
     let watched = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
             let watched = watch.run(decree, &is_saving);
-            done.store(true, Ordering::Release);
+            is_finished.store(true, Ordering::Release);
             watched
         });
         let mut failed = None;
-        while failed.is_none() && !done.load(Ordering::Acquire) {
+        while failed.is_none() && !is_finished.load(Ordering::Acquire) {
             match load(cluster) {
                 Ok(interval) if is_saving.load(Ordering::Acquire) => during.push(interval),
+                // The baseline is the last interval before the saving begins.
                 Ok(interval) => before = interval,
                 Err(error) => {
                     failed = Some(error);
-                    done.store(true, Ordering::Release);
+                    is_finished.store(true, Ordering::Release);
                 }
             }
         }
         let watched = watcher.join().unwrap_or_else(|_| Err("the watcher of the replicas panicked".into()));
-        failed.map_or(watched, Err)
+        match failed {
+            Some(error) => Err(error),
+            None => watched,
+        }
     });
     let (took, memory) = watched?;
+
     if during.is_empty() {
         return Err("no request ran while the checkpoint was saved: it is too small to measure".into());
     }
@@ -124,8 +130,8 @@ impl Watch {
     /// starts saving. Returns the duration, and the memory of the process that grew most.
     fn run(mut self, decree: u64, is_saving: &AtomicBool) -> Result<(Duration, Option<Memory>), String> {
         let text = |error: HostError| error.to_string();
-        let before: Vec<Option<u64>> = self.pids.iter().map(|pid| resident(*pid)).collect();
-        let mut peak = before.clone();
+        let initial_kib: Vec<Option<u64>> = self.pids.iter().map(|pid| resident(*pid)).collect();
+        let mut peak_kib = initial_kib.clone();
         let deadline = Instant::now() + CHECKPOINT_TIMEOUT;
         let mut started = None;
         let mut missing: Vec<usize> = (0..self.controls.len()).collect();
@@ -145,7 +151,7 @@ impl Watch {
                 }
             }
             missing = still_missing;
-            for (peak, pid) in peak.iter_mut().zip(&self.pids) {
+            for (peak, pid) in peak_kib.iter_mut().zip(&self.pids) {
                 *peak = (*peak).max(resident(*pid));
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -153,9 +159,9 @@ impl Watch {
 
         let took =
             started.ok_or("no replica was seen saving a checkpoint: it is too small to measure")?.elapsed();
-        let memories = before
+        let memories = initial_kib
             .into_iter()
-            .zip(peak)
+            .zip(peak_kib)
             .filter_map(|(initial, peak)| Some(Memory { initial_kib: initial?, peak_kib: peak? }));
         Ok((took, memories.max_by_key(|memory| memory.peak_kib - memory.initial_kib)))
     }

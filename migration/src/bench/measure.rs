@@ -89,9 +89,10 @@ impl Measured {
 
     /// The difference between the best and the worst throughput, as a fraction of the median.
     pub(crate) fn spread(&self) -> f64 {
-        let all = || self.samples.iter().map(|sample| sample.ops_per_s);
-        let spread =
-            (all().fold(0.0, f64::max) - all().fold(f64::MAX, f64::min)) / self.median().ops_per_s.max(1.0);
+        let throughputs = || self.samples.iter().map(|sample| sample.ops_per_s);
+        let best = throughputs().fold(0.0, f64::max);
+        let worst = throughputs().fold(f64::MAX, f64::min);
+        let spread = (best - worst) / self.median().ops_per_s.max(1.0);
         (spread * 100.0).round() / 100.0
     }
 
@@ -126,6 +127,7 @@ impl Sample {
     /// pages.
     pub(crate) fn record_bytes(&self, size: u32) -> u64 {
         let requests = self.executed.div_ceil(self.decrees.max(1));
+        // Each request is preceded by its length in four bytes.
         (ENVELOPE + requests * (4 + u64::from(size))).next_multiple_of(512)
     }
 }

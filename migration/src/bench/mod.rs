@@ -129,23 +129,10 @@ const WARM_UP: u64 = 4;
 impl Args {
     /// Runs all measurements and prints them.
     pub(crate) fn run(self) -> ExitCode {
-        if let Some(sets) = self.sets {
-            return match sets::run(&self, sets) {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(error) => {
-                    output::print_error(format_args!("rsl bench: {error}"));
-                    ExitCode::FAILURE
-                }
-            };
-        }
-        // By default Linux extends each sleep by 50 us, which the open loop and the delaying proxy
-        // would count as latency. The hosts inherit this setting. Other systems have no such file.
-        let _ = std::fs::write("/proc/self/timerslack_ns", "1");
-        let result = self.measure().and_then(|results| {
-            report::print(&results, self.json);
-            let first: Vec<Measured> = results.iter().filter(|one| one.setting.host == 0).cloned().collect();
-            self.svg.as_ref().map_or(Ok(()), |file| plot::draw(file, &first))
-        });
+        let result = match self.sets {
+            Some(sets) => sets::run(&self, sets).map_err(|error| error.to_string()),
+            None => self.measure_and_report(),
+        };
         match result {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
@@ -153,6 +140,20 @@ impl Args {
                 ExitCode::FAILURE
             }
         }
+    }
+
+    fn measure_and_report(&self) -> Result<(), String> {
+        // By default Linux extends each sleep by 50 us, which the open loop and the delaying proxy
+        // would count as latency. The hosts inherit this setting. Other systems have no such file.
+        let _ = std::fs::write("/proc/self/timerslack_ns", "1");
+        let results = self.measure()?;
+        report::print(&results, self.json);
+        if let Some(file) = &self.svg {
+            let of_first_host: Vec<Measured> =
+                results.into_iter().filter(|result| result.setting.host == 0).collect();
+            plot::draw(file, &of_first_host)?;
+        }
+        Ok(())
     }
 
     fn measure(&self) -> Result<Vec<Measured>, String> {
@@ -166,9 +167,9 @@ impl Args {
         if self.tls {
             let certificates = work_dir.path().join("certificates");
             let thumbprint = make_certificate(&certificates)?;
-            let protected =
+            let with_tls =
                 templates.clone().into_iter().map(|host| host.with_tls(&thumbprint, &certificates));
-            templates.extend(protected);
+            templates.extend(with_tls);
         }
         let mut results = Vec::new();
         for &size in &self.size {
@@ -184,12 +185,14 @@ impl Args {
                     measured.push(Measured { setting, samples: Vec::new(), raw, checkpoint: None });
                 }
             }
+
             for _ in 0..self.rounds {
                 for result in &mut measured {
                     let set = &mut sets[result.setting.host];
                     result.samples.push(set.run(result.setting, self.seconds)?);
                 }
             }
+
             for mut result in measured {
                 result.sort();
                 if let Some(mib) = self.checkpoint_mb {
@@ -215,19 +218,42 @@ impl Args {
         given.map_err(|error| error.to_string())
     }
 
+    /// The extra command-line arguments of every replica.
+    fn host_arguments(&self) -> Vec<String> {
+        // Use the production log length of 100 MB, not the tests' 1 MB. A full log triggers a
+        // checkpoint, so use a shorter log when measuring checkpoints.
+        let log_mb = if self.checkpoint_mb.is_some() { "16" } else { "100" };
+        let global_accept = if self.ask_accept { "0" } else { "1" };
+        let mut extra = ["--maxLogLenMB", log_mb, "--useGlobalAcceptMessagesFlag", global_accept]
+            .map(str::to_owned)
+            .to_vec();
+        if self.zeroed_log {
+            extra.push("--zeroed-log".to_owned());
+        }
+        if self.pipelining {
+            extra.push("--pipelining".to_owned());
+        }
+        if self.short_hash {
+            extra.push("--short-hash".to_owned());
+        }
+        extra
+    }
+
+    /// The loads to measure on the host with this index: open loops if rates are given, else closed ones.
     fn settings(&self, host: usize, size: u32) -> Vec<Setting> {
-        let setting = |inflight, rate| Setting {
+        let closed_loop = |inflight| Setting {
             host,
             inflight,
-            rate,
+            rate: None,
             size,
             replicas: self.replicas,
             protocol: self.protocol,
         };
         if self.rate.is_empty() {
-            self.inflight.iter().map(|inflight| setting(*inflight, None)).collect()
+            self.inflight.iter().map(|inflight| closed_loop(*inflight)).collect()
         } else {
-            self.rate.iter().map(|rate| setting(0, Some(*rate))).collect()
+            // An open loop has no fixed number in flight.
+            self.rate.iter().map(|rate| Setting { rate: Some(*rate), ..closed_loop(0) }).collect()
         }
     }
 }
@@ -249,70 +275,43 @@ impl Bench {
         // Each replica has three leases: its ports in the member set, its control port, and the ports on
         // which it really listens if a delaying proxy takes the first ones.
         let leases = ports::lease(3 * count).map_err(text)?;
-        let members: Vec<Member> = leases[..count]
+        let (member_leases, other_leases) = leases.split_at(count);
+        let (control_leases, proxied_leases) = other_leases.split_at(count);
+        let members: Vec<Member> = member_leases
             .iter()
             .enumerate()
             .map(|(index, lease)| Member::on_loopback((101 + index).to_string(), lease.first()))
             .collect();
-        // Use the production log length of 100 MB, not the tests' 1 MB. A full log triggers a
-        // checkpoint, so use a shorter log when measuring checkpoints.
-        let log_mb = if args.checkpoint_mb.is_some() { "16" } else { "100" };
-        let global_accept = if args.ask_accept { "0" } else { "1" };
-        let mut extra = ["--maxLogLenMB", log_mb, "--useGlobalAcceptMessagesFlag", global_accept]
-            .map(str::to_owned)
-            .to_vec();
-        if args.zeroed_log {
-            extra.push("--zeroed-log".to_owned());
-        }
-        if args.pipelining {
-            extra.push("--pipelining".to_owned());
-        }
-        if args.short_hash {
-            extra.push("--short-hash".to_owned());
-        }
+        let extra = args.host_arguments();
 
         let delay = args.delay_ms;
         let mut network = (!delay.is_zero()).then(Network::default);
-        let mut all = Vec::with_capacity(count);
+        let mut hosts = Vec::with_capacity(count);
         for (index, member) in members.iter().enumerate() {
-            let lease = &leases[count + index];
             let directory = dir.join(format!("r{}", member.id));
             std::fs::create_dir_all(&directory)
                 .map_err(|error| format!("{}: {error}", directory.display()))?;
             let mut real = member.clone();
             if let Some(network) = &mut network {
-                real = Member::on_loopback(member.id.clone(), leases[2 * count + index].first());
+                real = Member::on_loopback(member.id.clone(), proxied_leases[index].first());
                 network.add(member, &real).map_err(text)?;
                 for other in &members {
                     network.set(&member.id, &other.id, |link| link.delay = delay);
                 }
             }
-            all.push(HostSettings {
+            hosts.push(HostSettings {
                 member: real,
                 dir: directory,
                 version: args.protocol,
                 members: members.clone(),
-                control_port: lease.first(),
+                control_port: control_leases[index].first(),
                 log_dir: dir.to_owned(),
                 extra: extra.clone(),
             });
         }
 
-        let mut cluster = Cluster::start(template, all, READY_TIMEOUT).map_err(text)?;
-        let deadline = Instant::now() + ELECTION_TIMEOUT;
-        let primary = loop {
-            let primary = cluster.wait_primary(ELECTION_TIMEOUT, || false).map_err(text)?;
-            let primary = primary.ok_or("no replica became primary")?;
-            // Other candidates from the first election may still be running and depose this
-            // primary.
-            let answer = ask(&mut cluster, primary, "replicate-random 1 16 1 10000", READY_TIMEOUT)?;
-            if answer["executed"] == 1 {
-                break primary;
-            }
-            if Instant::now() > deadline {
-                return Err(format!("no request was executed: {answer}"));
-            }
-        };
+        let mut cluster = Cluster::start(template, hosts, READY_TIMEOUT).map_err(text)?;
+        let primary = wait_for_working_primary(&mut cluster)?;
         Ok(Bench { cluster, primary, _network: network, _ports: leases })
     }
 
@@ -327,6 +326,7 @@ impl Bench {
         checkpoint::measure(&mut self.cluster, primary, mib, |cluster| {
             let answer = replicate(cluster, primary, &setting, count, seconds)?;
             let ops_per_s = answer["ops"].as_f64().unwrap_or(0.0);
+            // A closed loop sizes its next interval by the speed of this one.
             if setting.rate.is_none() {
                 #[expect(
                     clippy::cast_possible_truncation,
@@ -380,6 +380,27 @@ impl Bench {
     }
 }
 
+/// Waits until a primary has executed a request. Being elected is not enough, because other candidates from
+/// the first election may still be running and depose it.
+fn wait_for_working_primary(cluster: &mut Cluster) -> Result<usize, String> {
+    let deadline = Instant::now() + ELECTION_TIMEOUT;
+    let is_interrupted = || false;
+    loop {
+        let primary =
+            cluster.wait_primary(ELECTION_TIMEOUT, is_interrupted).map_err(|error| error.to_string())?;
+        let primary = primary.ok_or("no replica became primary")?;
+        // One request of 16 bytes, with one in flight and a timeout of 10 s.
+        let answer = ask(cluster, primary, "replicate-random 1 16 1 10000", READY_TIMEOUT)?;
+        if answer["executed"] == 1 {
+            return Ok(primary);
+        }
+        if Instant::now() > deadline {
+            return Err(format!("no request was executed: {answer}"));
+        }
+    }
+}
+
+/// Has the primary replicate `count` random requests, which should take about `seconds`.
 fn replicate(
     cluster: &mut Cluster,
     primary: usize,

@@ -76,20 +76,30 @@ pub(crate) fn cut_torn_line(path: &Path) -> io::Result<()> {
     }
     let mut file = OpenOptions::new().read(true).write(true).open(path)?;
     let size = file.metadata()?.len();
-    let start = size.saturating_sub(MAX_LINE_LEN);
-    file.seek(SeekFrom::Start(start))?;
-    let mut end = Vec::new();
-    (&file).take(MAX_LINE_LEN).read_to_end(&mut end)?;
-    let complete_len =
-        start + end.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline as u64 + 1);
+    let tail_offset = size.saturating_sub(MAX_LINE_LEN);
+    file.seek(SeekFrom::Start(tail_offset))?;
+    let mut tail = Vec::new();
+    (&file).take(MAX_LINE_LEN).read_to_end(&mut tail)?;
+
+    let complete_len = match tail.iter().rposition(|byte| *byte == b'\n') {
+        Some(last_newline) => tail_offset + last_newline as u64 + 1,
+        None => tail_offset,
+    };
     if complete_len < size { file.set_len(complete_len) } else { Ok(()) }
+}
+
+/// A row, and the first replica whose log had it.
+#[derive(Debug)]
+struct FirstSeen {
+    row: Row,
+    replica: String,
 }
 
 /// The one history that all replicas executed.
 #[derive(Debug, Default)]
 pub struct History {
-    /// The row at each position (decree, index), with the first replica whose log had it.
-    rows: BTreeMap<(u64, u32), (Row, String)>,
+    /// Keyed by position (decree, index).
+    rows: BTreeMap<(u64, u32), FirstSeen>,
     /// Maps the head of a request to the positions (decree, index) at which it was executed.
     positions_by_head: BTreeMap<String, Vec<(u64, u32)>>,
 }
@@ -102,10 +112,10 @@ impl History {
             let position = (row.seq, row.index);
             match self.rows.get(&position) {
                 None => {
-                    self.rows.insert(position, (row.clone(), replica.to_owned()));
+                    self.rows.insert(position, FirstSeen { row: row.clone(), replica: replica.to_owned() });
                     self.positions_by_head.entry(row.head.clone()).or_default().push(position);
                 }
-                Some((first, other)) => {
+                Some(FirstSeen { row: first, replica: other }) => {
                     let same = (first.length, first.hash, &first.head) == (row.length, row.hash, &row.head);
                     if !same {
                         return Err(format!(
@@ -137,17 +147,17 @@ impl History {
 
     /// All rows, in the order of their execution.
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
-        self.rows.values().map(|(row, _)| row)
+        self.rows.values().map(|first| &first.row)
     }
 
     /// The last row.
     pub fn last(&self) -> Option<&Row> {
-        self.rows.values().next_back().map(|(row, _)| row)
+        self.rows.values().next_back().map(|first| &first.row)
     }
 
     /// The last row at or below a decree.
     pub fn last_at(&self, seq: u64) -> Option<&Row> {
-        self.rows.range(..=(seq, u32::MAX)).next_back().map(|(_, (row, _))| row)
+        self.rows.range(..=(seq, u32::MAX)).next_back().map(|(_, first)| &first.row)
     }
 }
 

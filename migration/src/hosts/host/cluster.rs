@@ -146,6 +146,7 @@ impl Cluster {
     /// role, so the [newest](private::newest_primary) wins.
     pub fn primary_among(&mut self, indexes: impl IntoIterator<Item = usize>) -> Option<usize> {
         private::newest_primary(indexes.into_iter().filter_map(|index| {
+            // A host without a process is not asked.
             self.hosts[index].pid()?;
             Some((self.status(index).ok()?, index))
         }))

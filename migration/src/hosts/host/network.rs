@@ -49,11 +49,18 @@ pub(super) struct Counters {
     pub(super) duplicated: AtomicU64,
 }
 
+/// The member ids of a link's sender and receiver.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Direction {
+    pub(super) from: String,
+    pub(super) to: String,
+}
+
 /// The rules, shared by all threads of the proxies.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
-    /// Keyed by sender and receiver. A link without an entry has no faults.
-    links: Mutex<BTreeMap<(String, String), Link>>,
+    /// A link without an entry has no faults.
+    links: Mutex<BTreeMap<Direction, Link>>,
     changed: Condvar,
     closed: AtomicBool,
     pub(super) counters: Counters,
@@ -71,22 +78,23 @@ impl Rules {
 
     /// Waits until data sent at `sent` may be delivered. Returns the link's rule at that moment, or
     /// `None` if the network is closed.
-    pub(super) fn admit(&self, link: &(String, String), sent: Instant) -> Option<Link> {
-        let mut held = false;
-        let mut delayed = false;
+    pub(super) fn wait_until_deliverable(&self, direction: &Direction, sent: Instant) -> Option<Link> {
+        // The data counts at most once in each counter, however often the loop runs.
+        let mut was_held = false;
+        let mut was_delayed = false;
         let mut links = self.links.lock();
         while !self.is_closed() {
-            let rule = links.get(link).copied().unwrap_or_default();
+            let rule = links.get(direction).copied().unwrap_or_default();
             let remaining_delay = (sent + rule.delay).saturating_duration_since(Instant::now());
             if !rule.cut && remaining_delay.is_zero() {
-                self.counters.delayed.fetch_add(u64::from(delayed), Ordering::Relaxed);
+                self.counters.delayed.fetch_add(u64::from(was_delayed), Ordering::Relaxed);
                 return Some(rule);
             }
-            if rule.cut && !held {
-                held = true;
+            if rule.cut && !was_held {
+                was_held = true;
                 self.counters.held.fetch_add(1, Ordering::Relaxed);
             }
-            delayed |= !remaining_delay.is_zero();
+            was_delayed |= !remaining_delay.is_zero();
             let wait = if rule.cut { CLOSE_POLL_INTERVAL } else { remaining_delay.min(CLOSE_POLL_INTERVAL) };
             self.changed.wait_for(&mut links, wait);
         }
@@ -128,7 +136,8 @@ impl Network {
 
     /// Changes the rule for traffic from `from` to `to`.
     pub fn set(&self, from: &str, to: &str, change: impl FnOnce(&mut Link)) {
-        change(self.rules.links.lock().entry((from.to_owned(), to.to_owned())).or_default());
+        let direction = Direction { from: from.to_owned(), to: to.to_owned() };
+        change(self.rules.links.lock().entry(direction).or_default());
         self.rules.changed.notify_all();
     }
 

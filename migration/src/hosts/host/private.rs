@@ -35,6 +35,7 @@ pub fn ballot(status: &Value) -> Option<u64> {
 /// They are recognised by their missing ballot, and those values then count as absent.
 pub fn field<'a>(status: &'a Value, name: &str) -> Option<&'a Value> {
     let value = &status[name];
+    // `value[0]` is the number of a ballot.
     let is_blank = *value == 0 || value[0] == 0 || value.as_array().is_some_and(Vec::is_empty);
     let is_filler = is_blank && ballot(status).is_none();
     if value.is_null() || is_filler { None } else { Some(value) }

@@ -3,7 +3,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead as _, BufReader, Read, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStderr, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -87,6 +87,7 @@ struct OutputState {
     lines: Vec<String>,
     /// The last lines of standard error.
     errors: Vec<String>,
+    /// The process has printed `READY`.
     ready: bool,
     /// Both streams are closed.
     ended: bool,
@@ -177,17 +178,7 @@ impl Host {
 
         let output = Arc::new(Output::default());
         if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
-            let error_output = Arc::clone(&output);
-            let output = Arc::clone(&output);
-            let note = move |line| keep_recent(&mut error_output.state.lock().errors, line);
-            let errors = std::thread::spawn(move || copy_lines(stderr, log_of_errors, note));
-            std::thread::spawn(move || {
-                copy_lines(stdout, log, |line| output.note(line));
-                // Report the end only once the log has both streams. The copying thread does not
-                // panic.
-                let _ = errors.join();
-                output.end();
-            });
+            output.collect_in_background(stdout, log, stderr, log_of_errors);
         }
         self.running = Some(Running { child, output });
         Ok(())
@@ -211,6 +202,8 @@ impl Host {
         if ready {
             return Ok(());
         }
+
+        // The process has closed its output without printing `READY`.
         let id = self.settings.member.id.clone();
         match running.child.wait() {
             Ok(status) => Err(HostError::Ended { id, status, output }),
@@ -290,7 +283,28 @@ impl Drop for Host {
 }
 
 impl Output {
-    fn note(&self, line: String) {
+    /// Starts a thread for each stream of the process, which keeps its last lines and copies it to its log.
+    fn collect_in_background(
+        self: &Arc<Self>,
+        stdout: ChildStdout,
+        stdout_log: File,
+        stderr: ChildStderr,
+        stderr_log: File,
+    ) {
+        let output = Arc::clone(self);
+        let stderr_thread = std::thread::spawn(move || {
+            copy_lines(stderr, stderr_log, |line| keep_recent(&mut output.state.lock().errors, line));
+        });
+        let output = Arc::clone(self);
+        std::thread::spawn(move || {
+            copy_lines(stdout, stdout_log, |line| output.add_stdout_line(line));
+            // Report the end only once the log has both streams. The copying thread does not panic.
+            let _ = stderr_thread.join();
+            output.end();
+        });
+    }
+
+    fn add_stdout_line(&self, line: String) {
         let mut state = self.state.lock();
         state.ready |= line == "READY";
         keep_recent(&mut state.lines, line);
@@ -301,7 +315,11 @@ impl Output {
     fn wait_for_end(&self) {
         let deadline = Instant::now() + LAST_LINES_TIMEOUT;
         let mut state = self.state.lock();
-        while !state.ended && !self.changed.wait_until(&mut state, deadline).timed_out() {}
+        while !state.ended {
+            if self.changed.wait_until(&mut state, deadline).timed_out() {
+                return;
+            }
+        }
     }
 
     fn end(&self) {
@@ -331,12 +349,12 @@ fn keep_recent(lines: &mut Vec<String>, line: String) {
 
 /// Copies a stream of the process to the log until it closes. Writes whole lines, so that the two
 /// streams do not interleave within a line.
-fn copy_lines(stream: impl Read, mut log: File, mut note: impl FnMut(String)) {
+fn copy_lines(stream: impl Read, mut log: File, mut on_line: impl FnMut(String)) {
     for line in BufReader::new(stream).split(b'\n') {
         let Ok(line) = line else { break };
         // The log is only for debugging, so a failed write does not stop the run.
         let _ = log.write_all(&[&line, b"\n".as_slice()].concat());
-        note(String::from_utf8_lossy(&line).trim_end().to_owned());
+        on_line(String::from_utf8_lossy(&line).trim_end().to_owned());
     }
 }
 

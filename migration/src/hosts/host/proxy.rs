@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use rsl_core::wire::{PACKET_HEADER_SIZE, PREFIX_SIZE, RawHeader};
 
-use super::network::{CLOSE_POLL_INTERVAL, Rules};
+use super::network::{CLOSE_POLL_INTERVAL, Direction, Rules};
 use super::stream::Stream;
 
 /// The protocol of a connection.
@@ -34,10 +34,19 @@ const MAX_LEARN_REQUEST: usize = 4 << 10;
 /// tight loop.
 const REFUSAL_DELAY: Duration = Duration::from_millis(20);
 
-/// Data in transit, and the time at which it was sent.
-type Sent = (Instant, Bytes);
+/// A packet or a chunk in transit.
+struct Sent {
+    time: Instant,
+    bytes: Bytes,
+}
 
-/// Accepts connections until the network is closed.
+impl Sent {
+    fn now(bytes: Bytes) -> Sent {
+        Sent { time: Instant::now(), bytes }
+    }
+}
+
+/// Accepts connections until the network is closed. `to` is the id of the replica that listens at `target`.
 pub(super) fn accept(rules: &Arc<Rules>, listener: &TcpListener, kind: Kind, to: &str, target: SocketAddr) {
     while let Ok((client, _)) = listener.accept() {
         if rules.is_closed() {
@@ -46,11 +55,12 @@ pub(super) fn accept(rules: &Arc<Rules>, listener: &TcpListener, kind: Kind, to:
         let rules = Arc::clone(rules);
         let to = to.to_owned();
         // An error closes the connection, which both ends notice.
-        std::thread::spawn(move || connection(&rules, client, kind, &to, target));
+        std::thread::spawn(move || start_forwarding(&rules, client, kind, &to, target));
     }
 }
 
-fn connection(
+/// Identifies the client by its first message, connects to the replica, and starts the forwarding threads.
+fn start_forwarding(
     rules: &Arc<Rules>,
     client: TcpStream,
     kind: Kind,
@@ -65,17 +75,17 @@ fn connection(
         return Ok(());
     };
     let from = first.sender.unwrap_or_default();
-    let request_link = (from.clone(), to.to_owned());
-    let answer_link = (to.to_owned(), from);
+    let request_link = Direction { from: from.clone(), to: to.to_owned() };
+    let answer_link = Direction { from: to.to_owned(), to: from };
     let answers = Source::new(server.try_clone()?, kind);
     // Each direction has one thread that reads into a queue, and one that delivers from it.
-    for (source, first, destination, link) in [
+    for (source, already_read, destination, link) in [
         (requests, first.bytes, server.try_clone()?, request_link),
         (answers, Bytes::new(), client.try_clone()?, answer_link),
     ] {
         let (queue, in_transit) = sync_channel(MAX_QUEUED);
         let for_source = Arc::clone(rules);
-        std::thread::spawn(move || source.read_into_queue(&for_source, first, &queue));
+        std::thread::spawn(move || source.read_into_queue(&for_source, already_read, &queue));
         let for_destination = Arc::clone(rules);
         let ends = [client.try_clone()?, server.try_clone()?];
         std::thread::spawn(move || deliver(&for_destination, &in_transit, destination, kind, &link, &ends));
@@ -125,6 +135,7 @@ impl Source {
                 }
                 Kind::Learn => {
                     let length = self.buffer.first_chunk::<PREFIX_SIZE>().map(|prefix| {
+                        // A message begins with its version in two bytes, and its length in four.
                         let [_, _, l0, l1, l2, l3] = *prefix;
                         u32::from_le_bytes([l0, l1, l2, l3]) as usize
                     });
@@ -162,29 +173,34 @@ impl Source {
     /// Takes the next packet from the buffer, or the whole buffer if the stream is unframed.
     fn take_buffered(&mut self) -> Option<Bytes> {
         if !self.unframed {
+            // A packet begins with its size.
             let size = u32::from_le_bytes(*self.buffer.first_chunk()?) as usize;
-            self.unframed = size < PACKET_HEADER_SIZE;
-            if !self.unframed {
-                return (self.buffer.len() >= size).then(|| self.buffer.split_to(size).freeze());
+            if size >= PACKET_HEADER_SIZE {
+                let is_complete = self.buffer.len() >= size;
+                return is_complete.then(|| self.buffer.split_to(size).freeze());
             }
+            // No packet is that short, so the rest of the stream is forwarded as it comes.
+            self.unframed = true;
         }
-        (!self.buffer.is_empty()).then(|| self.buffer.split().freeze())
+        if self.buffer.is_empty() { None } else { Some(self.buffer.split().freeze()) }
     }
 
-    /// Queues all incoming data until the stream ends or the network is closed. Closing the queue
-    /// signals the end of the stream.
-    fn read_into_queue(mut self, rules: &Rules, first: Bytes, queue: &SyncSender<Sent>) {
-        let mut next = (!first.is_empty()).then_some(first);
+    /// Queues `already_read`, and then all incoming data until the stream ends or the network is closed.
+    /// Closing the queue signals the end of the stream.
+    fn read_into_queue(mut self, rules: &Rules, already_read: Bytes, queue: &SyncSender<Sent>) {
+        if !already_read.is_empty() && queue.send(Sent::now(already_read)).is_err() {
+            return;
+        }
         loop {
-            while let Some(bytes) = next.take().or_else(|| self.take_buffered()) {
-                if queue.send((Instant::now(), bytes)).is_err() {
+            while let Some(bytes) = self.take_buffered() {
+                if queue.send(Sent::now(bytes)).is_err() {
                     return;
                 }
             }
             if !matches!(self.read(rules), Ok(true)) {
                 // Forward a trailing partial packet too.
                 if !self.buffer.is_empty() {
-                    let _ = queue.send((Instant::now(), self.buffer.split().freeze()));
+                    let _ = queue.send(Sent::now(self.buffer.split().freeze()));
                 }
                 return;
             }
@@ -202,23 +218,24 @@ fn is_transient(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock)
 }
 
-/// Writes each queued item once the link's rule allows it.
+/// Writes each queued item once the link's rule allows it. `ends` are both sockets of the connection.
 fn deliver(
     rules: &Rules,
     in_transit: &Receiver<Sent>,
-    mut to: Stream,
+    mut destination: Stream,
     kind: Kind,
-    link: &(String, String),
+    link: &Direction,
     ends: &[Stream; 2],
 ) {
     let mut number = 0_u64;
-    while let Ok((sent, bytes)) = in_transit.recv() {
-        let Some(rule) = rules.admit(link, sent) else { return };
+    while let Ok(Sent { time, bytes }) = in_transit.recv() {
+        let Some(rule) = rules.wait_until_deliverable(link, time) else { return };
         number += 1;
+        // No positive number is a multiple of 0, which disables duplication.
         let twice = kind == Kind::Packets && number.is_multiple_of(rule.duplicate_every);
         let copies = if twice { 2 } else { 1 };
         for _ in 0..copies {
-            if write(rules, &mut to, &bytes).is_err() {
+            if write(rules, &mut destination, &bytes).is_err() {
                 // Close both directions, like a broken connection.
                 for end in ends {
                     end.shutdown(Shutdown::Both);
@@ -230,7 +247,7 @@ fn deliver(
         rules.counters.duplicated.fetch_add(u64::from(twice), Ordering::Relaxed);
     }
     // The receiver sees the end of the stream after the last byte.
-    to.shutdown(Shutdown::Write);
+    destination.shutdown(Shutdown::Write);
 }
 
 fn write(rules: &Rules, to: &mut Stream, mut bytes: &[u8]) -> io::Result<()> {

@@ -41,25 +41,26 @@ impl Template {
     /// Parses a template. Quotes and backslashes work as in a shell; an unknown placeholder is an error, and
     /// `{id}`, `{dir}`, `{version}`, `{members}` and `{control}` must all be there.
     pub fn parse(text: &str) -> Result<Self, HostError> {
-        let wrong = |why: String| HostError::Template(why);
+        let invalid = |why: String| HostError::Template(why);
         let mut words =
-            shlex::split(text).ok_or_else(|| wrong("a quote is not closed".to_owned()))?.into_iter();
-        let program = words.next().ok_or_else(|| wrong("no program is named".to_owned()))?;
+            shlex::split(text).ok_or_else(|| invalid("a quote is not closed".to_owned()))?.into_iter();
+        let program = words.next().ok_or_else(|| invalid("no program is named".to_owned()))?;
         let arguments: Vec<String> = words.collect();
         for word in std::iter::once(&program).chain(&arguments) {
-            let start: String = word.chars().take(1).collect();
+            let first_character: String = word.chars().take(1).collect();
             // Check only the first character: a path may contain look-alike characters, but a word
             // that starts with one is a mistyped option or quote.
-            if let Some(why) = text_input::explain(&start) {
-                return Err(wrong(format!("{word}: {why}")));
+            if let Some(why) = text_input::explain(&first_character) {
+                return Err(invalid(format!("{word}: {why}")));
             }
+            // A no-break space looks like a separator, but joins two words.
             if word.contains('\u{A0}') {
-                return Err(wrong(text_input::explained(word, "\u{A0}")));
+                return Err(invalid(text_input::explained(word, "\u{A0}")));
             }
         }
         for argument in &arguments {
             if let Some(name) = placeholders(argument).find(|name| !PLACEHOLDERS.contains(name)) {
-                return Err(wrong(format!("unknown placeholder {{{name}}}")));
+                return Err(invalid(format!("unknown placeholder {{{name}}}")));
             }
         }
         let template = Self {
@@ -71,7 +72,7 @@ impl Template {
             dialect: Dialect::Any,
         };
         match ["id", "dir", "version", "members", "control"].into_iter().find(|name| !template.names(name)) {
-            Some(name) => Err(wrong(format!("placeholder {{{name}}} is missing"))),
+            Some(name) => Err(invalid(format!("placeholder {{{name}}} is missing"))),
             None => Ok(template),
         }
     }
@@ -223,7 +224,7 @@ fn expand(argument: &str, values: &Values<'_>, paths: &MappedPaths) -> OsString 
     while let Some((before, after)) = unexpanded.split_once('{') {
         expanded.push(before);
         let known = after.split_once('}').filter(|(name, _)| PLACEHOLDERS.contains(name));
-        let Some((name, next)) = known else {
+        let Some((name, after_placeholder)) = known else {
             expanded.push("{");
             unexpanded = after;
             continue;
@@ -236,9 +237,10 @@ fn expand(argument: &str, values: &Values<'_>, paths: &MappedPaths) -> OsString 
             "self" => expanded.push(values.self_member),
             "control" => expanded.push(values.control.to_string()),
             "events" => expanded.push(&paths.events),
-            _execlog => expanded.push(&paths.execlog),
+            // Only "execlog" remains.
+            _ => expanded.push(&paths.execlog),
         }
-        unexpanded = next;
+        unexpanded = after_placeholder;
     }
     expanded.push(unexpanded);
     expanded

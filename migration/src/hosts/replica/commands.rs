@@ -100,6 +100,7 @@ impl Words<'_> {
         Ok(self.optional("the time in milliseconds")?.map(Duration::from_millis))
     }
 
+    /// Fails if a word is left.
     fn end(&mut self) -> Result<(), Failure> {
         self.0.next().map_or(Ok(()), |word| Err(format!("unexpected: {word}")))
     }
@@ -144,38 +145,47 @@ impl Commands {
     fn answer(&self, command: &str, words: &mut Words<'_>) -> Result<Value, Failure> {
         let replica = &self.replica;
         let machine = &*self.machine;
-        let switches = &machine.switches;
         match command {
-            "replicate" => return self.replicate(words, Grouping::Batched, Wait::Yes),
-            "replicate-exclusive" => return self.replicate(words, Grouping::Exclusive, Wait::Yes),
-            "replicate-last" => return self.replicate(words, Grouping::LastDecree, Wait::Yes),
-            "replicate-nowait" => return self.replicate(words, Grouping::Batched, Wait::No),
-            "replicate-random" => return self.replicate_random(words, Grouping::Batched),
-            "replicate-random-exclusive" => return self.replicate_random(words, Grouping::Exclusive),
-            "replicate-rate" => return self.replicate_rate(words),
-            "fastread" => return self.fast_read(words),
+            "replicate" => self.replicate(words, Grouping::Batched, Wait::Yes),
+            "replicate-exclusive" => self.replicate(words, Grouping::Exclusive, Wait::Yes),
+            "replicate-last" => self.replicate(words, Grouping::LastDecree, Wait::Yes),
+            "replicate-nowait" => self.replicate(words, Grouping::Batched, Wait::No),
+            "replicate-random" => self.replicate_random(words, Grouping::Batched),
+            "replicate-random-exclusive" => self.replicate_random(words, Grouping::Exclusive),
+            "replicate-rate" => self.replicate_rate(words),
+            "fastread" => self.fast_read(words),
             "wait-seq" => {
                 let seq = words.number("the sequence number")?;
                 let timeout = words.milliseconds()?.unwrap_or(COMMAND_TIMEOUT);
                 words.end()?;
                 machine.wait_for(seq, timeout);
-                return Ok(report::status(replica, machine));
+                Ok(report::status(replica, machine))
             }
-            "bootstrap" => return self.bootstrap(words),
+            "bootstrap" => self.bootstrap(words),
             "changeconfig" => {
                 let members = words.members()?;
                 // Legacy hosts number their configuration changes from the same value.
                 let cookie = Cookie(FIRST_CHANGE + self.changes.fetch_add(1, Ordering::Relaxed));
-                return Ok(rc(replica.change_configuration(members, cookie)));
+                Ok(rc(replica.change_configuration(members, cookie)))
             }
             "copystate" => {
                 let cookie = Cookie(words.optional("the cookie")?.unwrap_or(0));
                 words.end()?;
-                return Ok(rc(replica.copy_state_from_replica(cookie)));
+                Ok(rc(replica.copy_state_from_replica(cookie)))
             }
-            _ => {}
+            _ => {
+                let value = self.answer_simple(command, words)?;
+                words.end()?;
+                Ok(value)
+            }
         }
-        // The commands above have checked for surplus words themselves. These share the check at the end.
+    }
+
+    /// Runs a command that leaves the check for surplus words to its caller.
+    fn answer_simple(&self, command: &str, words: &mut Words<'_>) -> Result<Value, Failure> {
+        let replica = &self.replica;
+        let machine = &*self.machine;
+        let switches = &machine.switches;
         let value = match command {
             "status" => report::status(replica, machine),
             "checkpoint" => self.submit([Bytes::from_static(SAVE)], Grouping::Batched, Wait::Yes),
@@ -250,7 +260,6 @@ impl Commands {
             "" => return Err("empty line".into()),
             other => return Err(format!("unknown command: {other}")),
         };
-        words.end()?;
         Ok(value)
     }
 

@@ -26,25 +26,30 @@ pub(super) type ReadResult = Result<ReadState, Refused>;
 /// Bits of a cookie that number a request within its batch.
 const INDEX_BITS: u32 = 32;
 
+/// The number of the batch or read to which a cookie belongs.
+const fn waiter_number(cookie: Cookie) -> u64 {
+    cookie.0 >> INDEX_BITS
+}
+
 /// Maps cookies to the commands that wait for them. A cookie's upper half numbers the batch or
 /// read, starting at 1, and its lower half numbers the request. It is therefore never 0.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
-    next: AtomicU64,
+    last_number: AtomicU64,
     batches: Mutex<HashMap<u64, Arc<Batch>>>,
     reads: Mutex<HashMap<u64, Sender<ReadResult>>>,
 }
 
 impl Waiters {
-    fn number(&self) -> u64 {
-        self.next.fetch_add(1, Ordering::Relaxed) + 1
+    fn allocate_number(&self) -> u64 {
+        self.last_number.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Records that these requests were executed, in this order, in decree `seq`.
     pub(super) fn executed(&self, cookies: &[Cookie], seq: u64) {
-        for cookies in cookies.chunk_by(|a, b| a.0 >> INDEX_BITS == b.0 >> INDEX_BITS) {
-            if let Some(batch) = self.batch(cookies[0]) {
-                batch.executed(cookies, seq);
+        for of_one_batch in cookies.chunk_by(|a, b| waiter_number(*a) == waiter_number(*b)) {
+            if let Some(batch) = self.batch(of_one_batch[0]) {
+                batch.executed(of_one_batch, seq);
             }
         }
     }
@@ -59,7 +64,7 @@ impl Waiters {
 
     /// Delivers the result of a fast read to its waiter.
     pub(super) fn read(&self, cookie: Cookie, result: ReadResult) {
-        if let Some(waiter) = self.reads.lock().remove(&(cookie.0 >> INDEX_BITS)) {
+        if let Some(waiter) = self.reads.lock().remove(&waiter_number(cookie)) {
             // The waiter may have given up.
             let _ = waiter.send(result);
         }
@@ -67,18 +72,18 @@ impl Waiters {
 
     /// Allocates a cookie for a fast read whose result goes to `waiter`.
     pub(super) fn add_read(&self, waiter: Sender<ReadResult>) -> Cookie {
-        let number = self.number();
+        let number = self.allocate_number();
         self.reads.lock().insert(number, waiter);
         Cookie(number << INDEX_BITS)
     }
 
     /// Forgets a read that was refused or timed out.
     pub(super) fn forget_read(&self, cookie: Cookie) {
-        self.reads.lock().remove(&(cookie.0 >> INDEX_BITS));
+        self.reads.lock().remove(&waiter_number(cookie));
     }
 
     fn batch(&self, cookie: Cookie) -> Option<Arc<Batch>> {
-        self.batches.lock().get(&(cookie.0 >> INDEX_BITS)).cloned()
+        self.batches.lock().get(&waiter_number(cookie)).cloned()
     }
 }
 
@@ -114,6 +119,7 @@ impl Batch {
         let now = Instant::now();
         let mut state = self.state.lock();
         for cookie in cookies {
+            // The lower half of the cookie.
             let index = usize::try_from(cookie.0 & u64::from(u32::MAX)).ok();
             let start = index.and_then(|index| state.starts.get(index).copied());
             state
@@ -210,7 +216,7 @@ pub(super) fn submit(
     requests: impl IntoIterator<Item = Bytes>,
     plan: Plan,
 ) -> Outcome {
-    let number = waiters.number();
+    let number = waiters.allocate_number();
     let state = BatchState {
         starts: Vec::new(),
         latencies: Latencies::new(),
@@ -238,6 +244,7 @@ pub(super) fn submit(
             refused = Some(why);
             break;
         }
+        // The first reserved slot is used now.
         reserved.start += 1;
     }
 
@@ -355,8 +362,8 @@ impl Random {
             bytes.extend_from_slice(&self.next().to_le_bytes());
         }
         bytes.truncate(size);
-        if let Some(first) = bytes.first_mut().filter(|first| **first == 0) {
-            *first = 1;
+        if bytes.first() == Some(&0) {
+            bytes[0] = 1;
         }
         bytes.into()
     }

@@ -19,6 +19,7 @@ use crate::common::output;
 /// The callbacks' behaviour, set on the command line or over the control port.
 #[derive(Debug)]
 pub(super) struct Switches {
+    /// The result of AcceptMessageFromReplica.
     pub(super) accept: AtomicBool,
     pub(super) may_lead: AtomicBool,
     pub(super) may_save: AtomicBool,
@@ -91,6 +92,7 @@ impl Work {
 #[derive(Debug)]
 pub(super) struct HostMachine {
     work: Mutex<Work>,
+    /// Notified after each executed decree.
     advanced: Condvar,
     pub(super) switches: Switches,
     pub(super) counts: Counts,
@@ -126,7 +128,7 @@ impl HostMachine {
     pub(super) fn wait_for(&self, seq: u64, timeout: Duration) {
         let deadline = std::time::Instant::now() + timeout;
         let mut work = self.work.lock();
-        while self.sequence() < seq && std::time::Instant::now() < deadline {
+        while self.executed_decree() < seq && std::time::Instant::now() < deadline {
             self.advanced.wait_for(&mut work, Duration::from_millis(20));
         }
     }
@@ -135,12 +137,12 @@ impl HostMachine {
         self.events.event(text);
     }
 
-    fn sequence(&self) -> u64 {
+    fn executed_decree(&self) -> u64 {
         self.replica.get().map_or(0, |replica| replica.current_sequence_number().0)
     }
 }
 
-fn count(counter: &AtomicU32) {
+fn increment(counter: &AtomicU32) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
@@ -158,7 +160,7 @@ impl StateMachine for HostMachine {
     }
 
     fn load_state(&self, checkpoint: Option<&mut dyn StateReader>) -> bool {
-        count(&self.counts.loads);
+        increment(&self.counts.loads);
         let Some(reader) = checkpoint else {
             self.work.lock().state = HostState::default();
             self.event("LoadState NULL");
@@ -190,7 +192,9 @@ impl StateMachine for HostMachine {
         delay(&self.switches.exec_delay);
         let seq = execution.decree().0;
         let mut work = self.work.lock();
-        if work.state.apply(seq, &request[..request.len().min(self.switches.hashed_bytes)]) {
+        let hashed_part = &request[..request.len().min(self.switches.hashed_bytes)];
+        let asks_for_checkpoint = work.state.apply(seq, hashed_part);
+        if asks_for_checkpoint {
             execution.save_state();
         }
         let cookie = execution.cookie();
@@ -212,14 +216,16 @@ impl StateMachine for HostMachine {
     }
 
     fn execute_fast_read(&self, _request: &[u8], cookie: Cookie) {
-        count(&self.counts.fast_reads);
+        increment(&self.counts.fast_reads);
         let state = self.state();
-        self.waiters
-            .read(cookie, Ok(ReadState { seq: self.sequence(), count: state.count, hash: state.hash }));
+        self.waiters.read(
+            cookie,
+            Ok(ReadState { seq: self.executed_decree(), count: state.count, hash: state.hash }),
+        );
     }
 
     fn abort_request(&self, why: Refused, cookie: Cookie) {
-        count(&self.counts.aborts);
+        increment(&self.counts.aborts);
         self.event(&format!("AbortRequest {} cookie={:016x}", why.name(), cookie.0));
         if !cookie.is_none() {
             self.waiters.aborted(cookie, why);
@@ -232,13 +238,13 @@ impl StateMachine for HostMachine {
             self.event("TrySaveState -> 0");
             return false;
         }
-        count(&self.counts.saves);
+        increment(&self.counts.saves);
         let state = self.state();
         self.event(&format!(
             "SaveState count={} hash={:016x} seq={}",
             state.count,
             state.hash,
-            self.sequence()
+            self.executed_decree()
         ));
         // A write error fails the checkpoint, whatever this callback returns.
         let _ = state.write_to(writer);
@@ -253,29 +259,37 @@ impl StateMachine for HostMachine {
     fn state_copied(&self, decree: Decree, file: Option<&Path>, cookie: Cookie) {
         // Store the decree first, because a client that sees the new count reads it at once.
         self.seen.lock().last_copied = decree.to_string();
-        count(&self.counts.copied);
+        increment(&self.counts.copied);
         let file = file.map_or_else(|| "NULL".to_owned(), |file| file.display().to_string());
         self.event(&format!("StateCopied seq={decree} file={file} cookie={:016x}", cookie.0));
     }
 
     fn notify_status(&self, is_primary: bool) {
-        count(&self.counts.notify);
+        increment(&self.counts.notify);
         self.seen.lock().recovered = false;
-        self.event(&format!("NotifyStatus isPrimary={} seq={}", u8::from(is_primary), self.sequence()));
+        self.event(&format!(
+            "NotifyStatus isPrimary={} seq={}",
+            u8::from(is_primary),
+            self.executed_decree()
+        ));
     }
 
     fn notify_primary_recovered(&self) {
         self.seen.lock().recovered = true;
-        self.event(&format!("NotifyPrimaryRecovered seq={}", self.sequence()));
+        self.event(&format!("NotifyPrimaryRecovered seq={}", self.executed_decree()));
     }
 
     fn notify_configuration_changed(&self, cookie: Cookie) {
-        count(&self.counts.configurations);
-        self.event(&format!("NotifyConfigurationChanged cookie={:016x} seq={}", cookie.0, self.sequence()));
+        increment(&self.counts.configurations);
+        self.event(&format!(
+            "NotifyConfigurationChanged cookie={:016x} seq={}",
+            cookie.0,
+            self.executed_decree()
+        ));
     }
 
     fn abort_change_configuration(&self, why: Refused, cookie: Cookie) {
-        count(&self.counts.aborted_changes);
+        increment(&self.counts.aborted_changes);
         self.event(&format!("AbortChangeConfiguration {} cookie={:016x}", why.name(), cookie.0));
     }
 

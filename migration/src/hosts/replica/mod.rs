@@ -44,6 +44,8 @@ use logs::LogFile;
 use machine::{HostMachine, Switches};
 use params::{GivenOptions, SettingArgs};
 
+/// The exit code of a failure that has no code of its own.
+const OTHER_FAILURE: u8 = 1;
 /// Exit codes of the contract.
 const USAGE: u8 = 2;
 const CONTROL_PORT_TAKEN: u8 = 3;
@@ -135,6 +137,23 @@ fn own_entry(text: &str) -> Result<Member, HostError> {
     Ok(Member { id, ..text.parse::<Member>()? })
 }
 
+/// A failure before READY.
+struct Failure {
+    exit_code: u8,
+    why: String,
+}
+
+impl Failure {
+    const fn new(exit_code: u8, why: String) -> Failure {
+        Failure { exit_code, why }
+    }
+
+    /// The value of a command-line option cannot be used.
+    fn of_option(option: &str, error: impl std::fmt::Display) -> Failure {
+        Failure::new(USAGE, format!("{option}: {error}"))
+    }
+}
+
 /// Starts a replica with one of the two consensus cores.
 type Start = fn(Setup, MemberId, Arc<dyn StateMachine>) -> Result<Replica, StartError>;
 
@@ -185,18 +204,17 @@ impl Args {
         }
         match self.run_until_end(start) {
             Ok(reason) => exit_code(name, reason),
-            Err((code, why)) => {
+            Err(Failure { exit_code: code, why }) => {
                 output::print_error(format_args!("{name}: {why}"));
                 ExitCode::from(code)
             }
         }
     }
 
-    /// Runs the replica and returns why it stopped. A failure before READY returns an exit code and
-    /// a message.
-    fn run_until_end(&self, start: Start) -> Result<Option<StopReason>, (u8, String)> {
-        let signal_handler = unload_on_signal().map_err(|why| (1, why))?;
-        let usage = |why: String| (USAGE, why);
+    /// Runs the replica and returns why it stopped.
+    fn run_until_end(&self, start: Start) -> Result<Option<StopReason>, Failure> {
+        let signal_handler = unload_on_signal().map_err(|why| Failure::new(OTHER_FAILURE, why))?;
+        let usage = |why: String| Failure::new(USAGE, why);
         let node = self.node().map_err(usage)?;
         let nodes: Result<Vec<Node>, String> = self.members().map(Member::node).collect();
         let members = MemberSet { nodes: nodes.map_err(usage)?, ..MemberSet::default() };
@@ -204,23 +222,24 @@ impl Args {
         self.warn_about_port_overlap(&node);
 
         // An invalid setting is reported further down, because the contract makes it a failed start.
-        let setup = match self.setup(node, members.clone()) {
-            Ok(setup) => Ok(rsl_rdma::apply(setup).map_err(|error| (USAGE, format!("--rdma: {error}")))?),
-            invalid => invalid,
-        };
+        let mut setup = self.setup(node, members.clone());
+        if let Ok(valid) = setup {
+            setup = Ok(rsl_rdma::apply(valid).map_err(|error| Failure::of_option("--rdma", error))?);
+        }
         let cookie = text_input::parse_hex(self.cookie.as_deref().unwrap_or_default());
-        let cookie = cookie.map_err(|error| (USAGE, format!("--cookie: {error}")))?;
+        let cookie = cookie.map_err(|error| Failure::of_option("--cookie", error))?;
         let served = self.metrics.map(rsl_core::metrics::Server::start).transpose();
         // Metrics are served until this function returns.
-        let _metrics = served.map_err(|error| (USAGE, format!("--metrics: {error}")))?;
-        let trace = self.trace().map_err(|error| (USAGE, format!("--trace: {error}")))?;
+        let _metrics = served.map_err(|error| Failure::of_option("--metrics", error))?;
+        let trace = self.trace().map_err(|error| Failure::of_option("--trace", error))?;
         let open = |path: &Option<PathBuf>| {
-            LogFile::open(path.as_deref()).map_err(|error| (USAGE, error.to_string()))
+            LogFile::open(path.as_deref()).map_err(|error| Failure::new(USAGE, error.to_string()))
         };
         let events = open(&self.events)?;
         let exec_log = open(&self.execlog)?;
         let listener = self.control.map(control::listen).transpose();
-        let listener = listener.map_err(|error| (CONTROL_PORT_TAKEN, format!("control port: {error}")))?;
+        let listener =
+            listener.map_err(|error| Failure::new(CONTROL_PORT_TAKEN, format!("control port: {error}")))?;
 
         let switches = Switches {
             accept: AtomicBool::new(true),
@@ -248,15 +267,17 @@ impl Args {
                 let title = error.title();
                 output::announce(format_args!("NOTIFY level=4 id=3 {title}: {error}"));
                 output::announce("INIT FAILED");
-                return Err((INIT_FAILED, title.to_owned()));
+                return Err(Failure::new(INIT_FAILED, title.to_owned()));
             }
         };
+
         // The thread that waits for signals lives as long as the process.
         let _ = signal_handler.send(replica.clone());
         drop(signal_handler);
         if let Some(listener) = listener {
             let commands = Arc::new(Commands::new(replica.clone(), machine));
-            control::serve(listener, commands).map_err(|error| (1, error.to_string()))?;
+            control::serve(listener, commands)
+                .map_err(|error| Failure::new(OTHER_FAILURE, error.to_string()))?;
         }
         output::announce("READY");
         if self.bootstrap {
@@ -288,6 +309,7 @@ impl Args {
         self.members.iter().flat_map(|list| &list.0)
     }
 
+    /// Whether the replica starts without a member set, and gets one by a bootstrap or by joining.
     fn is_new_api(&self) -> bool {
         let is_implied = self.version >= 4 && self.members.is_empty();
         self.new_api || self.bootstrap || is_implied
@@ -313,7 +335,8 @@ impl Args {
         // The argument parser has checked the range.
         let version = ProtocolVersion::from_number(self.version).unwrap_or(ProtocolVersion::V6);
         let setup = Setup::new(Config::builder(&self.dir).build()?, version, node);
-        let setup = self.settings.apply(setup, !self.original_defaults, self.new_service)?;
+        let uses_test_defaults = !self.original_defaults;
+        let setup = self.settings.apply(setup, uses_test_defaults, self.new_service)?;
         let setup = rsl_persistent_memory::apply(setup);
         Ok(if self.is_new_api() { setup } else { setup.members(members) })
     }
@@ -324,7 +347,7 @@ impl Args {
         // The subscriber would report its own errors with `eprintln!`, which panics if standard
         // error is closed.
         let subscriber = tracing_subscriber::fmt().with_ansi(false).log_internal_errors(false);
-        let (writer, set) = match &self.trace {
+        let (writer, installed) = match &self.trace {
             Some(path) => {
                 let file = OpenOptions::new().create(true).append(true).open(path)?;
                 let writer = log::Writer::start(file)?;
@@ -345,7 +368,7 @@ impl Args {
                 (writer, tracing::subscriber::set_global_default(subscriber.finish()))
             }
         };
-        set.map_err(io::Error::other)?;
+        installed.map_err(io::Error::other)?;
         Ok(writer)
     }
 }

@@ -32,10 +32,16 @@ pub(super) struct SettingArgs(Vec<(String, OsString)>);
 impl SettingArgs {
     /// Applies the requested defaults, and then the flags. A default for new services wins over one for
     /// tests.
-    pub(super) fn apply(&self, setup: Setup, for_tests: bool, is_new: bool) -> Result<Setup, ConfigError> {
-        let mut setup = if is_new { setup.with_new_service_defaults() } else { setup };
+    pub(super) fn apply(
+        &self,
+        setup: Setup,
+        for_tests: bool,
+        is_new_service: bool,
+    ) -> Result<Setup, ConfigError> {
+        let mut setup = if is_new_service { setup.with_new_service_defaults() } else { setup };
         let has_new_default = |name| {
-            is_new && ALL.iter().any(|setting| setting.name == name && setting.for_new_services.is_some())
+            is_new_service
+                && ALL.iter().any(|setting| setting.name == name && setting.for_new_services.is_some())
         };
         for (name, value) in FOR_TESTS {
             if for_tests && !has_new_default(name) {
@@ -51,7 +57,7 @@ impl SettingArgs {
 
 /// The settings that get a flag here. Those for TLS have theirs in [`TlsArgs`](crate::common::tls::TlsArgs),
 /// and those of `Replicated` do not apply to a host.
-fn with_flags() -> impl Iterator<Item = &'static Setting> {
+fn settings_with_flags() -> impl Iterator<Item = &'static Setting> {
     ALL.iter().filter(|setting| !setting.is_for_tls() && setting.group != Group::Replicated)
 }
 
@@ -79,7 +85,7 @@ fn arg(setting: &Setting, flag: &str) -> Arg {
 
 impl FromArgMatches for SettingArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<SettingArgs, clap::Error> {
-        let all = with_flags().map(flags).flat_map(|(flag, other)| other.into_iter().chain([flag]));
+        let all = settings_with_flags().map(flags).flat_map(|(flag, other)| other.into_iter().chain([flag]));
         let mut given: Vec<String> = all.filter(|flag| matches.contains_id(flag)).collect();
         given.sort_by_key(|flag| matches.index_of(flag));
         let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));
@@ -94,13 +100,15 @@ impl FromArgMatches for SettingArgs {
 
 impl clap::Args for SettingArgs {
     fn augment_args(mut command: Command) -> Command {
-        for setting in with_flags() {
+        for setting in settings_with_flags() {
             let (flag, other) = flags(setting);
-            let also = other.iter().map(|other| format!(" Also --{other}.")).collect::<String>();
+            let also = other.as_ref().map(|other| format!(" Also --{other}.")).unwrap_or_default();
             let help = format!("{} VALUE is {}.{also}", setting.about().replace("**", ""), setting.form);
             command =
                 command.arg(arg(setting, &flag).help(help).help_heading("Settings").hide_short_help(true));
-            command = command.args(other.map(|other| arg(setting, &other).hide(true)));
+            if let Some(other) = other {
+                command = command.arg(arg(setting, &other).hide(true));
+            }
         }
         command
             .mut_arg("memory-journal", |arg| arg.conflicts_with("journal"))
@@ -162,8 +170,8 @@ mod tests {
         Setup::new(Config::builder("d").build().unwrap(), ProtocolVersion::V6, node)
     }
 
-    fn config(arguments: &str, for_tests: bool, is_new: bool) -> Result<Config, String> {
-        let setup = parse(arguments).unwrap().apply(plain(), for_tests, is_new);
+    fn config(arguments: &str, for_tests: bool, is_new_service: bool) -> Result<Config, String> {
+        let setup = parse(arguments).unwrap().apply(plain(), for_tests, is_new_service);
         setup.map(|setup| setup.config().clone()).map_err(|error| error.to_string())
     }
 

@@ -41,7 +41,7 @@ impl Load {
 
     /// The next batch as a control command; at most `limit` requests.
     pub(crate) fn next_command(&mut self, limit: u64) -> String {
-        let first = self.batches.last().map_or(0, |batch| batch.first + batch.count);
+        let first = self.submitted_count();
         let count = limit.clamp(1, BATCH);
         self.batches.push(Batch { first, count, executed: 0 });
         let mut command = "replicate".to_owned();
@@ -50,6 +50,11 @@ impl Load {
             command.push_str(&hex::encode(self.request(number)));
         }
         command
+    }
+
+    /// How many requests were generated so far. They are numbered from 0.
+    fn submitted_count(&self) -> u64 {
+        self.batches.last().map_or(0, |batch| batch.first + batch.count)
     }
 
     /// The bytes of one request.
@@ -65,8 +70,7 @@ impl Load {
     pub(crate) fn find(&self, head: &str) -> Option<Vec<u8>> {
         let head = hex::decode(head).ok()?;
         let number = head.strip_prefix(&self.run)?.try_into().ok().map(u64::from_be_bytes)?;
-        let submitted = self.batches.last().map_or(0, |batch| batch.first + batch.count);
-        (number < submitted).then(|| self.request(number))
+        (number < self.submitted_count()).then(|| self.request(number))
     }
 
     /// Records how many requests of the latest batch the host reported as executed.

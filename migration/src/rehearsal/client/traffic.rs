@@ -133,6 +133,7 @@ fn submit_until_stopped(shared: &Shared, load: &mut Load) -> Result<(), String> 
             shared.answered.lock().push(Batch { at: Instant::now(), executed });
         }
         if executed < BATCH {
+            // The replica may have lost its role, so the primary is looked for again.
             primary = None;
         }
     }

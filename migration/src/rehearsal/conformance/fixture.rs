@@ -153,6 +153,7 @@ fn follows(status: &Value, primary_status: &Value) -> bool {
         return true;
     }
     let is_stable = status["state"] == "StablePrimary" || status["state"] == "StableSecondary";
+    // A host that reports no ballot is compared by the primary that it names.
     let compared_field =
         if private::ballot(primary_status).is_some() { "maxBallot" } else { "currentPrimary" };
     is_stable && status[compared_field] == primary_status[compared_field]
@@ -174,25 +175,25 @@ impl Set {
     pub(crate) fn wait_primary(&mut self) -> Result<usize, Failure> {
         // The same primary must be seen in this many polls, because a member that has just started can look
         // like a follower while its election timer is due [PROTO-117].
-        const IN_A_ROW: u32 = 15;
-        let mut last = None;
-        let mut rounds = 0;
+        const REQUIRED_POLLS: u32 = 15;
+        let mut previous_primary = None;
+        let mut polls_in_a_row = 0;
         let deadline = Instant::now() + LONG_TIMEOUT;
         while Instant::now() < deadline {
-            let mut all = Vec::with_capacity(self.hosts.len());
+            let mut statuses = Vec::with_capacity(self.hosts.len());
             for (index, running) in self.hosts.iter_mut().enumerate() {
                 if running.host.pid().is_some() {
-                    all.push((index, running.status()?));
+                    statuses.push((index, running.status()?));
                 }
             }
             let leads = |primary_status: &Value| {
                 is_recovered_primary(primary_status)
-                    && all.iter().all(|(_, status)| follows(status, primary_status))
+                    && statuses.iter().all(|(_, status)| follows(status, primary_status))
             };
-            let primary = all.iter().find(|(_, status)| leads(status)).map(|(index, _)| *index);
-            rounds = if primary == last { rounds + 1 } else { 1 };
-            last = primary;
-            if rounds >= IN_A_ROW
+            let primary = statuses.iter().find(|(_, status)| leads(status)).map(|(index, _)| *index);
+            polls_in_a_row = if primary == previous_primary { polls_in_a_row + 1 } else { 1 };
+            previous_primary = primary;
+            if polls_in_a_row >= REQUIRED_POLLS
                 && let Some(index) = primary
             {
                 return Ok(index);

@@ -114,8 +114,7 @@ fn checkpoints(fixture: &Fixture) -> Result<(), Failure> {
         let file = running.host.settings().dir.join(format!("{decree}.codex"));
         ensure(file.is_file(), || format!("{} is missing", file.display()))?;
     }
-    let last = &mut set.hosts[primary];
-    has(&last.control.ask("replicate a1", SHORT_TIMEOUT)?, "executed", 1)
+    has(&set.hosts[primary].control.ask("replicate a1", SHORT_TIMEOUT)?, "executed", 1)
 }
 
 fn promoted(fixture: &Fixture) -> Result<(), Failure> {
@@ -181,7 +180,7 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
     let accepted = private::number(&status, "maxAcceptedDecree").unwrap_or(passed + 1);
     set.hosts[lagging].host.kill();
     // It may have accepted a heartbeat since that status query.
-    let known = accepted + 2;
+    let newest_possibly_held = accepted + 2;
     // Fill several log files, and take checkpoints that make the old ones obsolete.
     for _ in 0..3 {
         has(&set.hosts[primary].ask("replicate-random 150 20000 10 20000")?, "executed", 150)?;
@@ -190,8 +189,8 @@ fn fell_behind(fixture: &Fixture) -> Result<(), Failure> {
     let running: Vec<usize> = (0..3).filter(|index| *index != lagging).collect();
     for index in running {
         let dir = set.hosts[index].host.settings().dir.clone();
-        let wanted = |status: &Value| private::oldest_log(status, &dir) > Some(known + 1);
-        set.hosts[index].wait("the old logs are gone", LONG_TIMEOUT, wanted)?;
+        let has_gap = |status: &Value| private::oldest_log(status, &dir) > Some(newest_possibly_held + 1);
+        set.hosts[index].wait("the old logs are gone", LONG_TIMEOUT, has_gap)?;
     }
     set.hosts[lagging].host.restart()?;
     let ended = set.hosts[lagging].host.wait_exit(LONG_TIMEOUT);
@@ -242,6 +241,7 @@ fn bootstrapped(fixture: &Fixture) -> Result<(), Failure> {
     // The bootstrap call checks for a primary only once a second.
     let deadline = Instant::now() + LONG_TIMEOUT;
     loop {
+        // The bootstrapping host was started last, so it has the last index.
         let printed = std::fs::read_to_string(set.hosts[2].host.settings().output())?;
         if printed.lines().any(|line| line.trim_end() == "BOOTSTRAP RSLSuccess") {
             break;
@@ -274,10 +274,9 @@ fn grown(fixture: &Fixture) -> Result<(), Failure> {
         return ensure(text(&answer, "rc")? != "RSLSuccess", || "changed below version 3".to_owned());
     }
     has(&answer, "rc", "RSLSuccess")?;
-    let number = |status: &Value| status["stateConfigNumber"].as_u64();
-    let before = Some(1);
+    let is_changed = |status: &Value| status["stateConfigNumber"].as_u64().is_some_and(|number| number > 1);
     for running in &mut set.hosts {
-        running.wait("the configuration is in force", LONG_TIMEOUT, |status| number(status) > before)?;
+        running.wait("the configuration is in force", LONG_TIMEOUT, is_changed)?;
     }
     replicate_twenty(&mut set)?;
     settled(&mut set, 40)?;

@@ -80,16 +80,18 @@ pub(crate) fn prepare(
         }
         ids.push(id);
     }
+
     let version = protocol.or(found.version).ok_or("the files hold no record; --protocol is needed")?;
     let mut former = Vec::new();
-    let (members, leases) = match (found.newest, manifest_members(from)?, given) {
+    let (members, leases) = match (found.newest_configuration, manifest_members(from)?, given) {
         // The replicas use the addresses in their files, regardless of the command line.
-        (Some((_, members)), manifest, _) => {
+        (Some(Configuration { members, .. }), manifest, _) => {
             for member in manifest.into_iter().flatten() {
-                found.known.entry(member.id.clone()).or_insert(member);
+                found.known_members.entry(member.id.clone()).or_insert(member);
             }
+            // A replica that has a directory, but is not in the newest configuration, has left the set.
             let removed_ids = ids.iter().filter(|id| members.iter().all(|member| member.id != **id));
-            former.extend(removed_ids.filter_map(|id| found.known.get(id).cloned()));
+            former.extend(removed_ids.filter_map(|id| found.known_members.get(id).cloned()));
             let leases: Result<Vec<_>, _> = members
                 .iter()
                 .chain(&former)
@@ -148,11 +150,17 @@ fn copy_working_dir(source: &Path, target: &Path) -> Result<(), String> {
 /// The version and members found in the files of all replicas.
 #[derive(Default)]
 struct Found {
+    /// The highest version of any record or checkpoint.
     version: Option<u16>,
     /// The highest-numbered configuration that any replica would restart with.
-    newest: Option<(u64, Vec<Member>)>,
+    newest_configuration: Option<Configuration>,
     /// Every member of any replica's restart configuration.
-    known: BTreeMap<String, Member>,
+    known_members: BTreeMap<String, Member>,
+}
+
+struct Configuration {
+    number: u64,
+    members: Vec<Member>,
 }
 
 impl Found {
@@ -161,30 +169,30 @@ impl Found {
         let (_, json) = inspect::inspect_json(dir, &Members::Assumed, Vec::new()).map_err(|e| failed(&e))?;
         let json: Value = serde_json::from_slice(&json).map_err(|error| failed(&error))?;
         for file in json["files"].as_object().into_iter().flatten().map(|(_, file)| file) {
-            self.version_seen(&file["checkpoint"]["version"]);
+            self.add_version(&file["checkpoint"]["version"]);
             for record in file["messages"].as_array().into_iter().flatten() {
-                self.version_seen(&record["msg"]["version"]);
+                self.add_version(&record["msg"]["version"]);
             }
         }
-        self.configuration_seen(&json["restart"]["configuration"]);
+        self.add_configuration(&json["restart"]["configuration"]);
         Ok(())
     }
 
-    fn version_seen(&mut self, version: &Value) {
+    fn add_version(&mut self, version: &Value) {
         let version = version.as_u64().and_then(|number| u16::try_from(number).ok());
         self.version = self.version.max(version.filter(|number| (1..=6).contains(number)));
     }
 
-    fn configuration_seen(&mut self, json: &Value) {
+    fn add_configuration(&mut self, json: &Value) {
         let members = json["memberSet"]["members"].as_array();
         let (Some(number), Some(members)) = (json["number"].as_u64(), members) else { return };
         let Some(members) = members.iter().map(member_of).collect::<Option<Vec<Member>>>() else { return };
         for member in &members {
-            self.known.entry(member.id.clone()).or_insert_with(|| member.clone());
+            self.known_members.entry(member.id.clone()).or_insert_with(|| member.clone());
         }
-        let newer = self.newest.as_ref().is_none_or(|(known, _)| number > *known);
-        if newer && !members.is_empty() {
-            self.newest = Some((number, members));
+        let is_newer = self.newest_configuration.as_ref().is_none_or(|newest| number > newest.number);
+        if is_newer && !members.is_empty() {
+            self.newest_configuration = Some(Configuration { number, members });
         }
     }
 }

@@ -70,7 +70,7 @@ pub(crate) fn run(
     let run_id = std::hash::RandomState::new().build_hasher().finish();
     let mut demo = Demo {
         cluster: Cluster::start(template, all, READY_TIMEOUT).map_err(text)?,
-        members: start.members.len(),
+        member_count: start.members.len(),
         load: Load::new(run_id, plan.size),
         plan,
         interrupted,
@@ -95,7 +95,7 @@ fn progress_bar(plan: &Plan) -> ProgressBar {
 struct Demo<'a> {
     cluster: Cluster,
     /// The number of current members. They come first in the cluster, followed by former members.
-    members: usize,
+    member_count: usize,
     load: Load,
     plan: &'a Plan,
     interrupted: &'a AtomicBool,
@@ -116,7 +116,7 @@ impl Demo<'_> {
     fn run(&mut self, start: &Start) -> Result<Outcome, String> {
         self.progress.set_message("waiting for a primary");
         self.primary()?;
-        let restored = self.restored(start)?;
+        let restore_problems = self.check_restored_state(start)?;
         let began = Instant::now();
         self.replicate()?;
         let seconds = began.elapsed().as_secs_f64();
@@ -133,11 +133,9 @@ impl Demo<'_> {
         let history = self.history(start, &replicas, &mut problems);
         let (executed, contradictions) = self.load.check(&history);
         problems.extend(contradictions);
-        problems.extend(restored);
-        if replicas
-            .iter()
-            .any(|replica| (replica.hash, replica.count) != (replicas[0].hash, replicas[0].count))
-        {
+        problems.extend(restore_problems);
+        let state_of = |replica: &Replica| (replica.hash, replica.count);
+        if replicas.iter().any(|replica| state_of(replica) != state_of(&replicas[0])) {
             problems.push("the replicas ended with different states".to_owned());
         }
         Ok(Outcome {
@@ -176,8 +174,8 @@ impl Demo<'_> {
             let acknowledged = self.load.acknowledged();
             // If the others cannot form a majority, restart the killed replica without waiting for
             // a failover.
-            let majority = self.members / 2 + 1;
-            let survivors = self.members - 1;
+            let majority = self.member_count / 2 + 1;
+            let survivors = self.member_count - 1;
             if let Some(dead) = &killed
                 && survivors < majority
             {
@@ -220,19 +218,21 @@ impl Demo<'_> {
         Ok(())
     }
 
+    /// Waits, for a limited time, until every member may vote.
+    ///
     /// A member that starts a moment after the others have begun the set gets its right to vote from them. If
     /// the primary dies before that, one voter of three is left, and the set rightly stops.
     fn wait_until_all_vote(&mut self) {
         let begun = Instant::now();
-        for index in 0..self.members {
+        for index in 0..self.member_count {
             let directory = self.cluster.host(index).settings().dir.clone();
             // A member that may not vote stores `relearn` before its first log entry. So a log entry without
             // that mark shows that it votes.
-            let mut votes = || {
+            let mut may_vote = || {
                 self.cluster.status(index).is_ok_and(|status| status["maxAcceptedDecree"].as_u64() > Some(0))
                     && read_promise(&OsDisk, &directory).is_ok_and(|promise| promise.relearn.is_none())
             };
-            while !votes() && begun.elapsed() < JOIN_TIMEOUT {
+            while !may_vote() && begun.elapsed() < JOIN_TIMEOUT {
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
@@ -266,18 +266,23 @@ impl Demo<'_> {
 
     /// Kills the primary while it processes a batch, slightly later with each kill. Returns the
     /// time of the kill.
-    fn kill_under_load(&mut self, primary: usize, command: &str, kill: u32) -> Result<Instant, String> {
+    fn kill_under_load(
+        &mut self,
+        primary: usize,
+        command: &str,
+        earlier_kills: u32,
+    ) -> Result<Instant, String> {
         let control = self.cluster.control(primary).map_err(|error| error.to_string())?;
         control.send(command, BATCH_TIMEOUT).map_err(|error| error.to_string())?;
-        std::thread::sleep(Duration::from_micros(u64::from(kill % 16) * 300));
+        std::thread::sleep(Duration::from_micros(u64::from(earlier_kills % 16) * 300));
         // An answer sent before the kill counts as an acknowledgement. None can be sent afterwards.
-        let early = control.receive(Duration::from_millis(1)).ok();
+        let answer_before_kill = control.receive(Duration::from_millis(1)).ok();
         self.cluster.kill(primary);
-        let at = Instant::now();
-        if let Some(answer) = early {
+        let killed_at = Instant::now();
+        if let Some(answer) = answer_before_kill {
             self.record_answer(&answer)?;
         }
-        Ok(at)
+        Ok(killed_at)
     }
 
     /// Asks for a checkpoint on every replica; remembers its decree.
@@ -302,13 +307,14 @@ impl Demo<'_> {
                 self.restart_if_down(index)?;
             }
             let replicas: Result<Vec<Replica>, String> =
-                (0..self.members).map(|index| self.replica(index)).collect();
-            let mut former = self.members..self.cluster.len();
+                (0..self.member_count).map(|index| self.replica(index)).collect();
+            let mut former = self.member_count..self.cluster.len();
             if let Ok(replicas) = &replicas {
-                let count = replicas.iter().map(|replica| replica.count).max().unwrap_or_default();
-                let wanted = self.checkpoint.unwrap_or_default();
-                let settled = |replica: &Replica| replica.count == count && replica.checkpointed >= wanted;
-                let have_settled = replicas.iter().all(settled);
+                let most_executed = replicas.iter().map(|replica| replica.count).max().unwrap_or_default();
+                let checkpoint_decree = self.checkpoint.unwrap_or_default();
+                let have_settled = replicas.iter().all(|replica| {
+                    replica.count == most_executed && replica.checkpointed >= checkpoint_decree
+                });
                 let has_primary = replicas.iter().any(|replica| replica.primary);
                 let has_left = |index| self.replica(index).is_ok_and(|replica| replica.has_left);
                 if have_settled && has_primary && former.all(has_left) {
@@ -332,8 +338,8 @@ impl Demo<'_> {
     }
 
     /// Checks that every replica of a legacy set has restored the state that the legacy exec logs
-    /// record.
-    fn restored(&mut self, start: &Start) -> Result<Vec<String>, String> {
+    /// record. Returns the contradictions.
+    fn check_restored_state(&mut self, start: &Start) -> Result<Vec<String>, String> {
         let mut before = History::default();
         let mut problems = Vec::new();
         for (id, rows) in &start.executed_before {
@@ -342,7 +348,7 @@ impl Demo<'_> {
             }
         }
         let Some(last) = before.last().cloned() else { return Ok(problems) };
-        for index in 0..self.members {
+        for index in 0..self.member_count {
             let deadline = Instant::now() + SETTLE_TIMEOUT;
             loop {
                 // A replica exits after copying a checkpoint. It is restarted below.

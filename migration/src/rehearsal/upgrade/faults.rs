@@ -28,10 +28,10 @@ fn each_link(fleet: &Fleet<'_>, index: usize, way: Way, change: impl Fn(&mut Lin
     let own = fleet.id(index);
     for other in (0..fleet.specs.len()).filter(|other| *other != index) {
         let other = fleet.id(other);
-        if way != Way::In {
+        if matches!(way, Way::Out | Way::Both) {
             network.set(own, other, &change);
         }
-        if way != Way::Out {
+        if matches!(way, Way::In | Way::Both) {
             network.set(other, own, &change);
         }
     }
@@ -41,15 +41,15 @@ fn each_link(fleet: &Fleet<'_>, index: usize, way: Way, change: impl Fn(&mut Lin
 /// Cuts the links of one replica.
 pub(super) fn isolate(fleet: &Fleet<'_>, index: usize, way: Way) -> Result<(), String> {
     each_link(fleet, index, way, |link| link.cut = true)?;
-    fleet.sampler.cut_off(index, true);
+    fleet.sampler.mark_cut_off(index);
     Ok(())
 }
 
-/// Cuts every link between two groups.
+/// Cuts every link between replicas of different groups. The groups hold replica numbers, not indexes.
 pub(super) fn partition(fleet: &Fleet<'_>, groups: &[Vec<usize>]) -> Result<(), String> {
     let network = network(fleet)?;
-    for (index, group) in groups.iter().enumerate() {
-        let outsiders = groups[..index].iter().chain(&groups[index + 1..]).flatten();
+    for (position, group) in groups.iter().enumerate() {
+        let outsiders = groups[..position].iter().chain(&groups[position + 1..]).flatten();
         for outsider in outsiders {
             for member in group {
                 network.set(fleet.id(member - 1), fleet.id(outsider - 1), |link| link.cut = true);
@@ -58,7 +58,7 @@ pub(super) fn partition(fleet: &Fleet<'_>, groups: &[Vec<usize>]) -> Result<(), 
         let is_minority = group.len() * 2 <= fleet.members.len();
         if is_minority {
             for number in group {
-                fleet.sampler.cut_off(number - 1, true);
+                fleet.sampler.mark_cut_off(number - 1);
             }
         }
     }
@@ -79,7 +79,7 @@ pub(super) fn duplicate(fleet: &Fleet<'_>, index: usize, every: u64) -> Result<(
 pub(super) fn heal(fleet: &Fleet<'_>) -> Result<(), String> {
     network(fleet)?.heal();
     for index in 0..fleet.specs.len() {
-        fleet.sampler.cut_off(index, false);
+        fleet.sampler.mark_connected(index);
     }
     Ok(())
 }
@@ -87,11 +87,12 @@ pub(super) fn heal(fleet: &Fleet<'_>) -> Result<(), String> {
 /// Pauses a replica through the API for `time`, resumes it, and waits until it has caught up.
 pub(super) fn pause(fleet: &mut Fleet<'_>, index: usize, time: Duration) -> Result<(), String> {
     fleet.ask(index, "pause")?;
-    fleet.sampler.cut_off(index, true);
+    fleet.sampler.mark_cut_off(index);
     let end = Instant::now() + time;
     let waited = fleet.wait_until("the pause to end", time + STEP_TIMEOUT, |_| Ok(Instant::now() >= end));
+    // The replica is resumed even if the wait has failed.
     fleet.ask(index, "resume")?;
-    fleet.sampler.cut_off(index, false);
+    fleet.sampler.mark_connected(index);
     waited?;
     fleet.wait_caught_up(index)?;
     fleet.serve(fleet.requests_per_step)
@@ -152,7 +153,7 @@ pub(super) fn lose_disk(fleet: &mut Fleet<'_>, index: usize) -> Result<(), Strin
     Ok(())
 }
 
-/// Damages the end of the newest log of a replica that is down.
+/// Damages the end of the newest non-empty log of a replica that is down.
 pub(super) fn corrupt_disk(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
     let dir = dir_of_stopped(fleet, index)?;
     corrupt(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
@@ -166,14 +167,15 @@ pub(super) fn corrupt_disk(fleet: &mut Fleet<'_>, index: usize) -> Result<(), St
 fn corrupt(dir: &Path) -> std::io::Result<()> {
     let listed = WorkingDir::open(dir)?;
     for log in listed.logs.iter().rev().map(|decree| listed.log(*decree)) {
-        let mut last = None;
+        let mut end_of_last_record = None;
         for entry in LogWalker::open(&log)? {
             let entry = entry?;
             if let Found::Record(record) = &entry.found {
-                last = Some(entry.offset + u64::from(record.raw.length));
+                end_of_last_record = Some(entry.offset + u64::from(record.raw.length));
             }
         }
-        let Some(end) = last else { continue };
+        let Some(end) = end_of_last_record else { continue };
+
         let last_byte = end - 1;
         let mut file = fs::OpenOptions::new().read(true).write(true).open(&log)?;
         file.set_len(round_to_page(end))?;

@@ -27,6 +27,8 @@ use crate::rehearsal::demo::report::{INACTIVE, Replica};
 
 /// The argument that starts a host without a member list.
 const WITHOUT_LIST: &str = "--new-api";
+/// The member id of replica 1. The others count up from it.
+const FIRST_MEMBER_ID: u32 = 101;
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a host that is ready may take to answer over TLS.
 const TLS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -78,6 +80,7 @@ pub(super) struct Fleet<'a> {
     pub(super) cluster: Cluster,
     pub(super) hosts: &'a Hosts,
     interrupted: &'a AtomicBool,
+    /// One for each replica, by index.
     pub(super) specs: Vec<ReplicaSpec>,
     /// The indexes of the members of the current configuration.
     pub(super) members: Vec<usize>,
@@ -93,12 +96,14 @@ pub(super) struct Fleet<'a> {
     advertised: Vec<Member>,
     /// The progress shown in the live terminal view.
     pub(super) progress: Arc<Progress>,
+    /// Every start of a process so far.
     pub(super) starts: Vec<ProcessStart>,
     pub(super) problems: Findings,
     /// How long a replica is down while its program is replaced.
     pub(super) swap_time: Duration,
     /// The number of requests that must be served to complete a step that changed something.
     pub(super) requests_per_step: u64,
+    /// Held to keep the ports reserved.
     _leases: Vec<PortLease>,
 }
 
@@ -148,25 +153,27 @@ impl<'a> Fleet<'a> {
         // Each replica has three leases: one for its control port, one for the ports that it listens
         // on, and one for those of its proxy.
         let leases = ports::lease(3 * plan.replicas).map_err(text)?;
-        let (control, replica_leases) = leases.split_at(plan.replicas);
-        let (replica_leases, proxy_leases) = replica_leases.split_at(plan.replicas);
+        let (control_leases, other_leases) = leases.split_at(plan.replicas);
+        let (replica_leases, proxy_leases) = other_leases.split_at(plan.replicas);
         let members_at = |leases: &[PortLease]| -> Vec<Member> {
-            let numbered = (101..).zip(leases);
+            let numbered = (FIRST_MEMBER_ID..).zip(leases);
             numbered.map(|(id, lease)| Member::on_loopback(id.to_string(), lease.first())).collect()
         };
-        let all = members_at(replica_leases);
-        let mut advertised = all.clone();
-        let mut network = None;
-        if plan.disturbs_links() {
-            advertised = members_at(proxy_leases);
-            let proxies = network.insert(Network::with_tls(hosts.tls.clone()));
-            for (shown, real) in advertised.iter().zip(&all) {
-                proxies.add(shown, real).map_err(text)?;
+        let listening = members_at(replica_leases);
+        let (advertised, network) = if plan.disturbs_links() {
+            let proxies = members_at(proxy_leases);
+            let mut network = Network::with_tls(hosts.tls.clone());
+            for (proxy, replica) in proxies.iter().zip(&listening) {
+                network.add(proxy, replica).map_err(text)?;
             }
-        }
+            (proxies, Some(network))
+        } else {
+            (listening.clone(), None)
+        };
 
         let members: Vec<usize> = plan.first_members().iter().map(|number| number - 1).collect();
         let listed: Vec<Member> = members.iter().map(|index| advertised[*index].clone()).collect();
+        // The cluster begins without hosts. The loop below adds them.
         let mut fleet = Fleet {
             cluster: Cluster::start(&hosts.old, Vec::new(), READY_TIMEOUT).map_err(text)?,
             hosts,
@@ -187,7 +194,7 @@ impl<'a> Fleet<'a> {
             _leases: Vec::new(),
         };
 
-        for (index, (member, lease)) in all.iter().zip(control).enumerate() {
+        for (index, (member, control_lease)) in listening.iter().zip(control_leases).enumerate() {
             let directory = dir.join(format!("r{}", member.id));
             fs::create_dir_all(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
             let mut extra = plan.arguments.clone();
@@ -202,10 +209,11 @@ impl<'a> Fleet<'a> {
                 version: plan.version,
                 // A replica that is not a member yet still needs its own entry.
                 members: if is_outside { vec![fleet.advertised[index].clone()] } else { listed.clone() },
-                control_port: lease.first(),
+                control_port: control_lease.first(),
                 log_dir: logs.clone(),
                 extra,
             };
+
             let side = plan.first_host(index + 1);
             fleet.cluster.add(hosts.of(side), settings);
             fleet.specs.push(ReplicaSpec { side, version: plan.version, is_down: true });
@@ -215,8 +223,8 @@ impl<'a> Fleet<'a> {
                     check_tls(member, &hosts.tls).map_err(|error| format!("{side} host: {error}"))?;
                 }
             }
-            fleet.traffic.add(&member.id, lease.first());
-            fleet.sampler.add(&member.id, lease.first());
+            fleet.traffic.add(&member.id, control_lease.first());
+            fleet.sampler.add(&member.id, control_lease.first());
         }
         fleet._leases = leases;
         Ok(fleet)
@@ -306,7 +314,7 @@ impl<'a> Fleet<'a> {
             if self.interrupted.load(Ordering::Relaxed) {
                 return Err("interrupted".to_owned());
             }
-            self.watch()?;
+            self.supervise()?;
             if done(self)? {
                 return Ok(());
             }
@@ -320,7 +328,7 @@ impl<'a> Fleet<'a> {
 
     /// Restarts hosts that exited with code 0. Fails if a host exited otherwise, or the load
     /// stopped.
-    fn watch(&mut self) -> Result<(), String> {
+    fn supervise(&mut self) -> Result<(), String> {
         self.cluster.watch().map_err(text)?;
         self.traffic.failure().map_or(Ok(()), |why| Err(format!("load: {why}")))
     }
@@ -405,17 +413,22 @@ impl<'a> Fleet<'a> {
     }
 
     pub(super) fn wait_caught_up_within(&mut self, index: usize, limit: Duration) -> Result<(), String> {
-        let others = (0..self.specs.len()).filter(|other| *other != index);
-        let others: Vec<usize> = others.collect();
-        let reached = others.into_iter().filter_map(|other| self.status(other));
-        let reached = reached.map(|status| number(&status, "seq")).max().unwrap_or_default();
+        let mut highest_executed = 0;
+        for other in 0..self.specs.len() {
+            if other != index
+                && let Some(status) = self.status(other)
+            {
+                highest_executed = highest_executed.max(number(&status, "seq"));
+            }
+        }
+
         let is_member = self.members.contains(&index);
         let what = format!("replica {} to be up to date", self.name(index));
         self.wait_until(&what, limit, |fleet| {
             let Some(status) = fleet.status(index) else { return Ok(false) };
             let state = status["state"].as_str().unwrap_or_default();
             let is_stable = state == "StablePrimary" || state == "StableSecondary";
-            let is_up_to_date = is_stable && number(&status, "seq") >= reached;
+            let is_up_to_date = is_stable && number(&status, "seq") >= highest_executed;
             Ok(is_up_to_date || !is_member)
         })
     }
@@ -425,17 +438,16 @@ impl<'a> Fleet<'a> {
     pub(super) fn settle(&mut self) -> Result<Vec<(usize, Replica)>, String> {
         let mut settled = Vec::new();
         self.wait_until("the members to agree", STEP_TIMEOUT, |fleet| {
-            let running = fleet.running_members();
-            let mut all = Vec::with_capacity(running.len());
-            for index in running {
+            let mut states = Vec::new();
+            for index in fleet.running_members() {
                 let Ok(replica) = fleet.replica(index) else { return Ok(false) };
-                all.push((index, replica));
+                states.push((index, replica));
             }
-            let count = all.iter().map(|(_, replica)| replica.count).max().unwrap_or_default();
-            let agree = all.iter().all(|(_, replica)| replica.count == count);
-            let has_primary = all.iter().any(|(_, replica)| replica.primary);
-            settled = all;
-            Ok(agree && has_primary)
+            let most_executed = states.iter().map(|(_, replica)| replica.count).max().unwrap_or_default();
+            let all_agree = states.iter().all(|(_, replica)| replica.count == most_executed);
+            let has_primary = states.iter().any(|(_, replica)| replica.primary);
+            settled = states;
+            Ok(all_agree && has_primary)
         })?;
         self.wait_inactive((0..self.specs.len()).collect())?;
         Ok(settled)
@@ -448,12 +460,13 @@ impl<'a> Fleet<'a> {
             let what = format!("replica {} outside the set to be inactive", self.name(index));
             self.wait_until(&what, STEP_TIMEOUT, |fleet| {
                 let Ok(replica) = fleet.replica(index) else { return Ok(false) };
+                // Some hosts cannot report inactivity. The report then lists this check as not made.
                 if replica.has_left && replica.state != INACTIVE {
                     let side = fleet.specs[index].side;
-                    let what = format!(
+                    let unchecked = format!(
                         "that a removed replica is inactive: the {side} host shows only that it is not stable"
                     );
-                    fleet.problems.omit(Check::Course, what);
+                    fleet.problems.omit(Check::Course, unchecked);
                 }
                 Ok(replica.has_left)
             })?;

@@ -10,13 +10,16 @@ use super::sampler::{Observed, Sample, without_primary};
 
 /// The chart layout, in SVG units.
 const LEFT_MARGIN: f64 = 80.0;
+const RIGHT_MARGIN: f64 = 10.0;
+/// The space above a chart, for the numbers of the steps.
+const TOP_MARGIN: f64 = 14.0;
 const WIDTH: f64 = 1000.0;
 const LANE_HEIGHT: f64 = 26.0;
 const CHART_HEIGHT: f64 = 130.0;
 /// The number of bars in the request chart.
 const BARS: u32 = 160;
 /// The maximum number of points per line.
-const POINTS: usize = 400;
+const MAX_POINTS: usize = 400;
 
 const STYLE: &str = "body{font:14px/1.45 system-ui,sans-serif;color:#1c2430;background:#fff;max-width:1120px;margin:24px auto;\
 padding:0 16px}h1{font-size:22px;margin:0 0 4px}h2{font-size:16px;margin:28px 0 8px}table{border-collapse:collapse;\
@@ -29,7 +32,7 @@ svg{width:100%;height:auto;display:block}svg text{font:11px system-ui,sans-serif
 width:12px;height:12px;border-radius:2px;margin:0 5px 0 14px;vertical-align:-1px}.problem{color:#b42318}";
 
 /// The colour of each replica's line.
-const LINES: [&str; 9] =
+const LINE_COLOURS: [&str; 9] =
     ["#2563a8", "#c2570c", "#1a7f4b", "#8b3fa8", "#a8862b", "#0f7c86", "#b0306a", "#5b6470", "#6a4fc4"];
 
 fn colour(seen: Observed) -> &'static str {
@@ -56,28 +59,28 @@ fn seconds(duration: Duration) -> String {
 /// Maps times to x coordinates.
 struct Scale {
     began: Instant,
-    total: f64,
+    total_seconds: f64,
 }
 
 impl Scale {
     fn of(rehearsal: &Rehearsal) -> Scale {
         let total = (rehearsal.ended - rehearsal.began).as_secs_f64();
-        Scale { began: rehearsal.began, total: total.max(0.001) }
+        Scale { began: rehearsal.began, total_seconds: total.max(0.001) }
     }
 
     fn x(&self, at: Instant) -> f64 {
-        let since = at.saturating_duration_since(self.began).as_secs_f64().min(self.total);
-        LEFT_MARGIN + since / self.total * (WIDTH - LEFT_MARGIN - 10.0)
+        let since = at.saturating_duration_since(self.began).as_secs_f64().min(self.total_seconds);
+        LEFT_MARGIN + since / self.total_seconds * (WIDTH - LEFT_MARGIN - RIGHT_MARGIN)
     }
 
     /// The positions and labels of about ten axis ticks, at round times.
-    fn marks(&self) -> impl Iterator<Item = (f64, String)> + '_ {
+    fn ticks(&self) -> impl Iterator<Item = (f64, String)> + '_ {
         let steps = [0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 60.0, 120.0, 300.0, 600.0, 1800.0];
-        let step = steps.into_iter().find(|step| self.total / step <= 12.0).unwrap_or(3600.0);
-        (0..=12u32).map(move |number| f64::from(number) * step).filter(|at| *at <= self.total).map(
+        let step = steps.into_iter().find(|step| self.total_seconds / step <= 12.0).unwrap_or(3600.0);
+        (0..=12u32).map(move |number| f64::from(number) * step).filter(|at| *at <= self.total_seconds).map(
             move |at| {
                 let text = if step < 1.0 { format!("{at:.1} s") } else { format!("{at:.0} s") };
-                (LEFT_MARGIN + at / self.total * (WIDTH - LEFT_MARGIN - 10.0), text)
+                (LEFT_MARGIN + at / self.total_seconds * (WIDTH - LEFT_MARGIN - RIGHT_MARGIN), text)
             },
         )
     }
@@ -179,7 +182,7 @@ fn begin_chart(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: 
         let name = escape(&step.name);
         let _ = writeln!(
             page,
-            "<rect x=\"{from:.1}\" y=\"14\" width=\"{width:.1}\" height=\"{height}\" fill=\"{fill}\"><title>{number}. \
+            "<rect x=\"{from:.1}\" y=\"{TOP_MARGIN}\" width=\"{width:.1}\" height=\"{height}\" fill=\"{fill}\"><title>{number}. \
              {name}</title></rect>"
         );
         // Skip step numbers that would overlap.
@@ -188,8 +191,8 @@ fn begin_chart(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: 
             last_label = from;
         }
     }
-    for (x, text) in scale.marks() {
-        let bottom = height + 14.0;
+    for (x, text) in scale.ticks() {
+        let bottom = height + TOP_MARGIN;
         let _ = writeln!(
             page,
             "<line x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{bottom}\" y2=\"{}\" stroke=\"#aab4c0\"/><text x=\"{x:.1}\" y=\"{}\" \
@@ -203,19 +206,20 @@ fn begin_chart(page: &mut String, rehearsal: &Rehearsal, scale: &Scale, height: 
 fn roles(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
     let lanes: f64 = rehearsal.samples.iter().map(|_| LANE_HEIGHT).sum();
     begin_chart(page, rehearsal, scale, lanes, "roles of the replicas over time");
-    let mut y = 14.0;
+    let mut y = TOP_MARGIN;
     for (index, samples) in rehearsal.samples.iter().enumerate() {
         let id = rehearsal.ids.get(index).map_or("", String::as_str);
         let _ = writeln!(page, "<text x=\"4\" y=\"{:.1}\">replica {}</text>", y + 14.0, escape(id));
         for (seen, since, until) in stretches(samples, rehearsal.ended) {
             bar(page, (scale.x(since), scale.x(until)), y + 3.0, 14.0, colour(seen), seen.word());
         }
-        let mut starts = rehearsal.starts.iter().filter(|one| one.index == index).peekable();
-        while let Some(one) = starts.next() {
+        // A thin bar below shows which host has run from one start to the next.
+        let mut starts = rehearsal.starts.iter().filter(|start| start.index == index).peekable();
+        while let Some(start) = starts.next() {
             let until = starts.peek().map_or(rehearsal.ended, |next| next.at);
-            let fill = if one.side == super::plan::Side::Old { "#9a8c78" } else { "#3b5bdb" };
-            let name = format!("{} host, version {}", one.side, one.version);
-            bar(page, (scale.x(one.at), scale.x(until)), y + 17.0, 6.0, fill, &name);
+            let fill = if start.side == super::plan::Side::Old { "#9a8c78" } else { "#3b5bdb" };
+            let name = format!("{} host, version {}", start.side, start.version);
+            bar(page, (scale.x(start.at), scale.x(until)), y + 17.0, 6.0, fill, &name);
         }
         y += LANE_HEIGHT;
     }
@@ -259,6 +263,7 @@ fn stretches(samples: &[Sample], end: Instant) -> Vec<(Observed, Instant, Instan
 
 fn requests(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
     begin_chart(page, rehearsal, scale, CHART_HEIGHT, "requests per second over time");
+    // Each bar covers one slot of time.
     let slot = (rehearsal.ended - rehearsal.began) / BARS;
     let rate = |number: u32| {
         let from = rehearsal.began + slot * number;
@@ -273,13 +278,13 @@ fn requests(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
         let height = rate / highest * (CHART_HEIGHT - 12.0);
         let x = (scale.x(from), scale.x(from + slot) - 0.5);
         if without_primary(&rehearsal.samples, from, from + slot) > slot / 2 {
-            bar(page, x, 14.0, CHART_HEIGHT, "#f6c7c1", "no primary");
+            bar(page, x, TOP_MARGIN, CHART_HEIGHT, "#f6c7c1", "no primary");
         }
         if height > 0.0 {
             bar(
                 page,
                 x,
-                14.0 + CHART_HEIGHT - height,
+                TOP_MARGIN + CHART_HEIGHT - height,
                 height,
                 "#2563a8",
                 &format!("{rate:.0} requests per second"),
@@ -299,13 +304,13 @@ fn decrees(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
     let highest = rehearsal.samples.iter().flatten().map(|sample| sample.decree).max().unwrap_or(0).max(1);
     for (index, samples) in rehearsal.samples.iter().enumerate() {
         let known: Vec<&Sample> = samples.iter().filter(|sample| sample.seen != Observed::Down).collect();
-        let stride = known.len().div_ceil(POINTS).max(1);
+        let stride = known.len().div_ceil(MAX_POINTS).max(1);
         let points = known.iter().step_by(stride).chain(known.last()).map(|sample| {
-            let y = 14.0 + CHART_HEIGHT - sample.decree as f64 / highest as f64 * (CHART_HEIGHT - 12.0);
+            let y = TOP_MARGIN + CHART_HEIGHT - sample.decree as f64 / highest as f64 * (CHART_HEIGHT - 12.0);
             format!("{:.1},{y:.1}", scale.x(sample.at))
         });
         let points: Vec<String> = points.collect();
-        let stroke = LINES[index % LINES.len()];
+        let stroke = LINE_COLOURS[index % LINE_COLOURS.len()];
         let _ = writeln!(
             page,
             "<polyline points=\"{}\" fill=\"none\" stroke=\"{stroke}\" stroke-width=\"1.4\"/>",
@@ -313,7 +318,7 @@ fn decrees(page: &mut String, rehearsal: &Rehearsal, scale: &Scale) {
         );
     }
     let _ = write!(page, "<text x=\"4\" y=\"30\">{highest}</text></svg>\n<p class=\"key\">");
-    for (id, stroke) in rehearsal.ids.iter().zip(LINES) {
+    for (id, stroke) in rehearsal.ids.iter().zip(LINE_COLOURS) {
         *page += &format!("<i style=\"background:{stroke}\"></i>replica {}", escape(id));
     }
     *page += "</p>\n";

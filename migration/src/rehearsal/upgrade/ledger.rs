@@ -26,6 +26,7 @@ impl Votes {
     }
 }
 
+/// Collects the votes while a directory is surveyed, and ignores all else.
 impl Show for Votes {
     fn log(&mut self, _: &str, _: u64) -> std::io::Result<()> {
         Ok(())
@@ -35,7 +36,7 @@ impl Show for Votes {
             && let Body::Message(Message::Vote(vote)) = &record.body
         {
             let Decree(decree) = vote.decree();
-            self.0.insert(decree, value(vote));
+            self.0.insert(decree, value_hash(vote));
         }
         Ok(())
     }
@@ -55,10 +56,10 @@ impl Show for Votes {
 
 /// Hashes a vote's value, that is, its requests or members. The ballot and version do not affect
 /// the hash.
-fn value(vote: &Vote) -> u64 {
+fn value_hash(vote: &Vote) -> u64 {
     let mut sum = Checksum::new();
     if let Some(set) = vote.reconfiguration() {
-        members(&mut sum, set);
+        hash_members(&mut sum, set);
     }
     for request in vote.requests() {
         sum.update(&(request.len() as u64).to_le_bytes());
@@ -67,7 +68,7 @@ fn value(vote: &Vote) -> u64 {
     sum.value()
 }
 
-fn members(sum: &mut Checksum, set: &MemberSet) {
+fn hash_members(sum: &mut Checksum, set: &MemberSet) {
     for node in &set.nodes {
         sum.update(node.id.to_string().as_bytes());
         sum.update(&node.ip.octets());
@@ -76,11 +77,18 @@ fn members(sum: &mut Checksum, set: &MemberSet) {
     sum.update(&set.cookie);
 }
 
+/// The value of a decree, as the first directory that had it shows it.
+#[derive(Debug)]
+struct Decided {
+    hash: u64,
+    replica: String,
+}
+
 /// The decided values seen so far in all directories.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// For each decree, the hash of its value and the first replica whose directory had it.
-    decided: BTreeMap<u64, (u64, String)>,
+    /// Keyed by decree.
+    decided: BTreeMap<u64, Decided>,
     /// The last executed decree of each replica, by index, as of its latest examination.
     reached: BTreeMap<usize, u64>,
 }
@@ -98,16 +106,18 @@ impl Ledger {
     }
 
     /// Compares a directory with everything seen before, and returns the contradictions.
-    pub(super) fn add(&mut self, index: usize, who: &str, votes: Votes, executed: u64) -> Vec<String> {
+    pub(super) fn add(&mut self, index: usize, name: &str, votes: Votes, executed: u64) -> Vec<String> {
         let mut problems = Vec::new();
         let before = self.reached.insert(index, executed).unwrap_or_default();
         if executed < before {
             problems.push(format!("it ends at decided decree {executed}, and ended at {before} earlier"));
         }
-        for (decree, value) in votes.0 {
-            let (known, other) = self.decided.entry(decree).or_insert_with(|| (value, who.to_owned()));
-            if *known != value {
-                problems.push(format!("decree {decree} has another value in the directory of {other}"));
+        for (decree, hash) in votes.0 {
+            let first =
+                self.decided.entry(decree).or_insert_with(|| Decided { hash, replica: name.to_owned() });
+            if first.hash != hash {
+                problems
+                    .push(format!("decree {decree} has another value in the directory of {}", first.replica));
                 break;
             }
         }

@@ -154,6 +154,7 @@ impl Args {
         ExitCode::from(code)
     }
 
+    /// Returns false if a check of the rehearsal has failed.
     fn try_run(&self) -> Result<bool, Failure> {
         if self.list {
             return self.list_plans();
@@ -184,12 +185,12 @@ impl Args {
             &interrupted,
             shows_live_view,
         );
-        let ok = result.as_ref().is_ok_and(Rehearsal::ok);
-        let kept = work_dir.close(ok);
+        let has_passed = result.as_ref().is_ok_and(Rehearsal::ok);
+        let kept_dir = work_dir.close(has_passed);
         let rehearsal = match result {
             Ok(rehearsal) => rehearsal,
             Err(error) => {
-                let error = match &kept {
+                let error = match &kept_dir {
                     Some(dir) => format!("{error} (files kept in {})", dir.display()),
                     None => error,
                 };
@@ -209,9 +210,9 @@ impl Args {
         if self.json {
             output::print_line(rehearsal.json());
         } else {
-            output::print(rehearsal.text(kept.as_deref()));
+            output::print(rehearsal.text(kept_dir.as_deref()));
         }
-        Ok(ok)
+        Ok(has_passed)
     }
 
     /// The old and the new host. Fails if a command lacks a placeholder that the plan needs.
@@ -256,7 +257,7 @@ impl Args {
         if name == "soak" {
             let seed =
                 self.seed.unwrap_or_else(|| std::hash::RandomState::new().build_hasher().finish() >> 32);
-            output::print_error(format_args!("replay with: {}", self.replay(seed)));
+            output::print_error(format_args!("replay with: {}", self.replay_command(seed)));
             let (soak, plan) = Soak::new(seed, self.seconds, self.protocol)?;
             return Ok((plan, Some(soak)));
         }
@@ -266,7 +267,7 @@ impl Args {
     }
 
     /// The command line that reproduces the same random steps.
-    fn replay(&self, seed: u64) -> String {
+    fn replay_command(&self, seed: u64) -> String {
         let mut command = format!("rsl upgrade soak --seconds {} --seed {seed}", self.seconds);
         if let Some(version) = self.protocol {
             command += &format!(" --protocol {version}");
@@ -357,7 +358,7 @@ mod tests {
     fn a_soak_is_replayed_with_its_options() {
         let first =
             parse("rsl upgrade soak --seconds 9 --seed 4 --protocol 3 --tls --certificate 'my key.pem'");
-        let again = parse(&first.replay(4));
+        let again = parse(&first.replay_command(4));
         assert_eq!(format!("{again:?}"), format!("{first:?}"));
     }
 }

@@ -15,7 +15,7 @@ const COMMAND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval between attempts to change the primary.
 const ELECTION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits until no running member is silent or reports another version.
+/// Waits until every running member answers, and reports `version` if its host reports one at all.
 pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), String> {
     fleet.wait_until(&format!("version {version} on every member"), STEP_TIMEOUT, |fleet| {
         let mut all_have_version = true;
@@ -40,18 +40,10 @@ pub(super) fn await_version(fleet: &mut Fleet<'_>, version: u16) -> Result<(), S
 /// Requests a checkpoint from the primary, retrying until the request is executed. Then waits until
 /// every running member has it.
 pub(super) fn checkpoint(fleet: &mut Fleet<'_>) -> Result<(), String> {
-    let mut wanted = None;
+    let mut checkpoint_decree = None;
     fleet.wait_until("a checkpoint on every member", STEP_TIMEOUT, |fleet| {
-        let Some(decree) = wanted else {
-            if let Some(primary) = fleet.primary_now() {
-                // The primary may fail while the command is in flight.
-                let answer = fleet.ask(primary, "checkpoint");
-                if let Ok(answer) = answer
-                    && answer["executed"] == 1
-                {
-                    wanted = answer["seq"].as_u64();
-                }
-            }
+        let Some(decree) = checkpoint_decree else {
+            checkpoint_decree = request_checkpoint(fleet);
             return Ok(false);
         };
 
@@ -64,6 +56,13 @@ pub(super) fn checkpoint(fleet: &mut Fleet<'_>) -> Result<(), String> {
     })
 }
 
+/// Returns the decree of the checkpoint, or `None` if there is no primary or it fails meanwhile.
+fn request_checkpoint(fleet: &mut Fleet<'_>) -> Option<u64> {
+    let primary = fleet.primary_now()?;
+    let answer = fleet.ask(primary, "checkpoint").ok()?;
+    if answer["executed"] == 1 { answer["seq"].as_u64() } else { None }
+}
+
 /// Makes the state larger, so that a checkpoint takes time to write and to copy.
 pub(super) fn grow(fleet: &mut Fleet<'_>, mebibytes: u64) -> Result<(), String> {
     let primary = fleet.primary()?;
@@ -71,20 +70,22 @@ pub(super) fn grow(fleet: &mut Fleet<'_>, mebibytes: u64) -> Result<(), String> 
     if answer["executed"] == 1 { Ok(()) } else { Err(format!("pad answered {answer}")) }
 }
 
+/// Tells a replica to copy a checkpoint from another member. The 7 is an arbitrary cookie for the callback.
 pub(super) fn begin_copy(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
     let answer = fleet.ask(index, "copystate 7")?;
     if answer["rc"] == "RSLSuccess" { Ok(()) } else { Err(format!("copystate answered {answer}")) }
 }
 
+/// Repeats [`begin_copy`] until the replica reports one more copied checkpoint.
 pub(super) fn copy_checkpoint(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
-    let before = number(&fleet.ask(index, "status")?, "copied");
+    let copies_before = number(&fleet.ask(index, "status")?, "copied");
     let mut last_asked: Option<Instant> = None;
     fleet.wait_until("a checkpoint to be copied", STEP_TIMEOUT, |fleet| {
         if last_asked.is_none_or(|time| time.elapsed() > COMMAND_RETRY_INTERVAL) {
             begin_copy(fleet, index)?;
             last_asked = Some(Instant::now());
         }
-        let copied = |status: Value| number(&status, "copied") > before && status["lastCopied"] != "";
+        let copied = |status: Value| number(&status, "copied") > copies_before && status["lastCopied"] != "";
         Ok(fleet.status(index).is_some_and(copied))
     })
 }
@@ -101,36 +102,41 @@ pub(super) fn change_set(
     let new_members: Vec<usize> = set.iter().map(|number| number - 1).collect();
     fleet.admit(&new_members)?;
     let primary = fleet.primary()?;
-    let configuration = private::configuration;
-    let old = configuration(&fleet.ask(primary, "status")?);
+    let old_configuration = private::configuration(&fleet.ask(primary, "status")?);
     let command = format!("changeconfig {}", fleet.list(&new_members));
     let mut last_asked: Option<Instant> = None;
     fleet.wait_until("every new member to work in the new set", within, |fleet| {
         let statuses: Vec<Option<Value>> = new_members.iter().map(|index| fleet.status(*index)).collect();
-        let has_changed = statuses.iter().flatten().any(|status| configuration(status) > old);
-        if !has_changed && last_asked.is_none_or(|time| time.elapsed() > COMMAND_RETRY_INTERVAL) {
+        let has_changed =
+            statuses.iter().flatten().any(|status| private::configuration(status) > old_configuration);
+        let is_retry_due = last_asked.is_none_or(|time| time.elapsed() > COMMAND_RETRY_INTERVAL);
+        if !has_changed && is_retry_due {
             // A primary that was just deposed refuses. The next poll asks its successor.
             if let Some(primary) = fleet.primary_now() {
                 let answer = fleet.ask(primary, &command)?;
                 last_asked = (answer["rc"] == "RSLSuccess").then(Instant::now);
             }
         }
+
         let works = |status: &Value| {
             let state = status["state"].as_str().unwrap_or_default();
             // The number rises by two if the change was repeated while it was in progress.
-            configuration(status) > old && (state == "StablePrimary" || state == "StableSecondary")
+            private::configuration(status) > old_configuration
+                && (state == "StablePrimary" || state == "StableSecondary")
         };
         let all_work = statuses.iter().all(|status| status.as_ref().is_some_and(works));
-        Ok(if wait { all_work } else { has_changed || all_work })
+        Ok(all_work || (has_changed && !wait))
     })?;
-    let before = std::mem::replace(&mut fleet.members, new_members);
+
+    let old_members = std::mem::replace(&mut fleet.members, new_members);
     if !wait {
         return fleet.serve(1);
     }
-    fleet.wait_inactive(before)?;
+    fleet.wait_inactive(old_members)?;
     fleet.serve(fleet.requests_per_step)
 }
 
+/// Bootstraps the replicas with these numbers as the first set, with a timeout of 60 s.
 pub(super) fn bootstrap(fleet: &mut Fleet<'_>, set: &[usize]) -> Result<(), String> {
     let indexes: Vec<usize> = set.iter().map(|number| number - 1).collect();
     let answer = fleet.ask(indexes[0], &format!("bootstrap {} 60", fleet.list(&indexes)))?;
@@ -141,6 +147,7 @@ pub(super) fn bootstrap(fleet: &mut Fleet<'_>, set: &[usize]) -> Result<(), Stri
     fleet.serve(fleet.requests_per_step)
 }
 
+/// Asks the primary to step down until another replica leads, and waits until the former has caught up.
 pub(super) fn relinquish(fleet: &mut Fleet<'_>) -> Result<(), String> {
     let primary = fleet.primary()?;
     let mut last_asked: Option<Instant> = None;
@@ -161,6 +168,7 @@ pub(super) fn relinquish(fleet: &mut Fleet<'_>) -> Result<(), String> {
     fleet.serve(fleet.requests_per_step)
 }
 
+/// Asks a replica to start an election until it is primary.
 pub(super) fn promote(fleet: &mut Fleet<'_>, index: usize) -> Result<(), String> {
     let mut last_asked: Option<Instant> = None;
     // Pause the load for an old replica, which accepts no votes while it queries the others'

@@ -28,22 +28,31 @@ impl Plan {
         }
         let members = self.first_members();
         self.check_numbers("members", &members)?;
+        // A replica outside the first members joins by a change. Without any first members, the set is
+        // bootstrapped.
         let min_version = if members.is_empty() { FIRST_WITHOUT_LIST } else { FIRST_WITH_CHANGES };
         if members.len() < self.replicas && self.version < min_version {
             return Err(format!("replicas outside the first members need version {min_version} or later"));
         }
-        let mut version = self.version;
+
+        let mut highest_version = self.version;
         for (number, step) in (1..).zip(&self.step) {
-            self.check_step(step, &mut version).map_err(|why| format!("step {number}: {why}"))?;
+            self.check_step(step, highest_version).map_err(|why| format!("step {number}: {why}"))?;
+            if let Step::Version { to, .. } = step {
+                highest_version = highest_version.max(*to);
+            }
         }
         Ok(())
     }
 
-    /// Validates one step. `version` tracks the highest version that the set can have reached by
-    /// this step.
-    fn check_step(&self, step: &Step, version: &mut u16) -> Result<(), String> {
-        let needs = |min_version: u16| {
-            if *version < min_version { Err(format!("needs version {min_version} or later")) } else { Ok(()) }
+    /// Validates one step. `highest_version` is the highest that the set can have reached before this step.
+    fn check_step(&self, step: &Step, highest_version: u16) -> Result<(), String> {
+        let require_version = |min_version: u16| {
+            if highest_version < min_version {
+                Err(format!("needs version {min_version} or later"))
+            } else {
+                Ok(())
+            }
         };
         match step {
             Step::Upgrade { replica, .. }
@@ -79,25 +88,25 @@ impl Plan {
                 if !(1..=6).contains(to) {
                     return Err(format!("version {to}, expected 1 to 6"));
                 }
-                *version = (*version).max(*to);
                 self.check_target(*replica)
             }
-            Step::AwaitVersion { version: wanted } if wanted > version => {
+            Step::AwaitVersion { version: wanted } if *wanted > highest_version => {
                 Err(format!("no replica speaks version {wanted} by then"))
             }
             Step::Members { set, .. } => {
-                needs(FIRST_WITH_CHANGES)?;
+                require_version(FIRST_WITH_CHANGES)?;
                 self.check_set(set)
             }
             Step::Recover { replica, set } => {
                 self.check_set(set)?;
+                // The survivor must not be a member of the new set.
                 self.check_numbers("replica and set", &[&[*replica], &set[..]].concat())
             }
             Step::Bootstrap { set } => {
-                needs(FIRST_WITHOUT_LIST)?;
+                require_version(FIRST_WITHOUT_LIST)?;
                 self.check_set(set)
             }
-            Step::Relinquish => needs(FIRST_WITH_RELINQUISH),
+            Step::Relinquish => require_version(FIRST_WITH_RELINQUISH),
             Step::AwaitVersion { .. }
             | Step::Load { .. }
             | Step::Serve { .. }
@@ -128,6 +137,7 @@ impl Plan {
         if set.is_empty() { Err("the set is empty".to_owned()) } else { self.check_numbers("set", set) }
     }
 
+    /// Checks that the replica numbers are distinct and exist. `what` names them in the error.
     fn check_numbers(&self, what: &str, numbers: &[usize]) -> Result<(), String> {
         let mut sorted = numbers.to_vec();
         sorted.sort_unstable();

@@ -38,25 +38,27 @@ pub(super) fn rehearse(
     let mut fleet = Fleet::start(plan, hosts, load, dir, Arc::clone(&progress), interrupted)?;
     let view = shows_live_view.then(|| View::start(progress, fleet.sampler.watch(), fleet.traffic.watch()));
 
-    let mut course = StepRunner::new(&mut fleet);
+    let mut runner = StepRunner::new(&mut fleet);
     let random_steps = soak.into_iter().flatten();
-    let played = course.play(plan.step.iter().cloned().chain(random_steps));
-    let steps = course.played;
+    let outcome = runner.play(plan.step.iter().cloned().chain(random_steps));
+    let steps = runner.played;
     let ended = Instant::now();
 
     fleet.progress.announce("judge what was executed");
     let mut problems = Findings::default();
-    problems.add(Check::Course, played.err());
+    problems.add(Check::Course, outcome.err());
     if interrupted.load(Ordering::Relaxed) {
         return Err("interrupted".to_owned());
     }
     let samples = fleet.sampler.end();
     let answered = fleet.traffic.answered();
     let load = fleet.traffic.end()?;
-    let mut members = Vec::new();
+
     if let Some(network) = &fleet.network {
         network.heal();
     }
+    // The final states are collected only if every step has succeeded.
+    let mut members = Vec::new();
     if problems.is_empty() {
         match fleet.settle() {
             Ok(settled) => members = settled,
@@ -103,6 +105,6 @@ fn date() -> String {
     let mut date = String::new();
     // If the time cannot be formatted, the date stays empty.
     let _ = SystemTime.format_time(&mut Writer::new(&mut date));
-    date.truncate(19);
+    date.truncate("2000-01-01T00:00:00".len());
     date.replace('T', " ") + " UTC"
 }

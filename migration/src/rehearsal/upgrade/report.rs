@@ -79,7 +79,7 @@ impl Rehearsal {
 
     /// The number of items that a check covered, and its verdict.
     pub(super) fn verdict(&self, check: Check) -> (u64, Verdict) {
-        let running = self.directories.iter().filter(|found| found.state == State::Running).count();
+        let running = self.directories.iter().filter(|directory| directory.state == State::Running).count();
         let checked_count = match check {
             Check::Course => self.steps.len() as u64,
             Check::History | Check::Requests => self.history,
@@ -88,29 +88,30 @@ impl Rehearsal {
             Check::Directories => self.directories.len() as u64,
             Check::Promises => running as u64,
         };
-        let verdict = Verdict::of(checked_count, self.problems.of(check).next().is_some());
+        let has_violation = self.problems.of(check).next().is_some();
+        let verdict = Verdict::of(checked_count, has_violation);
         let is_partial = verdict == Verdict::Ok && self.problems.omitted(check).next().is_some();
         (checked_count, if is_partial { Verdict::Partial } else { verdict })
     }
 
     /// Computes the impact of a step on availability.
     pub(super) fn impact(&self, step: &StepRecord) -> Impact {
-        let within: Vec<Batch> = self
+        let during_step: Vec<Batch> = self
             .answered
             .iter()
             .filter(|batch| (step.began..=step.ended).contains(&batch.at))
             .copied()
             .collect();
-        let mut before = step.began;
+        let mut gap_start = step.began;
         let mut longest_gap = Duration::ZERO;
-        for at in within.iter().map(|batch| batch.at).chain([step.ended]) {
-            longest_gap = longest_gap.max(at.saturating_duration_since(before));
-            before = at;
+        for gap_end in during_step.iter().map(|batch| batch.at).chain([step.ended]) {
+            longest_gap = longest_gap.max(gap_end.saturating_duration_since(gap_start));
+            gap_start = gap_end;
         }
         Impact {
             without_primary: without_primary(&self.samples, step.began, step.ended),
             longest_gap,
-            acknowledged: within.iter().map(|batch| batch.executed).sum(),
+            acknowledged: during_step.iter().map(|batch| batch.executed).sum(),
         }
     }
 
@@ -141,15 +142,15 @@ impl Rehearsal {
                 "checkpointedDecree": replica.checkpointed,
             })
         });
-        let directories = self.directories.iter().map(|found| {
+        let directories = self.directories.iter().map(|directory| {
             json!({
-                "replica": found.replica,
-                "state": found.state.name(),
-                "from": found.from.to_string(),
-                "to": found.to.to_string(),
-                "executed": found.executed,
-                "ballot": found.promised,
-                "ok": found.refused.is_none() && found.problems.is_empty(),
+                "replica": directory.replica,
+                "state": directory.state.name(),
+                "from": directory.from.to_string(),
+                "to": directory.to.to_string(),
+                "executed": directory.executed,
+                "ballot": directory.promised,
+                "ok": directory.refused.is_none() && directory.problems.is_empty(),
             })
         });
         let checks = Check::ALL.into_iter().map(|check| {
@@ -162,12 +163,12 @@ impl Rehearsal {
                 "not_checked": self.problems.omitted(check).collect::<Value>(),
             })
         });
-        let network = self.network.map(|done| {
+        let network = self.network.map(|traffic| {
             json!({
-                "delivered": done.delivered,
-                "held": done.held,
-                "delayed": done.delayed,
-                "duplicated": done.duplicated,
+                "delivered": traffic.delivered,
+                "held": traffic.held,
+                "delayed": traffic.delayed,
+                "duplicated": traffic.duplicated,
             })
         });
         json!({
@@ -192,7 +193,7 @@ impl Rehearsal {
         })
     }
 
-    /// The result as human-readable text.
+    /// The result as human-readable text. `kept` is the directory of the replicas' files, if it is kept.
     pub(super) fn text(&self, kept: Option<&Path>) -> String {
         let mut text = format!(
             "{}: {}\nold: {}\nnew: {}\n",
@@ -201,6 +202,34 @@ impl Rehearsal {
             Escaped(&self.old),
             Escaped(&self.new)
         );
+        text += &format!("{}\n{}\n", self.steps_table(), self.replicas_table());
+        text += &format!(
+            "{} requests acknowledged, {} executed, in {:.1} s\n",
+            self.acknowledged,
+            self.executed,
+            (self.ended - self.began).as_secs_f64()
+        );
+        if let Some(traffic) = &self.network {
+            text += &format!(
+                "links: {} packets delivered, {} of them held back by a cut, {} delayed; {} delivered twice\n",
+                traffic.delivered, traffic.held, traffic.delayed, traffic.duplicated
+            );
+        }
+        text += &format!("{}\n", self.checks_table());
+        for what in Check::ALL.into_iter().flat_map(|check| self.problems.omitted(check)) {
+            text += &format!("not checked: {what}\n");
+        }
+        for problem in Check::ALL.into_iter().flat_map(|check| self.problems.shown(check)) {
+            text += &format!("PROBLEM: {}\n", Escaped(problem));
+        }
+        if let Some(dir) = kept {
+            text += &format!("files kept in {}\n", Escaped(dir.display()));
+        }
+        text += if self.ok() { "ok\n" } else { "FAILED\n" };
+        text
+    }
+
+    fn steps_table(&self) -> Table {
         let mut steps = Table::new();
         steps.load_preset(presets::UTF8_FULL_CONDENSED);
         steps.set_header(["step", "took", "without primary", "longest gap", "requests", ""]);
@@ -215,6 +244,10 @@ impl Rehearsal {
                 if step.failed.is_some() { "FAILED" } else { "ok" }.to_owned(),
             ]);
         }
+        steps
+    }
+
+    fn replicas_table(&self) -> Table {
         let mut replicas = Table::new();
         replicas.load_preset(presets::UTF8_FULL_CONDENSED);
         replicas.set_header([
@@ -239,19 +272,10 @@ impl Rehearsal {
                 replica.checkpointed.to_string(),
             ]);
         }
-        text += &format!("{steps}\n{replicas}\n");
-        text += &format!(
-            "{} requests acknowledged, {} executed, in {:.1} s\n",
-            self.acknowledged,
-            self.executed,
-            (self.ended - self.began).as_secs_f64()
-        );
-        if let Some(done) = &self.network {
-            text += &format!(
-                "links: {} packets delivered, {} of them held back by a cut, {} delayed; {} delivered twice\n",
-                done.delivered, done.held, done.delayed, done.duplicated
-            );
-        }
+        replicas
+    }
+
+    fn checks_table(&self) -> Table {
         let mut checks = Table::new();
         checks.load_preset(presets::UTF8_FULL_CONDENSED);
         checks.set_header(["check", "checked", ""]);
@@ -263,17 +287,6 @@ impl Rehearsal {
                 verdict.word().to_owned(),
             ]);
         }
-        text += &format!("{checks}\n");
-        for what in Check::ALL.into_iter().flat_map(|check| self.problems.omitted(check)) {
-            text += &format!("not checked: {what}\n");
-        }
-        for problem in Check::ALL.into_iter().flat_map(|check| self.problems.shown(check)) {
-            text += &format!("PROBLEM: {}\n", Escaped(problem));
-        }
-        if let Some(dir) = kept {
-            text += &format!("files kept in {}\n", Escaped(dir.display()));
-        }
-        text += if self.ok() { "ok\n" } else { "FAILED\n" };
-        text
+        checks
     }
 }

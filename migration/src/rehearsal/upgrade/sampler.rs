@@ -77,6 +77,7 @@ pub(super) type Samples = Arc<Mutex<Vec<Sample>>>;
 #[derive(Debug, Default)]
 pub(super) struct Sampler {
     stop: Arc<AtomicBool>,
+    /// For each replica, by index, its samples so far.
     replicas: Vec<Samples>,
     /// For each replica, whether it is cut off from a majority.
     cut_off: Vec<Arc<AtomicBool>>,
@@ -88,20 +89,28 @@ impl Sampler {
     pub(super) fn add(&mut self, id: &str, control_port: u16) {
         let samples = Samples::default();
         let stop = Arc::clone(&self.stop);
-        let into = Arc::clone(&samples);
         let id = id.to_owned();
         let cut_off = Arc::new(AtomicBool::new(false));
-        self.replicas.push(samples);
+        self.replicas.push(Arc::clone(&samples));
         self.cut_off.push(Arc::clone(&cut_off));
-        self.threads
-            .push(std::thread::spawn(move || poll_until_stopped(&id, control_port, &stop, &cut_off, &into)));
+        self.threads.push(std::thread::spawn(move || {
+            poll_until_stopped(&id, control_port, &stop, &cut_off, &samples)
+        }));
     }
 
-    /// Marks a replica as cut off from a majority, or clears the mark. A marked replica does not
-    /// count as the serving primary.
-    pub(super) fn cut_off(&self, index: usize, cut: bool) {
+    /// Marks a replica as cut off from a majority, so that it does not count as the serving primary.
+    pub(super) fn mark_cut_off(&self, index: usize) {
+        self.set_cut_off(index, true);
+    }
+
+    /// Undoes [`mark_cut_off`](Self::mark_cut_off).
+    pub(super) fn mark_connected(&self, index: usize) {
+        self.set_cut_off(index, false);
+    }
+
+    fn set_cut_off(&self, index: usize, is_cut_off: bool) {
         if let Some(cut_off) = self.cut_off.get(index) {
-            cut_off.store(cut, Ordering::Relaxed);
+            cut_off.store(is_cut_off, Ordering::Relaxed);
         }
     }
 
@@ -132,7 +141,7 @@ fn poll_until_stopped(
     port: u16,
     stop: &AtomicBool,
     cut_off: &AtomicBool,
-    into: &Mutex<Vec<Sample>>,
+    samples: &Mutex<Vec<Sample>>,
 ) {
     let mut control: Option<Control> = None;
     while !stop.load(Ordering::Relaxed) {
@@ -141,14 +150,16 @@ fn poll_until_stopped(
         }
         let status = control.as_mut().and_then(|control| control.ask("status", ANSWER_TIMEOUT).ok());
         if status.is_none() {
+            // Reconnect for the next sample.
             control = None;
         }
+
         let mut seen = status.as_ref().map_or(Observed::Down, Observed::of);
         if seen == Observed::Primary && cut_off.load(Ordering::Relaxed) {
             seen = Observed::CutOff;
         }
         let decree = status.and_then(|status| status["seq"].as_u64()).unwrap_or_default();
-        into.lock().push(Sample { at: Instant::now(), seen, decree });
+        samples.lock().push(Sample { at: Instant::now(), seen, decree });
         std::thread::sleep(SAMPLE_INTERVAL);
     }
 }
@@ -166,14 +177,16 @@ pub(super) fn without_primary(replicas: &[Vec<Sample>], from: Instant, to: Insta
             }
         }
     }
+
+    // Add up the gaps between the served intervals, which may overlap.
     served.sort_unstable();
-    let mut covered = from;
-    let mut without = Duration::ZERO;
+    let mut covered_until = from;
+    let mut gaps = Duration::ZERO;
     for (since, until) in served {
-        without += since.saturating_duration_since(covered);
-        covered = covered.max(until);
+        gaps += since.saturating_duration_since(covered_until);
+        covered_until = covered_until.max(until);
     }
-    without + to.saturating_duration_since(covered)
+    gaps + to.saturating_duration_since(covered_until)
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ const FIRST_VERSION: u16 = 4;
 /// The generator of random steps.
 #[derive(Debug)]
 pub(super) struct Soak {
-    random: u64,
+    random_state: u64,
     /// How long to generate steps.
     time: Duration,
     /// When to stop. Set when the first step is generated.
@@ -31,13 +31,15 @@ impl Soak {
     /// Creates the generator and its initial plan.
     pub(super) fn new(seed: u64, seconds: u64, protocol: Option<u16>) -> Result<(Soak, Plan), String> {
         let mut soak = Soak {
-            random: seed,
+            random_state: seed,
             time: Duration::from_secs(seconds),
             deadline: None,
+            // Drawn below.
             version: 0,
             members: vec![1, 2, 3],
             queued: VecDeque::new(),
         };
+        // The draw advances the generator whether or not a version is given.
         let drawn = FIRST_VERSION + u16::try_from(soak.random_below(3)).unwrap_or_default();
         soak.version = protocol.unwrap_or(drawn);
         if soak.version < FIRST_VERSION {
@@ -61,14 +63,15 @@ impl Soak {
 
     /// The next number below `bound` (splitmix64).
     fn random_below(&mut self, bound: usize) -> usize {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
+        self.random_state = self.random_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut mixed = self.random_state;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^= mixed >> 31;
         usize::try_from(mixed % bound.max(1) as u64).unwrap_or_default()
     }
 
+    /// Picks the next step, and queues its follow-ups.
     fn draw(&mut self) -> Step {
         let replica = Target::Number(1 + self.random_below(REPLICAS));
         let coin = self.random_below(2) == 0;
@@ -98,9 +101,7 @@ impl Soak {
             }
         }
     }
-}
 
-impl Soak {
     /// Picks a temporary fault for one member, favouring the primary. The others remain a majority.
     fn disturb(&mut self) -> Step {
         let replica = if self.random_below(2) == 0 {
@@ -115,6 +116,7 @@ impl Soak {
             2 => Step::Isolate { replica, way: Way::Out },
             3 => Step::Delay { replica, milliseconds: 50 },
             4 => Step::Duplicate { replica, every: 3 },
+            // A pause ends by itself, so it needs no follow-ups.
             _ => return Step::Pause { replica, seconds: 6 },
         };
         self.queued.push_back(Step::Serve { requests: 500 });

@@ -23,13 +23,17 @@ pub(super) struct Judgement {
 pub(super) fn judge(fleet: &Fleet<'_>, load: &Load, members: &[(usize, Replica)]) -> Judgement {
     let mut problems = Findings::default();
     let mut history = History::default();
-    for (_, host) in (0..).zip(fleet.cluster.hosts()).filter(|(index, _)| fleet.has_run(*index)) {
+    for (index, host) in fleet.cluster.hosts().iter().enumerate() {
+        if !fleet.has_run(index) {
+            continue;
+        }
         let path = host.settings().exec_log();
-        match text_input::read_file(&path).and_then(|rows| exec_log::parse(&rows)) {
+        match text_input::read_file(&path).and_then(|text| exec_log::parse(&text)) {
             Ok(rows) => problems.add(Check::History, history.add(host.id(), &rows).err()),
             Err(why) => problems.add(Check::History, [format!("{}: {why}", path.display())]),
         }
     }
+
     let (executed, contradictions) = load.check(&history);
     problems.add(Check::Acknowledged, contradictions);
     problems.add(Check::Requests, recompute(&history, load));
@@ -69,16 +73,16 @@ fn recompute(history: &History, load: &Load) -> Option<String> {
 /// Compares the state that a replica reports with the exec logs, and returns any mismatch.
 fn compare_final_state(history: &History, replica: &Replica) -> Option<String> {
     let expected = history.last().map_or_else(|| HostState::default().hash, |row| row.hash);
-    let same = (replica.hash, replica.count) == (expected, history.len() as u64);
-    (!same).then(|| {
-        format!(
-            "replica {} reports {} requests and hash {:016x}, the logs say {} and {expected:016x}",
-            replica.id,
-            replica.count,
-            replica.hash,
-            history.len()
-        )
-    })
+    if replica.hash == expected && replica.count == history.len() as u64 {
+        return None;
+    }
+    Some(format!(
+        "replica {} reports {} requests and hash {:016x}, the logs say {} and {expected:016x}",
+        replica.id,
+        replica.count,
+        replica.hash,
+        history.len()
+    ))
 }
 
 #[cfg(test)]

@@ -17,27 +17,34 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// The progress of a rehearsal, shared with the view.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
+    /// The name of the current step.
     step: Mutex<String>,
-    /// Number of the step.
-    number: Mutex<usize>,
-    /// Id, host and version of each replica.
-    specs: Mutex<Vec<Option<(String, Side, u16)>>>,
+    step_number: Mutex<usize>,
+    /// For each replica, by index, what it was last started as. `None` if it has not run yet.
+    last_starts: Mutex<Vec<Option<StartedAs>>>,
+}
+
+#[derive(Clone, Debug)]
+struct StartedAs {
+    id: String,
+    side: Side,
+    version: u16,
 }
 
 impl Progress {
     /// Records the start of a step.
     pub(super) fn announce(&self, step: &str) {
         step.clone_into(&mut self.step.lock());
-        *self.number.lock() += 1;
+        *self.step_number.lock() += 1;
     }
 
     /// Records the start of a replica's process.
     pub(super) fn note_start(&self, index: usize, id: &str, side: Side, version: u16) {
-        let mut specs = self.specs.lock();
-        if specs.len() <= index {
-            specs.resize(index + 1, None);
+        let mut last_starts = self.last_starts.lock();
+        if last_starts.len() <= index {
+            last_starts.resize(index + 1, None);
         }
-        specs[index] = Some((id.to_owned(), side, version));
+        last_starts[index] = Some(StartedAs { id: id.to_owned(), side, version });
     }
 }
 
@@ -49,7 +56,7 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Starts showing the board, each replica's latest sample, and the number of acknowledged
+    /// Starts showing the current step, each replica's latest sample, and the number of acknowledged
     /// requests.
     pub(super) fn start(
         progress: Arc<Progress>,
@@ -99,17 +106,24 @@ fn show(progress: &Progress, replicas: &[Samples], acknowledged: &impl Fn() -> u
             last_measured = now;
         }
         let seconds = began.elapsed().as_secs();
-        step.set_message(format!("{seconds:>4} s  {}. {}", *progress.number.lock(), *progress.step.lock()));
+        step.set_message(format!(
+            "{seconds:>4} s  {}. {}",
+            *progress.step_number.lock(),
+            *progress.step.lock()
+        ));
         load.set_message(format!("        {count} requests acknowledged, {rate:.0} per second"));
-        let specs = progress.specs.lock();
+        let last_starts = progress.last_starts.lock();
         for (index, (bar, samples)) in lines.iter().zip(replicas).enumerate() {
             let latest = samples.lock().last().copied();
             let (seen, decree) = latest.map_or((Observed::Down, 0), |sample| (sample.seen, sample.decree));
-            let Some((id, side, version)) = specs.get(index).and_then(Option::as_ref) else { continue };
+            let Some(StartedAs { id, side, version }) = last_starts.get(index).and_then(Option::as_ref)
+            else {
+                continue;
+            };
             let word = seen.word();
             bar.set_message(format!("        {id:<6} {side:<4} v{version}  {word:<20} decree {decree}"));
         }
-        drop(specs);
+        drop(last_starts);
         std::thread::sleep(REDRAW_INTERVAL);
     }
     // Bars that are not finished would stay on the screen.
