@@ -129,7 +129,7 @@ impl World<'_> {
         });
 
         machine.store.restart();
-        if has_faults && self.rng.chance(self.plan.service.dies_in_load) {
+        if has_faults && !self.incident_state.is_calm && self.rng.chance(self.plan.service.dies_in_load) {
             machine.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
         }
         refused_loads

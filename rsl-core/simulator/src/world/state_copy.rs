@@ -123,7 +123,7 @@ impl World<'_> {
             return LoadAttempt::RetryAfter(self.rng.most_of(self.plan.durations.load));
         }
 
-        if !is_healed && self.rng.chance(self.plan.service.dies_in_load) {
+        if !is_healed && !self.incident_state.is_calm && self.rng.chance(self.plan.service.dies_in_load) {
             machine.store.die_in_load(self.rng.below(Store::LOAD_WRITES));
         }
         executor.load_state(&mut file, position);
