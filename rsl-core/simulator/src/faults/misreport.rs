@@ -87,6 +87,8 @@ impl Misreport {
                     header.decree = Decree(self.falsify(header.decree.0, 1 << 40));
                 }
             }
+            // A promise that is too low would confirm a deposed primary.
+            Value::Ballot if self.is_too_low() && outgoing.kind() == Kind::ReadIndexResponse => {}
             Value::Ballot => self.falsify_ballot(&mut outgoing),
             Value::LogStart => self.falsify_log_range(&mut outgoing, |log| &mut log.min_decree_in_log.0),
             Value::Checkpoint => self.falsify_log_range(&mut outgoing, |log| &mut log.checkpointed_decree.0),
