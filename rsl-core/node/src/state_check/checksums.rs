@@ -193,6 +193,6 @@ mod tests {
             one.add(Decree(decree), first);
             other.add(Decree(decree), second);
         }
-        assert_ne!(one.last, other.last);
+        assert_ne!(one.sum, other.sum);
     }
 }
