@@ -1,4 +1,4 @@
-//! `rsl skip`: shows the command that has ended a member, and orders the member to skip it.
+//! `rsl skip`: shows the command that has crashed a member, and orders the member to skip it.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -20,12 +20,15 @@ use super::{Done, escaped, finish, member_id};
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Skip a command that ends every member of a service on `Replicated`.
+/// Skip a command that crashes every member of a service on `Replicated`.
 ///
-/// Without a position it only shows where the member has ended. Otherwise run it on the directory of each
-/// member that has ended, and start that member. When all have the order, they commit the skip as a log
-/// entry. It is refused for a member that has not ended there, because that may have applied the command; the
-/// others then take its state and skip nothing. Exit code 0: done; 1: refused.
+/// Without a position it only shows the command in which the member has crashed. With a position it orders
+/// the skip: run it on the directory of each crashed member, and start that member. When all have the order,
+/// they commit the skip as a log entry. Exit code 0: done; 1: refused.
+///
+/// The order is refused for a member that has not crashed at that position, because that member may have
+/// applied the command. If a member has applied it, the members with the order copy the state of that member,
+/// and nothing is skipped.
 ///
 /// Never skip a command that an earlier build can apply. Members record their progress only once a second, so
 /// the tool cannot always refuse that. New members, backups and restores get a committed skip too.
@@ -35,9 +38,9 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// 17, list them with `rsl inspect DIR --from 17 --until 18`, and skip the one that causes it.
 ///
 /// If a member is gone or never reaches the command, leave it stopped. Stop the waiting members, and repeat
-/// the order with --without. When that member returns with a fixed build, it looks 4 MiB ahead for the skip.
-/// If it misses the skip, or had applied the command, it stops with a different state, and must take that of
-/// another member.
+/// the order with --without. When the absent member returns with a fixed build, it fetches the log up to
+/// 4 MiB ahead of what it applies, to learn of the skip before it reaches the command. If it misses the skip,
+/// or had applied the command, it stops with a different state, and must take the state of another member.
 ///
 /// To start a fixed build after all, stop all members, and use --cancel for each. If one of them says that
 /// the skip is committed, it is final.
@@ -47,9 +50,9 @@ pub(crate) struct SkipArgs {
     directory: PathBuf,
     /// The position of the command, such as 17.3.
     position: Option<CommandPosition>,
-    /// Members that have not ended there, and stay down until the command is skipped. The others must be a
-    /// majority. If one of these has applied the command, a client may have an answer that the set will not
-    /// keep.
+    /// Members that have not crashed at that position, and stay down until the command is skipped. The others
+    /// must be a majority. If an absent member has applied the command, a client may have an answer that the
+    /// set will not keep.
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = member_id, requires = "position")]
     without: Vec<MemberId>,
     /// Take the order back, as long as the members have not agreed on it.
@@ -111,7 +114,7 @@ impl SkipArgs {
         }
     }
 
-    /// Reports the command in which the last run has ended, and the pending and committed skips.
+    /// Reports the command in which the last run has crashed, and the pending and committed skips.
     fn show(&self) -> std::io::Result<Done> {
         if let Some(why) = without_history(&ToolDisk::InPlace, &self.directory) {
             return Err(std::io::Error::other(why));
@@ -119,11 +122,14 @@ impl SkipArgs {
         let last_run = read_execution(&ToolDisk::InPlace, &self.directory)?;
         let repairs = read_repairs(&ToolDisk::InPlace, &self.directory)?;
 
+        // A panic or an error is recorded at once. A crash of the whole process is not: the next start
+        // crashes too and leaves a mark, and the start after that records each command before it applies
+        // it [V7-52].
         let why = &last_run.why;
         let mut lines = vec![match &last_run.unfinished {
             Some(unfinished) if why.is_empty() => format!("the last run has ended in {unfinished}"),
             Some(unfinished) => escaped(format_args!("the last run has ended in {unfinished}: {why}")),
-            None => "the last run has not ended in a command. One that ends the whole process is named after two more starts".to_owned(),
+            None => "the last run has not ended in a command. If a command crashes the whole process, start the member twice more, and this tool then shows that command".to_owned(),
         }];
         if last_run.unfinished.is_some()
             && let Some(cure) = cure_of_unreadable(why)

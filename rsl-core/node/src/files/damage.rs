@@ -101,7 +101,9 @@ impl Files {
         let current = self.current_checkpoint();
         let Ok(listing) = Listing::read(&**self.directory.disk(), self.directory.path()) else { return };
 
-        // The index also serves older logs that no restart needs. Stop serving those that are damaged.
+        // The index also serves older logs that no restart needs. Stop serving each damaged one, and those
+        // before it, which a gap now follows. `drop_older` includes `log` itself, and never drops a log that
+        // a restart needs.
         for name in files.keys() {
             if let FileName::Log(log) = *name {
                 self.index.drop_older(log);
@@ -126,6 +128,7 @@ impl Files {
 
     /// Chooses what to offer. After damage in a log, that is the current checkpoint and only the votes after
     /// it. After damage in that checkpoint, it is the logs, with an older checkpoint if one is usable.
+    /// Returns `None` if the replica keeps its ordinary offer.
     fn find_substitute(&self, current: Decree, listing: &Listing) -> Option<LogRange> {
         let offer = |checkpoint: Option<Decree>, min_decree_in_log| LogRange {
             min_decree_in_log,
@@ -133,10 +136,15 @@ impl Files {
             checkpoint_size: checkpoint.map_or(0, |decree| listing.size(FileName::Checkpoint(decree))),
         };
         if !self.is_damaged(FileName::Checkpoint(current)) {
-            // Until a checkpoint leads past the damage, the votes before the damage are better than nothing.
             let has_damaged_log =
                 self.index.files().iter().any(|log| self.is_damaged(FileName::Log(log.name)));
-            if !has_damaged_log || self.has_damage_from(current.next()) {
+            if !has_damaged_log {
+                // Nothing that the replica offers is damaged.
+                return None;
+            }
+            if self.has_damage_from(current.next()) {
+                // No offer avoids this damage. Until a checkpoint leads past it, the votes before it are
+                // better than nothing.
                 return None;
             }
             RareBranch::LogWithdrawn.reached();
@@ -151,11 +159,13 @@ impl Files {
         // Offer nothing older than the checkpoint that was loaded at startup. Older logs may hold votes that
         // were never chosen, and older checkpoints a state that a repair has replaced [V7-21] [V7-50].
         let first = self.index.first_served().unwrap_or(current.next());
-        let first = first.max(self.loaded.map_or(Decree::ZERO, Decree::next));
+        let first = first.max(self.startup_checkpoint.map_or(Decree::ZERO, Decree::next));
         let older = listing.checkpoints.iter().copied().rfind(|&decree| {
             let logs_continue_it = (first..=current).contains(&decree.next());
-            let is_replaced_by_repair = self.starts_under_repair && Some(decree) == self.loaded;
-            let is_withdrawn = is_replaced_by_repair || self.skipped.contains(&decree);
+            // The checkpoint loaded at startup may hold the very state that an operator's repair replaces.
+            let is_replaced_by_repair =
+                self.had_pending_repair_at_startup && Some(decree) == self.startup_checkpoint;
+            let is_withdrawn = is_replaced_by_repair || self.checkpoints_skipped_at_startup.contains(&decree);
             logs_continue_it && !is_withdrawn && !self.is_damaged(FileName::Checkpoint(decree))
         });
         Some(offer(older, first))

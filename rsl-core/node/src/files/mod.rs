@@ -64,13 +64,13 @@ pub struct Files {
     /// The current checkpoint [XFER-5].
     checkpoint: AtomicU64,
     /// The current checkpoint at startup.
-    loaded: Option<Decree>,
-    /// An operator's repair was under way at startup, so `loaded` may hold the state that the repair
-    /// replaces.
-    pub(crate) starts_under_repair: bool,
+    startup_checkpoint: Option<Decree>,
+    /// An operator's repair was under way at startup, so `startup_checkpoint` may hold the state that the
+    /// repair replaces.
+    pub(crate) had_pending_repair_at_startup: bool,
     /// The checkpoints that were skipped at startup in favour of an older state, oldest first. A restart
     /// would skip them again.
-    skipped: Vec<Decree>,
+    checkpoints_skipped_at_startup: Vec<Decree>,
     /// Statistics about checkpoints, for the metrics.
     checkpoints: Mutex<Checkpoints>,
     /// The list of members that the caller passes at startup. With one, a restart needs no checkpoint.
@@ -192,7 +192,7 @@ impl Files {
         timer: Arc<dyn Timer>,
     ) -> Files {
         let listing = Listing::read(&**directory.disk(), directory.path()).unwrap_or_default();
-        let skipped =
+        let checkpoints_skipped_at_startup =
             listing.checkpoints.iter().copied().filter(|decree| Some(*decree) > checkpoint).collect();
         let newest = checkpoint.and_then(|decree| {
             let name = FileName::Checkpoint(decree);
@@ -207,9 +207,9 @@ impl Files {
             timer,
             log_time: Arc::default(),
             checkpoint: AtomicU64::new(checkpoint.map_or(NO_CHECKPOINT, |decree| decree.0)),
-            loaded: checkpoint,
-            starts_under_repair: false,
-            skipped,
+            startup_checkpoint: checkpoint,
+            had_pending_repair_at_startup: false,
+            checkpoints_skipped_at_startup,
             checkpoints,
             given_members: None,
             has_other_list: false,

@@ -79,8 +79,10 @@ impl Files {
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
         // The files are not lost if a newer checkpoint exists. A clean-up may delete them just before that
         // checkpoint becomes current.
-        let is_replaced =
-            listing.checkpoints.iter().any(|later| *later > own && !self.skipped.contains(later));
+        let is_replaced = listing
+            .checkpoints
+            .iter()
+            .any(|later| *later > own && !self.checkpoints_skipped_at_startup.contains(later));
         if is_replaced {
             return Vec::new();
         }

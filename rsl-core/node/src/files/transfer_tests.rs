@@ -200,7 +200,7 @@ fn the_checkpoints_of_a_withdrawn_build_make_room_for_a_new_one() {
     for (original, copy) in [(EARLIER, unmarked), (NEWER, marked)] {
         disk.put(&files.checkpoint_path(copy), &disk.get(&files.checkpoint_path(original)).unwrap());
     }
-    files.skipped = vec![unmarked, marked, NEWER];
+    files.checkpoints_skipped_at_startup = vec![unmarked, marked, NEWER];
     let left_by_a_save = || {
         files.making_room(std::io::sink()).write_all(b"a state").unwrap();
         Listing::read(&disk, files.directory.path()).unwrap().checkpoints
@@ -296,7 +296,7 @@ fn start_with_damaged_checkpoint() -> Files {
 #[test]
 fn a_checkpoint_that_a_repair_has_given_up_does_not_stand_in() {
     let mut files = start_with_damaged_checkpoint();
-    files.starts_under_repair = true;
+    files.had_pending_repair_at_startup = true;
     assert_eq!(substitute(&files), Some((Decree::ZERO, EARLIER.next())));
 }
 
@@ -304,7 +304,7 @@ fn a_checkpoint_that_a_repair_has_given_up_does_not_stand_in() {
 #[test]
 fn a_checkpoint_older_than_the_loaded_one_does_not_stand_in() {
     let mut files = start_with_damaged_checkpoint();
-    files.loaded = Some(NEWER);
+    files.startup_checkpoint = Some(NEWER);
     assert_eq!(substitute(&files), Some((Decree::ZERO, NEWER.next())));
 }
 

@@ -75,7 +75,7 @@ impl Files {
     /// The newest skipped checkpoint always stays. The operator may install the newer build again, and the
     /// checkpoint's header may be the only record of a ballot that this member has promised.
     pub(super) fn delete_withdrawn_checkpoint(&self) -> bool {
-        let Some((_newest, older)) = self.skipped.split_last() else { return false };
+        let Some((_newest, older)) = self.checkpoints_skipped_at_startup.split_last() else { return false };
         let disk = &**self.directory.disk();
         for &decree in older.iter().filter(|decree| Some(**decree) > self.current_checkpoint()) {
             let path = self.checkpoint_path(decree);

@@ -219,7 +219,7 @@ impl Start<'_> {
         let mut files = Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer);
         files.given_members = self.members.cloned();
         files.has_other_list = list == GivenList::Other && checkpoint.is_none();
-        files.starts_under_repair = repairs.pending.is_some();
+        files.had_pending_repair_at_startup = repairs.pending.is_some();
         files.history_beside = history_beside;
         files.keep_way_back(way_back);
         files.find_way_back();

@@ -62,9 +62,10 @@ pub(crate) enum DigestNeed {
 pub(crate) struct StoredVerdict {
     /// The value of [`Agreement::applied_by`] if it exceeds the version of the set, and otherwise 0.
     pub(crate) applied_by: u32,
-    /// If `is_contradicted` is true, the digest that the state failed to match. Otherwise a digest of the
-    /// current state, valid until the next batch.
+    /// The digest in the log by which the stored state is judged, if there is one.
     pub(crate) record: Option<DigestRecord>,
+    /// The state has already failed to match `record`. Otherwise that comparison is left to the next start,
+    /// and the next batch removes `record` because it may change the state.
     pub(crate) is_contradicted: bool,
     /// See [`Agreement::is_certain`].
     pub(crate) is_certain: bool,
@@ -75,28 +76,31 @@ pub(crate) struct StoredVerdict {
 pub(crate) struct Agreement {
     /// How this build computes its digest. `None` if the application has no digest.
     pub(crate) kind: Option<DigestKind>,
-    /// The decree of the last digest in the log that execution has processed, even if this build need not
-    /// match that digest.
-    executed: Decree,
-    /// `expected` is the newest digest in the log that a majority or an operator has declared correct.
-    /// `objection` is a later digest, from an older build that disagrees with a newer build. Execution may
-    /// not have reached the decree of either digest yet.
+
+    // What the log says. Execution may not have reached the decree of `expected` or `objection` yet.
+    /// The newest digest in the log that a majority or an operator has declared correct.
     expected: Option<DigestRecord>,
+    /// A digest later than `expected`, from an older build that disagrees with a newer build.
     objection: Option<DigestRecord>,
     /// The decree of the newest digest that was found in the log at startup. The replay takes no digests
     /// before that decree.
     newest_at_start: Decree,
-    /// The last digest from the log with which the state was compared.
-    compared: Option<DigestRecord>,
-    /// The decree of the newest digest in the log that the state has matched, or that this build is not
-    /// required to match. A digest counts only if a majority or an operator has declared it correct.
-    pub(crate) reproduced: Decree,
-    /// Like `reproduced`, but without the digests that this build is not required to match.
-    pub(crate) matched: Decree,
+
+    // How far the comparisons have come.
+    /// The decree of the last digest in the log that execution has passed, with or without a comparison.
+    last_seen: Decree,
+    /// The last digest with which the state was compared, whatever the result.
+    last_compared: Option<DigestRecord>,
+    /// The decree of the last digest of a majority or an operator that the state has matched.
+    pub(crate) last_matched: Decree,
+    /// Like `last_matched`, but a digest that does not bind this build counts as well.
+    pub(crate) last_matched_or_exempt: Decree,
+    /// Some comparison has succeeded, even if only with an objection. This decides `is_certain`.
+    has_ever_matched: bool,
+
+    // The mismatch, if there is one, and what is to blame for it.
     /// The digest in the log that the state has failed to match.
     contradicted: Option<DigestRecord>,
-    /// The state has matched some digest since it was loaded.
-    has_matched: bool,
     /// True if the state matched one digest in the log and then, with the same build, failed to match a later
     /// one. The fault is then in the state, not in the digest function.
     is_certain: bool,
@@ -107,6 +111,8 @@ pub(crate) struct Agreement {
     /// on disk persists this value, so that after a rollback the older build is not blamed for the newer
     /// build's errors.
     pub(crate) applied_by: u32,
+
+    // An operator's choice.
     /// An operator has chosen this state as correct. While that choice lasts, a mismatch with a recorded
     /// digest is ignored.
     pub(crate) is_chosen: bool,
@@ -130,7 +136,7 @@ impl Agreement {
 
     /// The decree of the newest digest that the log is known to have.
     pub(crate) fn newest(&self) -> Decree {
-        self.executed.max(self.newest_expected())
+        self.last_seen.max(self.newest_expected())
     }
 
     /// Returns the newest digest in the log that a majority or an operator has declared correct. Returns
@@ -190,9 +196,13 @@ impl Agreement {
     }
 
     /// Returns whether to compute the digest at `decree`.
+    ///
+    /// A loaded state must be checked once, so its first comparison is required. A digest delays execution,
+    /// so later ones are optional, and are compared only if the member has taken them. An objection is always
+    /// compared, because the result decides whether this member is ready [V7-58].
     pub(crate) fn needs_digest(&self, decree: Decree) -> DigestNeed {
         let is_of = |record: Option<DigestRecord>| record.is_some_and(|record| record.decree == decree);
-        let is_first_comparison = is_of(self.expected) && self.compared.is_none();
+        let is_first_comparison = is_of(self.expected) && self.last_compared.is_none();
         if is_of(self.objection) || is_first_comparison {
             DigestNeed::Required
         } else if decree <= self.newest_at_start {
@@ -215,10 +225,10 @@ impl Agreement {
     /// Handles a digest in the log when execution reaches it. `digest` is this member's own digest at
     /// `record.decree`, if this member has computed one.
     pub(crate) fn execute(&mut self, record: DigestRecord, digest: Option<u64>) {
-        if record.decree <= self.executed {
+        if record.decree <= self.last_seen {
             return;
         }
-        self.executed = record.decree;
+        self.last_seen = record.decree;
         self.expect(record);
         if self.is_bound_by(record) {
             if let Some(digest) = digest {
@@ -226,23 +236,24 @@ impl Agreement {
             }
             return;
         }
-        // This build need not match the digest, so it counts as reproduced, unless it is only an objection.
+        // This build need not match the digest, so it is exempt. An objection decides nothing, and does not
+        // count.
         let is_objection = matches!(record.basis, Basis::OlderBuild(_));
         if !is_objection {
-            self.reproduced = self.reproduced.max(record.decree);
+            self.last_matched_or_exempt = self.last_matched_or_exempt.max(record.decree);
         }
     }
 
     fn compare(&mut self, record: DigestRecord, digest: u64) {
-        if self.compared.is_some_and(|last| last.decree > record.decree) {
+        if self.last_compared.is_some_and(|last| last.decree > record.decree) {
             return;
         }
-        let previous = self.compared.replace(record);
+        let previous = self.last_compared.replace(record);
         let is_match = digest == record.digest;
-        self.has_matched |= is_match;
+        self.has_ever_matched |= is_match;
         // After the first mismatch, `is_certain` keeps its value.
         if self.contradicted.is_none() {
-            self.is_certain = self.has_matched;
+            self.is_certain = self.has_ever_matched;
         }
         match record.basis {
             // An objection counts only against a state that a newer build has changed.
@@ -263,8 +274,8 @@ impl Agreement {
 
     /// `previous` is the digest with which the state was compared before `record`.
     fn note_match(&mut self, record: DigestRecord, previous: Option<DigestRecord>) {
-        self.matched = record.decree;
-        self.reproduced = self.reproduced.max(record.decree);
+        self.last_matched = record.decree;
+        self.last_matched_or_exempt = self.last_matched_or_exempt.max(record.decree);
         self.applied_by = self.kind.map_or(0, |kind| kind.version);
 
         let is_operators_choice = record.basis == Basis::Operator;

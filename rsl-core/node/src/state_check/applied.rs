@@ -135,7 +135,7 @@ impl Applied {
             return None;
         }
         let is_in_doubt = self.agreement.verdict().is_some() || self.failed_digest.is_some();
-        Some(if is_in_doubt { Decree::ZERO } else { self.agreement.reproduced })
+        Some(if is_in_doubt { Decree::ZERO } else { self.agreement.last_matched_or_exempt })
     }
 
     /// Whether the application can compute a digest.
@@ -154,10 +154,10 @@ impl Applied {
         }
 
         // Decree 0 is the empty state, which passes without any match.
-        let passes = agreement.matched >= decree;
+        let passes = agreement.last_matched >= decree;
         if self.failed_digest.is_some() {
             // If the digest fails, only a real match counts, and the exemptions below do not apply.
-            let has_any_match = agreement.matched > Decree::ZERO;
+            let has_any_match = agreement.last_matched > Decree::ZERO;
             return if passes && has_any_match { Checked::Matched } else { Checked::Unchecked };
         }
         if passes {
@@ -165,7 +165,7 @@ impl Applied {
         }
 
         // Unlike `matched`, `reproduced` includes the digests that this build is not required to match.
-        let is_recorded_in_other_way = agreement.reproduced >= decree;
+        let is_recorded_in_other_way = agreement.last_matched_or_exempt >= decree;
         if self.is_incomparable || is_recorded_in_other_way {
             Checked::NotComparable
         } else {

@@ -41,7 +41,7 @@ impl Attempts {
 
     /// Renews the running attempt, or records that it has failed. Returns whether it is still running. Called
     /// only while this member is the primary.
-    pub(super) fn follow(&mut self, cx: &mut Context, now: Instant, wanted: &MemberSet) -> bool {
+    pub(super) fn update_handover(&mut self, cx: &mut Context, now: Instant, wanted: &MemberSet) -> bool {
         if !is_same(wanted, &self.wanted) {
             *self = Attempts { wanted: wanted.clone(), ..Attempts::default() };
         }

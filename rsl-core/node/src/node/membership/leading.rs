@@ -1,6 +1,11 @@
 //! The primary's side of a stepwise membership change. The primary tells the requesting member whether that
 //! member knows the newest configuration, commits that member's proposed list, and carries out the
 //! steps [V7-56].
+//!
+//! - A *wish* is an operator's request to change the members. Any member may take it from its caller.
+//! - The *target list*, `wanted` in the code, has the members that the set has when the wish is fulfilled.
+//! - An *offer* is the message in which the member with the caller sends the target list to the primary.
+//! - `lists.has_wish` says that the configuration records a target list, so the change needs no more offers.
 
 use std::sync::Arc;
 
@@ -16,7 +21,7 @@ use crate::types::{Decree, MemberId, MemberSet, Node, RareBranch};
 use crate::wire::{Announcement, Obstacle, WishOffer};
 
 /// The sequence number of the last `MemberNote` received from each member.
-type Rounds = Vec<(MemberId, u64)>;
+type NoteNumbers = Vec<(MemberId, u64)>;
 
 /// A change of the members that this primary has passed to the engine.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +37,7 @@ struct LeadershipCheck {
     term: Term,
     began: Moment,
     /// The notes that had arrived when the check began. A successful check confirms them.
-    rounds: Rounds,
+    heard: NoteNumbers,
 }
 
 #[derive(Debug, Default)]
@@ -40,7 +45,7 @@ pub(super) struct Leading {
     last_proposal: Option<Proposal>,
     leadership_check: Option<LeadershipCheck>,
     /// The notes that the last completed check has confirmed.
-    confirmed: Rounds,
+    confirmed: NoteNumbers,
     /// The newest decree when the next step became due. A member counts only if it has acknowledged a later
     /// one, because it may have crashed just before, or its disk may have failed.
     due_since: Option<Decree>,
@@ -56,7 +61,7 @@ pub(super) struct PrimaryReport {
     pub(super) obstacle: Option<Obstacle>,
     /// The member that requested the membership change that `obstacle` is blocking.
     pub(super) asker: Option<MemberId>,
-    pub(super) confirmed: Rounds,
+    pub(super) confirmed: NoteNumbers,
 }
 
 impl Leading {
@@ -128,10 +133,10 @@ impl Leading {
     fn check_leadership(&mut self, poll: &Poll<'_>, running: Option<LeadershipCheck>) {
         let Poll { now, status, lists, notes, .. } = *poll;
         let term = Term::of(status);
-        let begin = || LeadershipCheck { term, began: notes.moment(now, status), rounds: notes.heard(now) };
+        let begin = || LeadershipCheck { term, began: notes.moment(now, status), heard: notes.heard(now) };
         let mut check = running.filter(|check| check.term == term).unwrap_or_else(begin);
         if lists.present.has_majority(|member| notes.has_followed(status, member, check.began)) {
-            self.confirmed = check.rounds;
+            self.confirmed = check.heard;
             check = begin();
         }
         self.leadership_check = Some(check);
@@ -154,11 +159,13 @@ impl Leading {
             is_forced: offer.is_some_and(|offer| offer.is_forced),
         };
         let PendingChange { wanted, is_forced, .. } = change;
-        let is_handing_over = self.attempts.follow(cx, now, wanted);
+        let is_handing_over = self.attempts.update_handover(cx, now, wanted);
         if is_handing_over {
             return Obstacle::Changing;
         }
 
+        // A member marks its offer as patient exactly if its caller has given a whole list.
+        let is_whole_list = offer.is_some_and(|offer| offer.is_patient);
         let early_voter = self.early_voter(&change);
         let facts = Facts {
             primary: own,
@@ -167,7 +174,7 @@ impl Leading {
             is_pausing: self.attempts.is_pausing(now),
             early_voter,
             is_forced,
-            is_list: offer.is_some_and(|offer| offer.is_patient) && !is_forced,
+            is_unforced_list: is_whole_list && !is_forced,
             follows: &|member| change.follows(cx, member),
             is_ready: &|member| poll.is_ready(member),
             lacks_non_voting: &|member| change.lacks_non_voting(member),
@@ -193,6 +200,7 @@ impl Leading {
             // An idle set writes no entry by itself.
             if status.accepted.decree == due_since {
                 cx.events.push(Event::NeedsVote);
+                // Make the event loop run the engine again at once.
                 cx.wants_links = true;
             }
             self.due_since = Some(due_since);
@@ -225,6 +233,9 @@ impl Leading {
     }
 
     /// The successor that was promoted ahead of the last step, if its vote can still be taken back.
+    ///
+    /// For example, when D, E and F replace A, B and C, the primary A has no voter that stays to hand over
+    /// to. So it first gives D a vote, and takes that vote back if D does not take over.
     fn early_voter(&self, change: &PendingChange<'_>) -> Option<MemberId> {
         let lists = change.poll.lists;
         // While a member's release lacks non-voting members, no voter can be made non-voting again.
@@ -330,6 +341,9 @@ impl PendingChange<'_> {
         let timeout = cx.absences.ack_timeout();
         let has_recent_ack =
             status.votes.iter().any(|(id, vote)| *id == member && now.since(vote.at) < timeout);
+        // A member that still has to copy the state acknowledges entries too. Only the `echo` part of its
+        // note tells it apart. Without a fresh note, or from release 1.1.0, there is no echo, and the member
+        // counts.
         let echo = notes.of(now, member, lists.number).and_then(|note| note.echo.as_ref());
         let has_state = echo.is_none_or(|echo| echo.has_state);
         has_state && (member == own || has_recent_ack)
@@ -338,7 +352,10 @@ impl PendingChange<'_> {
     /// The members whose release must be known before the step to `next`, and is not.
     fn awaited_releases(&self, cx: &Context, next: &[Node]) -> Vec<MemberId> {
         let Poll { lists, peers, .. } = *self.poll;
-        let is_exempt = self.is_forced || cx.core.is_pipelining();
+        // The wait guards against a member on the legacy library, which cannot be part of a set that
+        // pipelines.
+        let excludes_legacy = cx.core.is_pipelining();
+        let is_exempt = self.is_forced || excludes_legacy;
         if is_exempt || !needs_known_releases(lists, next, self.wanted, peers.identity.is_provisional()) {
             return Vec::new();
         }

@@ -24,8 +24,9 @@ pub(super) struct Facts<'a> {
     pub(super) is_pausing: bool,
     pub(super) early_voter: Option<MemberId>,
     pub(super) is_forced: bool,
-    /// The caller has given a complete list of members, instead of an edit of one member.
-    pub(super) is_list: bool,
+    /// The caller has given a complete list of members, instead of an edit of one member, and has not forced
+    /// the change. Only such a change may have to wait for all its voters to catch up.
+    pub(super) is_unforced_list: bool,
     /// Returns whether a member has a usable state, and either is the primary or has recently acknowledged an
     /// entry.
     pub(super) follows: &'a dyn Fn(MemberId) -> bool,
@@ -186,7 +187,8 @@ fn lagging_new_voters(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>
     // If some member's release does not support non-voting members, new members vote at once and cannot be
     // told apart from existing voters. A request that replaces the whole member list then waits for all
     // voters to catch up.
-    let any_may_be_new = facts.is_list && present.nodes.iter().any(|node| (facts.lacks_non_voting)(node.id));
+    let any_may_be_new =
+        facts.is_unforced_list && present.nodes.iter().any(|node| (facts.lacks_non_voting)(node.id));
     let is_new_voter = |node: &Node| node.is_voting() && (any_may_be_new || !votes(present, node.id));
     let has_caught_up =
         |member| counts_for_majority(present, wanted, member, facts) && (facts.is_ready)(member);

@@ -64,7 +64,7 @@ fn step_with(
         is_pausing: false,
         early_voter: lists.early_voter(),
         is_forced: false,
-        is_list: true,
+        is_unforced_list: true,
         follows: &|member| !ids(down).contains(&member),
         is_ready: &|member| !ids(behind).contains(&member),
         lacks_non_voting: &|member| ids(legacy).contains(&member),

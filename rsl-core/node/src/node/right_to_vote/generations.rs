@@ -18,12 +18,31 @@ use crate::wire::{Kind, Message, Reach, Reminder, VotingStatus};
 /// from a peer could cause an overflow when the next generation is computed.
 const MAX_GENERATION: u64 = 1 << 62;
 
+/// Stands in for the log position at startup when that position must not be compared. It meets every minimum,
+/// so that only the generation can make the directory look outdated.
+const EXEMPT_FROM_LOG_CHECK: Reach = Reach::ALL;
+
+/// The lowest [rank](Reach::rank) of a ballot with this number. A rank has the ballot's number in its upper
+/// half, and the index of the ballot's owner in its lower half.
+fn lowest_rank(ballot_number: u32) -> u64 {
+    u64::from(ballot_number) << 32
+}
+
+/// The highest rank of a ballot with this number, whoever owns it.
+fn highest_rank(ballot_number: u32) -> u64 {
+    lowest_rank(ballot_number) | u64::from(u32::MAX)
+}
+
+fn ballot_number_of(rank: u64) -> u32 {
+    u32::try_from(rank >> 32).unwrap_or(0)
+}
+
 /// Another member's report about its log: a committed decree that is durable there, and the
 /// [rank](Reach::rank) of the newest entry's ballot (0 if unknown).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Held {
     pub(crate) decree: Decree,
-    pub(crate) ballot: u64,
+    pub(crate) ballot_rank: u64,
 }
 
 /// The minimum generation and log position that a member's directory must have.
@@ -36,7 +55,7 @@ struct Minimum {
 impl Minimum {
     fn is_met_by(self, generation: u64, reach: Reach) -> bool {
         generation > self.generation
-            || (generation == self.generation && reach.holds(self.held.decree, self.held.ballot))
+            || (generation == self.generation && reach.holds(self.held.decree, self.held.ballot_rank))
     }
 }
 
@@ -56,8 +75,8 @@ pub(crate) struct Generations {
     /// The highest generation and log position that a peer expected of this directory, and that the directory
     /// did not have.
     highest_unmet: Option<Minimum>,
-    /// The log position at startup. It is set to `Reach::ALL` when the member loses or regains the right to
-    /// vote.
+    /// The log position at startup. It becomes `EXEMPT_FROM_LOG_CHECK` when the member loses or regains the
+    /// right to vote, because catching up makes that position obsolete.
     began_with: Reach,
     /// The member may have lost data, and does not vote until it has caught up.
     is_in_doubt: bool,
@@ -77,22 +96,23 @@ pub(crate) struct Generations {
 impl Generations {
     pub(crate) fn new(record: &DirectoryRecord, core: &Engine) -> Generations {
         let last = |stored: &MemberRecord| {
-            let ballot = record.ballots.get(&stored.member).map_or(0, |number| u64::from(*number) << 32);
+            // The file does not have the ballot's owner, so expect no more than the lowest rank.
+            let ballot_rank = record.ballots.get(&stored.member).copied().map_or(0, lowest_rank);
             let minimum =
-                Minimum { generation: stored.generation, held: Held { decree: stored.held, ballot } };
+                Minimum { generation: stored.generation, held: Held { decree: stored.held, ballot_rank } };
             (stored.member, LastReport { minimum, incarnation: stored.incarnation })
         };
         // Count the entries that this member already knows it has lost as part of its log. Otherwise that
         // known loss would make its directory look outdated.
         let reach = core.reach();
-        let missing = core.has_held();
+        let highest_lost_decree = core.has_held();
         Generations {
             own: record.generation,
             remembered: None,
             highest_unmet: None,
             began_with: Reach {
-                committed: reach.committed.max(missing),
-                newest: reach.newest.max(missing),
+                committed: reach.committed.max(highest_lost_decree),
+                newest: reach.newest.max(highest_lost_decree),
                 ..reach
             },
             is_in_doubt: core.must_relearn(),
@@ -116,20 +136,20 @@ impl Generations {
         }
     }
 
-    /// Returns the startup log position to announce to peers. A member whose log may be incomplete announces
-    /// `Reach::ALL`, because it catches up before it votes again.
+    /// Returns the startup log position to announce to peers. A member in doubt already knows that its log
+    /// may be incomplete, and catches up before it votes again, so its peers need not check that log.
     pub(crate) const fn began_with(&self) -> Reach {
-        if self.is_in_doubt { Reach::ALL } else { self.began_with }
+        if self.is_in_doubt { EXEMPT_FROM_LOG_CHECK } else { self.began_with }
     }
 
     /// Updates the voting status when the engine loses or regains the right to vote. Returns whether that
     /// status has changed.
-    pub(crate) fn follow(&mut self, core: &Engine) -> bool {
+    pub(crate) fn update_voting_status(&mut self, core: &Engine) -> bool {
         if core.must_relearn() == self.is_in_doubt {
             return false;
         }
         self.is_in_doubt = !self.is_in_doubt;
-        self.began_with = Reach::ALL;
+        self.began_with = EXEMPT_FROM_LOG_CHECK;
         // Also make the new generation higher than the newest decree. The generation then exceeds all earlier
         // generations of this member, even those that no peer has reported. A founder has no earlier
         // generation, so it skips this step.
@@ -150,7 +170,7 @@ impl Generations {
             Some(held) => (held, reach),
             None => (reminder.held, self.began_with),
         };
-        let held = Held { decree, ballot: reminder.ballot.unwrap_or(0) };
+        let held = Held { decree, ballot_rank: reminder.ballot.unwrap_or(0) };
         let minimum = Minimum { generation: reminder.generation, held };
         self.remembered = self.remembered.max(Some(minimum.generation));
         let is_new_loss = !minimum.is_met_by(self.own, reach) && self.highest_unmet < Some(minimum);
@@ -160,7 +180,8 @@ impl Generations {
         is_new_loss
     }
 
-    pub(crate) fn enter(&mut self, peers: BTreeSet<MemberId>) {
+    /// Takes the other members of a new configuration, and forgets those that have left.
+    pub(crate) fn set_peers(&mut self, peers: BTreeSet<MemberId>) {
         self.members.retain(|member, _| peers.contains(member));
         self.directories.retain(|member, _| peers.contains(member));
         self.peers = peers;
@@ -213,8 +234,8 @@ impl Generations {
         };
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return false };
         // Compare ballots only for linked entries (protocol version 7). In earlier versions, a later entry
-        // may have a lower ballot.
-        let ballot = linked_ballot.map_or(u64::MAX, |number| u64::from(number) << 32 | u64::from(u32::MAX));
+        // may have a lower ballot. Only the ballot's number is compared, so any owner passes.
+        let ballot = linked_ballot.map_or(Reach::ALL.ballot, highest_rank);
         let reach = Reach { committed: Decree::ZERO, newest: decree, ballot };
         // Compare only the log position. The sender's generation may be stale, because announcements can
         // arrive late.
@@ -227,7 +248,7 @@ impl Generations {
     pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
         let Some(Minimum { generation, held }) = self.minimum(caller) else { return false };
         reminder.generation = generation;
-        reminder.ballot = Some(held.ballot);
+        reminder.ballot = Some(held.ballot_rank);
         if self.has_reported(caller) && caller.voting_status != Some(VotingStatus::InDoubt) {
             reminder.held_in_this_run = Some(held.decree);
         } else {
@@ -284,7 +305,7 @@ impl Generations {
         {
             if generation > 0 || held.decree > Decree::ZERO {
                 record.members.push(MemberRecord { member, generation, held: held.decree, incarnation });
-                record.ballots.insert(member, u32::try_from(held.ballot >> 32).unwrap_or(0));
+                record.ballots.insert(member, ballot_number_of(held.ballot_rank));
             }
         }
         self.needs_write = false;
@@ -309,7 +330,7 @@ mod tests {
     }
 
     fn held(decree: u64, ballot: u64) -> Held {
-        Held { decree: Decree(decree), ballot: ballot << 32 }
+        Held { decree: Decree(decree), ballot_rank: ballot << 32 }
     }
 
     /// A directory of generation 5 whose log reached decree 100 at its start, uncommitted after 10, under

@@ -392,7 +392,8 @@ impl IdentityState {
         let own = self.record.identity.member;
         self.configuration = configuration.clone();
         self.machine.enter(configuration);
-        self.generations.enter(nodes.iter().map(|node| node.id).filter(|member| *member != own).collect());
+        self.generations
+            .set_peers(nodes.iter().map(|node| node.id).filter(|member| *member != own).collect());
         // Non-voting members rule out a return to the legacy library. Persist that in the identity file
         // before the configuration's first entry.
         let has_non_voting = nodes.iter().any(|node| !node.is_voting());

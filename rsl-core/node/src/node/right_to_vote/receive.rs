@@ -45,7 +45,7 @@ fn proven_durable(cx: &Context, message: &Message) -> Option<Held> {
             // The member's newest record does not count, because a restarting member drops a torn last
             // record.
             let decree = ack.decree.previous().min(cx.core.passed());
-            Some(Held { decree, ballot: cx.core.reach().ballot })
+            Some(Held { decree, ballot_rank: cx.core.reach().ballot })
         }
         _ => Announcement::fits(message).then(Held::default),
     }
@@ -64,7 +64,7 @@ fn update_caller(cx: &Context, caller: &mut Caller, summary: &Summary) -> Option
             Some(VotingStatus::Sound { generation: summary.generation, began_with: Decree(u64::MAX) });
     }
     caller.settled = *cx.state.set_identity.lock();
-    Some(Held { decree: summary.held, ballot: summary.ballot.unwrap_or(0) })
+    Some(Held { decree: summary.held, ballot_rank: summary.ballot.unwrap_or(0) })
 }
 
 impl Member {

@@ -65,10 +65,17 @@ pub(in crate::engine) enum Reason {
 
 impl Leadership {
     /// Sets the election timer according to `reason`. No other code sets this timer.
+    ///
+    /// `election_delay` is the configured wait for a silent primary, randomized for each replica.
+    /// `election_timeout` is the same, except with fast fail-over: it is then shorter if the primary's
+    /// connection has closed, and at least three heartbeat intervals if the primary sends no heartbeats.
     #[inline]
     pub(in crate::engine) fn set_timer(&mut self, cx: &Context, subscription: &Subscription, reason: Reason) {
         let current = self.timer.0;
         let now = cx.now;
+        // The owner of the promised ballot has no other primary to wait for, so it waits only one heartbeat
+        // interval. The timer has no effect while it is a candidate or the primary, but starts its next
+        // election if it is a secondary by then [PROTO-115] [PROTO-118].
         let owns_ballot = || cx.promised.member == cx.settings.member;
         // Postponing leaves a timer that is not set as it is.
         let postponed = |wait: Duration| current.map(|at| at.max(now + wait));

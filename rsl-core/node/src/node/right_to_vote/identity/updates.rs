@@ -13,7 +13,7 @@ impl IdentityState {
         if is_periodic {
             self.remember_releases();
         }
-        let voting_status_changed = self.generations.follow(core);
+        let voting_status_changed = self.generations.update_voting_status(core);
         let has_regained_vote = voting_status_changed && !core.must_relearn();
         let has_founded = has_regained_vote && core.has_founded();
         if has_founded {

@@ -173,7 +173,7 @@ impl Service {
             || agreement.is_disputed()
             || self.comparison.has_differences();
         let checkpoint_awaits_digest =
-            applied.awaits_digest_after.is_some_and(|decree| decree >= agreement.reproduced);
+            applied.awaits_digest_after.is_some_and(|decree| decree >= agreement.last_matched_or_exempt);
         // A member with a state on disk never delegates its digest to the secondaries. New members and
         // backups copy that member's live state, so the state must be checked.
         cx.state.stored.is_on()
