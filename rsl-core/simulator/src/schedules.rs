@@ -12,7 +12,7 @@ use crate::checks::excuses::Excuse;
 use crate::checks::soundness::{Soundness, voters_of};
 use crate::world::disk::{Harm, Loss};
 use crate::world::service::Flaw;
-use rsl_core_protocol::engine::Role;
+use rsl_core_protocol::engine::{Limits, Role};
 use rsl_core_protocol::types::{ProtocolVersion, RareBranch};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -258,7 +258,17 @@ fn the_first_secondary_of_a_new_set_becomes_its_primary() {
     let mut note = |line: &str| {
         leaders.extend(line.strip_suffix(" is primary: true").and_then(|start| start.chars().last()));
     };
-    let outcome = crate::simulate(7_200_887, Profile::Swarm, Some(&mut note));
+    let mut plan = Plan::new(7_200_887, Profile::Swarm);
+    let limits = &mut plan.node.limits;
+    *limits = Limits::DEFAULT;
+    limits.non_members = 8;
+    limits.forwarded_bytes = 512;
+    limits.forwarded_batches = 1;
+    limits.batched_bytes = 5;
+    limits.read_rounds = 1;
+    limits.held_messages = 2;
+    limits.history_hashes = 1;
+    let outcome = crate::simulate_plan(&plan, Some(&mut note));
     assert_eq!(outcome.violation, None);
     assert!(outcome.counts.new_sets > 0);
     assert!(leaders.starts_with(&['1', '1', '1', '0']), "{leaders:?}");
@@ -290,7 +300,8 @@ fn the_effect_of_a_stray_command_is_kept_across_restarts() {
 /// The hole must be in a record of several pages, which few runs achieve [STOR-20].
 #[test]
 fn a_sole_member_cannot_repair_a_hole() {
-    let plan = Plan::new(8_201_635, Profile::Swarm);
+    let mut plan = Plan::new(8_201_635, Profile::Swarm);
+    plan.node.limits = Limits::DEFAULT;
     reach(std::iter::once(plan), |world| {
         world.plan.repairs && world.checker.excuses.contains(Excuse::TornAppend)
     });
