@@ -121,6 +121,18 @@ fn a_restarted_member_fetches_the_vote_with_its_own_request() {
     });
 }
 
+/// A founder forwards a write before it has stored the identity of its new set [V7-39].
+#[test]
+fn a_founder_without_the_identity_learns_the_place_of_its_write() {
+    let plan = Plan::new(9_303_476, Profile::Swarm);
+    reach(std::iter::once(plan), |world| {
+        world.processes().any(|process| {
+            process.state.set_identity.lock().is_none()
+                && process.forwards.has_place_after(process.node.passed())
+        })
+    });
+}
+
 /// The audit checks the answer of each repeat [V7-62].
 #[test]
 fn a_key_is_repeated_across_a_reset_of_the_time() {

@@ -34,7 +34,9 @@ impl Member {
         // message from a later configuration only makes the engine ask to be invited into that configuration.
         let is_later =
             message.header().configuration > cx.configuration_number() && message.kind() != Kind::Join;
-        is_later || matches!(message, Message::StatusQuery(_)) || message.kind() == Kind::InquiryResponse
+        // Without its `ForwardPlaced`, a write that this replica has forwarded would end as unknown [V7-39].
+        let answers_this_replica = matches!(message.kind(), Kind::InquiryResponse | Kind::ForwardPlaced);
+        is_later || answers_this_replica || matches!(message, Message::StatusQuery(_))
     }
 
     /// Joins the sender's set if a script has deleted this member's history. Returns whether it did.
