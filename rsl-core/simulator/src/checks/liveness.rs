@@ -228,7 +228,9 @@ impl World<'_> {
     /// checkpoint.
     fn watch_convergence(&mut self, until: Instant, decree: Decree) -> Check {
         // A ported service saves for each such request, so slow saves would pile up for ever.
-        let is_saving = |process: &Process| matches!(process.work, Some(Work::Step(Step::Save(..))));
+        let is_saving = |process: &Process| {
+            process.snapshot.is_some() || matches!(process.work, Some(Work::Step(Step::Save(..))))
+        };
         if self.rng.chance(10) && !self.processes().any(is_saving) {
             self.submit_special(SAVE, &[]);
         }
