@@ -174,6 +174,10 @@ excuses! {
         "Two members have different lists for the same configuration",
         "A member without a checkpoint starts with a list that lacks one of its earlier members",
     ];
+    /// Holds only while a member without spare logs at its sources reports that it has to copy again.
+    ShortRetention: Member, waives [&["old directory stays out"]], rows [
+        "The log entries written during the transfer and the load must not exceed",
+    ];
     /// Ends with the upgrade of the member.
     OlderBuild: Member, waives [&["liveness"]], rows [
         "only members with a newer build of the service have one",

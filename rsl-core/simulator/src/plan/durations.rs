@@ -61,6 +61,12 @@ impl Plan {
         self
     }
 
+    /// The bytes of old logs that a member keeps for others that catch up. A slow copy can only succeed with
+    /// enough of them. The other runs keep none, so that members often have to copy a checkpoint.
+    pub(crate) const fn spare_logs(&self) -> u64 {
+        if self.copy_takes.is_zero() { 0 } else { u64::MAX }
+    }
+
     pub(crate) fn sync_of(&self, node: usize) -> Duration {
         self.durations.syncs.get(node).copied().unwrap_or(self.sync)
     }

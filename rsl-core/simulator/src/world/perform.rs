@@ -412,6 +412,9 @@ impl World<'_> {
     /// majorities are expected.
     fn report(&mut self, node: usize, report: &Report) -> Check {
         self.trace.note(self.now, &[4, node as u64], || format!("node {node} reports {report:?}"));
+        if matches!(report, Report::CopiesAgain) {
+            self.nodes[node].copied_again_at = Some(self.now);
+        }
         if self.history_may_fork() {
             return Ok(());
         }

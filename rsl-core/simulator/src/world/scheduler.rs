@@ -101,6 +101,8 @@ pub(crate) struct Node {
     pub(crate) has_lost_way_back: bool,
     /// The application refused checkpoints at the last start.
     pub(crate) has_refused_checkpoint: bool,
+    /// When the replica last reported that the log after its newly copied checkpoint is gone already.
+    pub(crate) copied_again_at: Option<Instant>,
     /// Only `progress.dat` shows that the directory has lost data, and no start has read that file yet.
     pub(crate) needs_progress: bool,
     /// The replica cannot start with its remaining files, and must not be wiped: they may be the last trace
@@ -308,6 +310,7 @@ impl<'a> World<'a> {
             was_ever_damaged: false,
             has_lost_way_back: false,
             has_refused_checkpoint: false,
+            copied_again_at: None,
             needs_progress: false,
             is_stranded: false,
             would_found_alone: false,

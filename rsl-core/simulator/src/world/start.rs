@@ -200,7 +200,7 @@ impl Start<'_> {
         engine.window = plan.window.unwrap_or_default();
         engine.prefers_to_lead = plan.preferred == Some(self.node);
         engine.spreads_primaries = plan.node.spreads_primaries;
-        engine.spare_logs = if plan.copy_takes.is_zero() { 0 } else { u64::MAX };
+        engine.spare_logs = plan.spare_logs();
         engine.fast_failover = default_switch.unwrap_or_else(|| rng.chance(plan.service.fast_failover));
         engine.watches_execution =
             default_switch.unwrap_or_else(|| rng.chance(plan.service.watches_execution));

@@ -191,9 +191,19 @@ impl World<'_> {
     /// prevent.
     fn are_two_sets(&self, one: usize, other: usize) -> bool {
         if self.nodes[one].set_identity() == self.nodes[other].set_identity() {
-            return false;
+            // A founder that has only copied the log keeps the set's identity when it founds another set.
+            return self.has_founded_without(one, other) || self.has_founded_without(other, one);
         }
         self.account.is_refounded || self.could_found(one) || self.could_found(other)
+    }
+
+    /// Whether `host` has founded a set with a list that lacks `other`. To `host`, the other is then a caller
+    /// from outside, which must not be able to stop a set.
+    fn has_founded_without(&self, host: usize, other: usize) -> bool {
+        let Some(own) = &self.nodes[host].observed.configuration else { return false };
+        self.account.cause_of_fork == Some(Excuse::BlindFounders)
+            && self.account.relisted.contains(&host)
+            && !own.members.contains(self.id_of(other))
     }
 
     /// Checks that two members with forked states are not both ready after `FORK_DETECTION_TIMEOUT` of

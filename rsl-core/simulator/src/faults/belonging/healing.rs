@@ -248,6 +248,8 @@ impl World<'_> {
             }
             if self.cannot_rejoin(host, primary, is_overdue) {
                 self.wipe_forked_member(host)?;
+            } else if is_overdue && self.is_outrun_by_log_deletion(host) {
+                self.excuse(Excuse::ShortRetention, "old directory stays out");
             } else if is_overdue {
                 let process = machine.process.as_ref();
                 let why = process.and_then(|process| process.node.unready(process.clock.shows(self.now)));
@@ -288,6 +290,15 @@ impl World<'_> {
         // it has to fetch.
         let has_outbid = is_overdue && machine.observed.first_election_at.is_some();
         (has_stopped || has_outbid) && self.could_go_unnoticed(host)
+    }
+
+    /// Whether the others delete the log after each checkpoint before this host has loaded its copy. That
+    /// excuses the host only while it says so, and only if the others may keep no spare logs.
+    fn is_outrun_by_log_deletion(&self, host: usize) -> bool {
+        let one_round = self.plan.durations.load + self.plan.durations.digest + COPY_ALLOWANCE;
+        let has_just_reported =
+            self.nodes[host].copied_again_at.is_some_and(|at| self.now.since(at) <= one_round);
+        has_just_reported && self.plan.spare_logs() == 0
     }
 
     /// Whether a checkpoint has made a wrong list permanent, so that correcting the list does not help.
