@@ -136,7 +136,10 @@ fn answer_member(
     // 3. Mark the end of the reply by shutting down the socket. Send no TLS close_notify, because a legacy
     // client would then drop the last bytes [TLS-26].
     channel.finish_lane()?;
-    tracing::info!(%remote, request = %message.kind(), decree = message.header().decree.0, size, "learn request served");
+    if sends_data || matches!(message, Message::StatusQuery(_)) {
+        let decree = message.header().decree.0;
+        tracing::info!(%remote, request = %message.kind(), decree, size, "learn request served");
+    }
     channel.stream.shutdown(Shutdown::Write)
 }
 
