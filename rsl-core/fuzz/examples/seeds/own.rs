@@ -28,7 +28,7 @@ const IP: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const DIRECTORY: DirectoryId = DirectoryId::from_bytes([1; 16]).expect("it is not zero");
 
 /// Each target with its seeds.
-pub fn all() -> Result<[(&'static str, Seeds); 10]> {
+pub fn all() -> Result<[(&'static str, Seeds); 13]> {
     Ok([
         ("named", [named(ProtocolVersion::V3)?, named(ProtocolVersion::V6)?].concat()),
         ("admin", admin()?),
@@ -40,6 +40,9 @@ pub fn all() -> Result<[(&'static str, Seeds); 10]> {
         ("saved_state", saved_state()?),
         ("json_command", json_command()),
         ("trunk", trunk()),
+        ("fingerprint", json_command()),
+        ("text_input", text_input()),
+        ("certificates", certificates()?),
     ])
 }
 
@@ -224,4 +227,21 @@ pub fn wanted_members() -> Result<Vec<u8>> {
     let node = Node { id, ip: IP, rsl_port: 1, learn_port: 2, app_port: 0, host_name: "host".into() };
     let nobody = MemberSet { nodes: Vec::new(), cookie: Bytes::new() };
     Ok(nobody.with_wish(1, &[node]).ok_or("the cookie has no room")?.cookie.to_vec())
+}
+
+fn text_input() -> Seeds {
+    let texts = [
+        "0x03, 0x00 2a\r\n",
+        "2027-01-02T03:04:05+01:00",
+        "12.3",
+        "1m30s",
+        "'1@host:20000:20001, 2@[::1]:5'",
+    ];
+    texts.map(Vec::from).to_vec()
+}
+
+fn certificates() -> Result<Seeds> {
+    let rcgen::CertifiedKey { cert, signing_key } = rcgen::generate_simple_self_signed(["a".to_owned()])?;
+    let pem = cert.pem() + &signing_key.serialize_pem();
+    Ok(vec![pem.into_bytes(), [cert.der(), &signing_key.serialize_der()[..]].concat()])
 }
