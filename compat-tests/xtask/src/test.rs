@@ -175,12 +175,15 @@ fn test_products(steps: &mut Steps) {
     {
         return steps.run(name, || Err(error));
     }
-    // These ports are leased below 30000, and the tests of the managed bindings take theirs above. The tests
-    // of `Rsl.Replicated` take any that seem free, so that step runs alone.
-    steps.beside(waiting, dotnet::add_steps);
-    crate::packages::replicated_dotnet::add_steps(steps);
-    languages::add_set_step(steps);
-    crate::suites::upgrades::usual(steps, &rsl);
+    dotnet::add_build_step(steps);
+    // The tests of the managed bindings take their ports above 30000, and the other steps below. The tests of
+    // `Rsl.Replicated` take any there that seem free, so those other steps run one after another.
+    steps.side_by_side(dotnet::add_steps, |steps| {
+        steps.beside(waiting, |_| ());
+        crate::packages::replicated_dotnet::add_steps(steps);
+        languages::add_set_step(steps);
+        crate::suites::upgrades::usual(steps, &rsl);
+    });
 }
 
 /// A new dependency of the library outdates the lock files of packages outside of the workspace, and no other

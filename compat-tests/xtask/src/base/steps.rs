@@ -158,6 +158,20 @@ impl Steps {
         });
     }
 
+    /// Runs two lists of steps at the same time. Their lines of output may mix, so both should mostly wait.
+    pub(crate) fn side_by_side(
+        &mut self,
+        first: impl FnOnce(&mut Steps),
+        second: impl FnOnce(&mut Steps) + Send,
+    ) {
+        let mut others = Steps { only: self.only.clone(), end: self.end, done: Vec::new() };
+        std::thread::scope(|scope| {
+            scope.spawn(|| second(&mut others));
+            first(self);
+        });
+        self.done.append(&mut others.done);
+    }
+
     /// Like [`Steps::beside`], after `build`. Nothing is built unless one of the commands is selected.
     pub(crate) fn after_build(
         &mut self,

@@ -13,8 +13,9 @@ use crate::base::sources::root;
 use crate::base::steps::{self, Outcome, Steps};
 use crate::packages::nuget;
 
-/// The step that builds everything for mono, and tests the bindings there.
-pub(crate) const ON_MONO: &str = "managed bindings on mono";
+/// The step that builds everything for mono. Its name contains that of the tests on mono, so that `--only`
+/// never selects those without it.
+pub(crate) const BUILT_FOR_MONO: &str = "managed bindings on mono, built";
 
 /// What to do beyond the tests of the bindings on every runtime, and the host contract on the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
@@ -80,12 +81,14 @@ pub(crate) fn run(args: Args) -> Result<bool> {
     Ok(steps.summary())
 }
 
-/// The tests on mono and on the runtime of the SDK, for `cargo xtask test`.
+/// Builds the bindings, their host and their tests for mono.
+pub(crate) fn add_build_step(steps: &mut Steps) {
+    steps.run(BUILT_FOR_MONO, || managed::build_framework(false).map(|()| Outcome::check(true)));
+}
+
+/// The tests on mono and on the runtime of the SDK, after [`add_build_step`].
 pub(crate) fn add_steps(steps: &mut Steps) {
-    steps.run(ON_MONO, || {
-        managed::build_framework(false)?;
-        tests(&Runtime::mono(), true)
-    });
+    steps.run("managed bindings on mono", || tests(&Runtime::mono(), true));
     prerequisites::with_dotnet(steps, "managed bindings on .NET", |sdk| {
         managed::build_standard(sdk, false)?;
         tests(&Runtime::of(Some(sdk)), true)

@@ -24,10 +24,10 @@ const WITH_TLS: [(&str, &str); 4] = [
     ("during-copy", "rust"),
 ];
 
-/// Plays the usual plans, after the steps of [`dotnet::add_steps`].
+/// Plays the usual plans, after [`dotnet::add_build_step`].
 pub(crate) fn usual(steps: &mut Steps, rsl: &Path) {
     let plays = USUAL.map(|(plan, new, options)| play(rsl, plan, new, options));
-    let has_csharp_host = steps.includes(dotnet::ON_MONO);
+    let has_csharp_host = steps.includes(dotnet::BUILT_FOR_MONO);
     let build = || {
         native::rsl()?;
         if has_csharp_host { native::build_programs(false).map(drop) } else { build_hosts(false) }
