@@ -47,6 +47,7 @@ pub(crate) fn is_same_entry(one: &Node, other: &Node) -> bool {
 pub(crate) fn completed(members: &MemberSet, given: &Node) -> Node {
     let Some(known) = members.get(given.id) else { return given.clone() };
     let name = given.host().to_ascii_lowercase();
+    // The key is the IP address if there is one. A name that merely spells that address is no name.
     let has_name_and_ip = !name.is_empty() && name != host_key(given);
     let is_renamed = has_name_and_ip && !name.eq_ignore_ascii_case(known.host());
     if stays_reachable(given, known) && !is_renamed { known.voting(given.is_voting()) } else { given.clone() }
@@ -57,6 +58,7 @@ pub(crate) fn completed(members: &MemberSet, given: &Node) -> Node {
 pub struct HostNames(pub BTreeMap<Vec<u8>, Vec<IpAddr>>);
 
 impl HostNames {
+    /// The names that resolve only to IPv6 addresses.
     pub(crate) fn only_ipv6(&self) -> Vec<Vec<u8>> {
         let is_only_ipv6 =
             |addresses: &[IpAddr]| !addresses.is_empty() && addresses.iter().all(IpAddr::is_ipv6);
@@ -65,6 +67,7 @@ impl HostNames {
 
     /// Whether a member is listed at IPv6 or at IPv4 addresses. `None` if it has both, or that is not known.
     fn is_ipv6(&self, node: &Node) -> Option<bool> {
+        // The host field holds an IP address as text, nothing, or a name.
         let mut addresses = match String::from_utf8_lossy(node.host()).parse() {
             Ok(ip) => vec![ip],
             Err(_) if node.host().is_empty() => Vec::new(),
@@ -89,7 +92,8 @@ impl HostNames {
     pub(crate) fn of_other_family(
         &self,
         new: &Node,
-        [present, wanted]: [&MemberSet; 2],
+        present: &MemberSet,
+        wanted: &MemberSet,
         is_stepwise: bool,
     ) -> Option<MemberId> {
         // Ignore a member that the majority already cannot reach. Otherwise a set with both address families
@@ -108,8 +112,10 @@ impl HostNames {
         // Only a sole voter can take a whole set to the other family, because its move needs nobody else.
         let decides_alone =
             present.voters().count() == 1 && present.voters().all(|node| wanted.contains(node.id));
-        let is_stranded = |voter: &Node| wanted.nodes.iter().all(|node| self.differ_in_family(node, voter));
-        if is_stepwise && !decides_alone && present.voters().all(is_stranded) {
+        let reaches_no_wanted_member =
+            |voter: &Node| wanted.nodes.iter().all(|node| self.differ_in_family(node, voter));
+        let needs_present_voters = is_stepwise && !decides_alone;
+        if needs_present_voters && present.voters().all(reaches_no_wanted_member) {
             return present.voters().map(|voter| voter.id).find(|id| *id != new.id);
         }
         None
@@ -175,7 +181,7 @@ mod tests {
             let (present, wanted) = change.split_once(" > ").unwrap();
             let [present, wanted] = [present, wanted].map(set);
             let mut new = wanted.nodes.iter().filter(|node| !present.nodes.contains(node));
-            new.any(|new| names.of_other_family(new, [&present, &wanted], is_stepwise).is_some())
+            new.any(|new| names.of_other_family(new, &present, &wanted, is_stepwise).is_some())
         };
         for change in [
             "1/ 2/ > 1/ 2/ /::3",

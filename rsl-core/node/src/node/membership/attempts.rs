@@ -18,12 +18,18 @@ const ORDER_INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_STEP: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    successor: MemberId,
+    /// When the engine was last told to hand over.
+    ordered_at: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Attempts {
     /// The target list of the membership change. Another target resets the record.
     wanted: MemberSet,
-    /// The successor of the running attempt, and the time of the last order to the engine.
-    running: Option<(MemberId, Instant)>,
+    running: Option<Attempt>,
     /// The successors that have not taken over. The one that has failed last comes last.
     pub(super) failed: Vec<MemberId>,
     pause: Duration,
@@ -32,9 +38,9 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// Forgets the attempts when one has succeeded, or the change has ended in another way.
-    pub(super) fn note_success(&mut self, poll: &Poll<'_>) {
-        let leads = |(successor, _)| poll.status.current_primary == Some(successor);
-        if self.running.is_some_and(leads) || is_same(&poll.lists.present, &self.wanted) {
+    pub(super) fn reset_if_finished(&mut self, poll: &Poll<'_>) {
+        let has_taken_over = |attempt: Attempt| poll.status.current_primary == Some(attempt.successor);
+        if self.running.is_some_and(has_taken_over) || is_same(&poll.lists.present, &self.wanted) {
             *self = Attempts::default();
         }
     }
@@ -45,13 +51,14 @@ impl Attempts {
         if !is_same(wanted, &self.wanted) {
             *self = Attempts { wanted: wanted.clone(), ..Attempts::default() };
         }
-        if let Some((successor, ordered_at)) = self.running
+        if let Some(Attempt { successor, ordered_at }) = self.running
             && now.since(ordered_at) >= ORDER_INTERVAL
         {
             if cx.core.slows_for_successor() {
-                // The backlog shrinks, so the successor gets all the time that it needs.
-                self.order(cx, now, successor);
+                // The primary is slowing its writes so that the successor catches up. That may take any time.
+                self.order_handover(cx, now, successor);
             } else if !cx.core.is_handing_over() {
+                // The engine has given up.
                 self.running = None;
                 self.failed.retain(|member| *member != successor);
                 self.failed.push(successor);
@@ -62,9 +69,9 @@ impl Attempts {
         self.running.is_some()
     }
 
-    pub(super) fn order(&mut self, cx: &mut Context, now: Instant, successor: MemberId) {
+    pub(super) fn order_handover(&mut self, cx: &mut Context, now: Instant, successor: MemberId) {
         RareBranch::LeftForWish.reached();
-        self.running = Some((successor, now));
+        self.running = Some(Attempt { successor, ordered_at: now });
         cx.events.push(Event::HandOver(successor));
         cx.wants_links = true;
     }

@@ -1,5 +1,9 @@
 //! Computes the member list that results from an edit. The `rsl` tool, the APIs of all languages, and forced
 //! membership changes all use this code [V7-56].
+//!
+//! A change of the members may take several steps, and the configurations in between record its target list,
+//! `wanted`. An edit applies to that target, so it can amend or cancel an unfinished change. During a change,
+//! a successor of the primary may get an *early vote*, which is taken back if it does not take over.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +24,7 @@ pub(crate) struct Lists {
     pub(crate) wanted: MemberSet,
     /// The current members, without the members and the vote that the pending change has added.
     pub(crate) before: MemberSet,
+    /// A change is unfinished, and the configuration records its target.
     pub(crate) has_wish: bool,
 }
 
@@ -90,28 +95,26 @@ impl Lists {
                     return Ok(before.clone());
                 }
             }
-            Edit::Add(node) => match (present.get(node.id), wanted.get(node.id)) {
-                (None, None) => members.nodes.push(node.clone()),
-                (Some(known), _)
-                    if votes(before, node.id) || !stays_reachable(known, &completed(present, node)) =>
-                {
-                    let why = format!("there is a member {} already", node.id);
-                    return Err(if is_met(wanted, edit) {
-                        EditError::AlreadyDone(why)
-                    } else {
-                        EditError::Invalid(why)
-                    });
-                }
-                // A membership change in progress has already added this member as non-voting. The requested
-                // edit continues that change.
-                _ => {
-                    let index = self.index_of(node.id)?;
-                    members.nodes[index] = completed(present, node);
-                }
-            },
+            Edit::Add(node) if !present.contains(node.id) && !wanted.contains(node.id) => {
+                members.nodes.push(node.clone());
+            }
+            Edit::Add(node) if self.conflicts_with_member(node) => {
+                let why = format!("there is a member {} already", node.id);
+                return Err(if is_met(wanted, edit) {
+                    EditError::AlreadyDone(why)
+                } else {
+                    EditError::Invalid(why)
+                });
+            }
+            // The member is listed, but has no lasting vote yet. The edit continues the change that adds it.
+            Edit::Add(node) => {
+                let index = self.index_of(node.id)?;
+                members.nodes[index] = completed(present, node);
+            }
             Edit::Promote(id) | Edit::Demote(id) => {
                 let index = self.index_of(*id)?;
-                members.nodes[index] = wanted.nodes[index].voting(matches!(edit, Edit::Promote(_)));
+                let is_voting = matches!(edit, Edit::Promote(_));
+                members.nodes[index] = wanted.nodes[index].voting(is_voting);
             }
             Edit::Move(node) => {
                 let index = self.index_of(node.id)?;
@@ -121,13 +124,20 @@ impl Lists {
             Edit::Remove(id) if present.contains(*id) || wanted.contains(*id) => {
                 members.nodes.retain(|node| node.id != *id)
             }
-            Edit::Remove(id) => return Err(EditError::AlreadyDone(self.unknown(*id))),
+            Edit::Remove(id) => return Err(EditError::AlreadyDone(self.no_such_member(*id))),
             _ => return Err(EditError::Invalid("this release does not know that change".to_owned())),
         }
+        // A whole list states the caller's intent for every member, so it cannot drop one by accident.
         if !matches!(edit, Edit::Set(_)) {
             self.check_replacements(&members)?;
         }
         Ok(members)
+    }
+
+    /// Whether the id of `node` belongs to a present member that is a voter already, or has another address.
+    fn conflicts_with_member(&self, node: &Node) -> bool {
+        let Some(known) = self.present.get(node.id) else { return false };
+        votes(&self.before, node.id) || !stays_reachable(known, &completed(&self.present, node))
     }
 
     /// The successor that was promoted before the last step of the unfinished change (see `step.rs`).
@@ -141,25 +151,25 @@ impl Lists {
             EditError::Invalid(if self.present.contains(id) {
                 format!("the unfinished change removes member {id}: {CANCEL_OR_RESTATE}")
             } else {
-                self.unknown(id)
+                self.no_such_member(id)
             })
         })
     }
 
-    fn unknown(&self, id: MemberId) -> String {
+    fn no_such_member(&self, id: MemberId) -> String {
         format!("there is no member {id}: the members are {}", id_list(&self.present.nodes))
     }
 
     /// Refuses an edit that would drop a future voter from the membership change in progress, if that voter
     /// is meant to replace current voters.
     fn check_replacements(&self, after: &MemberSet) -> Result<(), EditError> {
-        let is_dropped = |node: &&Node| !votes(&self.before, node.id) && !votes(after, node.id);
         let leaving: Vec<Node> =
             self.before.voters().filter(|node| !votes(&self.wanted, node.id)).cloned().collect();
         if leaving.is_empty() {
             return Ok(());
         }
-        match self.wanted.voters().find(is_dropped) {
+        let mut future_voters = self.wanted.voters().filter(|node| !votes(&self.before, node.id));
+        match future_voters.find(|node| !votes(after, node.id)) {
             Some(Node { id, .. }) => Err(EditError::Invalid(format!(
                 "without member {id}, the unfinished change would still take the vote of {}: {CANCEL_OR_RESTATE}",
                 id_list(&leaving)

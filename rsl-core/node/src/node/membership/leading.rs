@@ -5,6 +5,7 @@
 //! - A *wish* is an operator's request to change the members. Any member may take it from its caller.
 //! - The *target list*, `wanted` in the code, has the members that the set has when the wish is fulfilled.
 //! - An *offer* is the message in which the member with the caller sends the target list to the primary.
+//! - A *note* is a member's periodic `MemberNote`. It carries the offer, and the primary's report.
 //! - `lists.has_wish` says that the configuration records a target list, so the change needs no more offers.
 
 use std::sync::Arc;
@@ -19,6 +20,9 @@ use crate::node::context::Context;
 use crate::shared::Cookie;
 use crate::types::{Decree, MemberId, MemberSet, Node, RareBranch};
 use crate::wire::{Announcement, Obstacle, WishOffer};
+
+/// The feature bit of the releases that support non-voting members.
+const NON_VOTING_FEATURE: u64 = Announcement::OPERATIONS;
 
 /// The sequence number of the last `MemberNote` received from each member.
 type NoteNumbers = Vec<(MemberId, u64)>;
@@ -40,19 +44,26 @@ struct LeadershipCheck {
     heard: NoteNumbers,
 }
 
+/// A successor that was promoted ahead of the last step (see `step.rs`), in a set that could not record the
+/// change. Only this primary then knows that the promotion may have to be undone.
+#[derive(Clone, Copy, Debug)]
+struct UnrecordedVoter {
+    member: MemberId,
+    /// The configuration in which the member has that vote.
+    configuration: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Leading {
     last_proposal: Option<Proposal>,
     leadership_check: Option<LeadershipCheck>,
     /// The notes that the last completed check has confirmed.
     confirmed: NoteNumbers,
-    /// The newest decree when the next step became due. A member counts only if it has acknowledged a later
+    /// The newest decree when the next step was chosen. A member counts only if it has acknowledged a later
     /// one, because it may have crashed just before, or its disk may have failed.
-    due_since: Option<Decree>,
+    awaits_acks_after: Option<Decree>,
     attempts: Attempts,
-    /// The successor that was promoted ahead of the last step (see `step.rs`), and the number of that
-    /// configuration. It is kept here only if the set could not record the change.
-    unrecorded_voter: Option<(u32, MemberId)>,
+    unrecorded_voter: Option<UnrecordedVoter>,
 }
 
 /// The primary's report to the other members on the progress of a membership change.
@@ -78,11 +89,17 @@ impl Leading {
 
     /// Whether the primary needs a `MemberNote` from every member.
     pub(super) const fn is_asking(&self) -> bool {
-        self.due_since.is_some() || self.leadership_check.is_some()
+        self.awaits_acks_after.is_some() || self.leadership_check.is_some()
     }
 
-    /// Does the primary's work in one poll. In any other role, the report is empty.
-    pub(super) fn lead(&mut self, cx: &mut Context, poll: &Poll<'_>) -> PrimaryReport {
+    /// Does the primary's work in one poll. In any other role, the report is empty. `has_local_caller`
+    /// is true if a caller waits at this member.
+    pub(super) fn lead(
+        &mut self,
+        cx: &mut Context,
+        poll: &Poll<'_>,
+        has_local_caller: bool,
+    ) -> PrimaryReport {
         let Poll { now, status, lists, notes, .. } = *poll;
         // A new configuration has to elect a primary. The primary that proposed the operator's change skips
         // the election delay.
@@ -90,10 +107,10 @@ impl Leading {
         if finished.is_some_and(|proposal| proposal.is_from_operator) {
             cx.events.push(Event::Command(Command::AttemptPromotion));
         }
-        self.attempts.note_success(poll);
+        self.attempts.reset_if_finished(poll);
 
-        // Both waits end here, unless a step below renews them.
-        let due_since = self.due_since.take();
+        // Take the state of the two waits. The code below puts it back only if a wait continues.
+        let awaits_acks_after = self.awaits_acks_after.take();
         let running_check = self.leadership_check.take();
         if status.role != Role::Primary || !cx.state.request_queue.is_open() {
             self.confirmed.clear();
@@ -111,13 +128,13 @@ impl Leading {
 
         // A waiting caller needs proof that this is the newest configuration.
         let has_remote_caller = notes.fresh(now).any(|(member, note)| note.is_asking && member != poll.own);
-        if has_remote_caller || poll.has_caller {
+        if has_remote_caller || has_local_caller {
             self.check_leadership(poll, running_check);
         }
 
         let mut report = PrimaryReport { obstacle: None, asker, confirmed: self.confirmed.clone() };
         if offer.is_some() || lists.has_wish {
-            report.obstacle = Some(match self.take_step(cx, poll, offer, due_since) {
+            report.obstacle = Some(match self.take_step(cx, poll, offer, awaits_acks_after) {
                 // The operator needs to see the failures, and not the next attempt.
                 Obstacle::Changing if !self.attempts.failed.is_empty() => {
                     Obstacle::NoSuccessor(self.attempts.failed.clone())
@@ -149,7 +166,7 @@ impl Leading {
         cx: &mut Context,
         poll: &Poll<'_>,
         offer: Option<&WishOffer>,
-        due_since: Option<Decree>,
+        awaits_acks_after: Option<Decree>,
     ) -> Obstacle {
         let Poll { now, own, status, lists, .. } = *poll;
         let change = PendingChange {
@@ -188,26 +205,39 @@ impl Leading {
             }
         }
 
-        // The step must still be right if only the members with a fresh acknowledgement count (see
-        // `due_since`).
-        let due_since = due_since.unwrap_or(status.accepted.decree);
+        // A member may have failed since its last acknowledgement. So the step is taken only if it stays the
+        // same when just the members count that have acknowledged a new entry. Until then, wait.
+        let awaits_acks_after = awaits_acks_after.unwrap_or(status.accepted.decree);
         let has_fresh_ack = |member| {
-            member == own || status.votes.iter().any(|(id, vote)| *id == member && vote.decree > due_since)
+            member == own
+                || status.votes.iter().any(|(id, ack)| *id == member && ack.decree > awaits_acks_after)
         };
         let is_alive = |member| (facts.follows)(member) && (is_forced || has_fresh_ack(member));
         let is_action = !matches!(step, Step::Wait(_));
         if is_action && next_step(lists, wanted, &Facts { follows: &is_alive, ..facts }) != step {
             // An idle set writes no entry by itself.
-            if status.accepted.decree == due_since {
+            if status.accepted.decree == awaits_acks_after {
                 cx.events.push(Event::NeedsVote);
                 // Make the event loop run the engine again at once.
                 cx.wants_links = true;
             }
-            self.due_since = Some(due_since);
+            self.awaits_acks_after = Some(awaits_acks_after);
             return Obstacle::Changing;
         }
+        self.perform_step(cx, &change, step, early_voter)
+    }
 
-        // Decide which members to propose, and what the change waits for afterwards.
+    /// Orders the handover or proposes the members that `step` calls for. Returns what the change waits for
+    /// afterwards.
+    fn perform_step(
+        &mut self,
+        cx: &mut Context,
+        change: &PendingChange<'_>,
+        step: Step,
+        early_voter: Option<MemberId>,
+    ) -> Obstacle {
+        let Poll { now, own, lists, .. } = *change.poll;
+        let PendingChange { wanted, is_forced, .. } = *change;
         let (nodes, obstacle) = match step {
             Step::Change(nodes) => {
                 // Nobody can contradict the digest of a sole voter, so its state is checked first [V7-65].
@@ -218,17 +248,17 @@ impl Leading {
                 (nodes, Obstacle::Changing)
             }
             Step::HandOver(successor) => {
-                self.attempts.order(cx, now, successor);
+                self.attempts.order_handover(cx, now, successor);
                 return Obstacle::Changing;
             }
             // Commit the target list anyway, in a configuration change that keeps the current members.
-            Step::Wait(obstacle) if change.offer_outlasts(&obstacle) => {
+            Step::Wait(obstacle) if change.caller_waits_for(&obstacle) => {
                 (lists.present.nodes.clone(), obstacle)
             }
             Step::Wait(obstacle) => return obstacle,
         };
         let next = MemberSet { nodes, cookie: wanted.cookie.clone() };
-        self.propose(cx, &change, next, early_voter, &obstacle);
+        self.propose(cx, change, next, early_voter, &obstacle);
         obstacle
     }
 
@@ -242,10 +272,13 @@ impl Leading {
         if lists.present.nodes.iter().any(|node| change.lacks_non_voting(node.id)) {
             return None;
         }
-        match self.unrecorded_voter {
-            Some((number, member)) if number == lists.number && votes(&lists.present, member) => Some(member),
-            _ => lists.early_voter(),
+        if let Some(UnrecordedVoter { member, configuration }) = self.unrecorded_voter
+            && configuration == lists.number
+            && votes(&lists.present, member)
+        {
+            return Some(member);
         }
+        lists.early_voter()
     }
 
     /// Proposes `next` as the members of the next configuration. Unless this is the last step, that
@@ -277,9 +310,11 @@ impl Leading {
         RareBranch::ChangedForWish.reached();
         self.unrecorded_voter = None;
         if with_target.is_none() && !is_last_step {
+            // The configuration will not show which vote is an early one, so remember that here.
             let is_promoted = |node: &&Node| lists.present.get(node.id).is_some_and(|old| !old.is_voting());
             let voter = next.voters().find(is_promoted).map(|node| node.id).or(early_voter);
-            self.unrecorded_voter = voter.map(|member| (next_number, member));
+            self.unrecorded_voter =
+                voter.map(|member| UnrecordedVoter { member, configuration: next_number });
         }
 
         // The change fails if the replica has just lost leadership. The next primary then continues.
@@ -329,7 +364,7 @@ impl PendingChange<'_> {
     }
 
     fn lacks_non_voting(&self, member: MemberId) -> bool {
-        self.has_feature(member, Announcement::OPERATIONS) == Some(false)
+        self.has_feature(member, NON_VOTING_FEATURE) == Some(false)
     }
 
     /// See [`Facts::follows`]. A forced change assumes that all present voters follow.
@@ -340,7 +375,7 @@ impl PendingChange<'_> {
         }
         let timeout = cx.absences.ack_timeout();
         let has_recent_ack =
-            status.votes.iter().any(|(id, vote)| *id == member && now.since(vote.at) < timeout);
+            status.votes.iter().any(|(id, ack)| *id == member && now.since(ack.at) < timeout);
         // A member that still has to copy the state acknowledges entries too. Only the `echo` part of its
         // note tells it apart. Without a fresh note, or from release 1.1.0, there is no echo, and the member
         // counts.
@@ -359,12 +394,12 @@ impl PendingChange<'_> {
         if is_exempt || !needs_known_releases(lists, next, self.wanted, peers.identity.is_provisional()) {
             return Vec::new();
         }
-        let is_unknown = |member: &MemberId| self.has_feature(*member, Announcement::OPERATIONS).is_none();
+        let is_unknown = |member: &MemberId| self.has_feature(*member, NON_VOTING_FEATURE).is_none();
         next.iter().map(|node| node.id).filter(is_unknown).collect()
     }
 
     /// Whether there is an offer whose caller waits for this obstacle to pass, instead of being refused.
-    fn offer_outlasts(&self, obstacle: &Obstacle) -> bool {
+    fn caller_waits_for(&self, obstacle: &Obstacle) -> bool {
         let Some(offer) = self.offer else { return false };
         match obstacle {
             Obstacle::Checkpoint | Obstacle::CatchUp(_) | Obstacle::NoSuccessor(_) => true,
@@ -378,6 +413,7 @@ impl PendingChange<'_> {
     fn can_be_recorded_in(&self, next: &MemberSet) -> bool {
         let lists = self.poll.lists;
         next.nodes.iter().chain(&self.wanted.nodes).all(|node| {
+            // If a member's release is not known now, an existing record proves that it was checked.
             let is_listed = lists.present.contains(node.id) || lists.wanted.contains(node.id);
             let was_checked_before = lists.has_wish && is_listed;
             self.has_feature(node.id, Announcement::WISHES).unwrap_or(was_checked_before)

@@ -11,6 +11,10 @@
 //! If a member's release knows no wishes, nothing is recorded, and the member with the caller keeps offering
 //! the list.
 //!
+//! The work is done in *polls*. In each poll, a member sends the others a `MemberNote` (a *note*) with its
+//! readiness, its offer and, at the primary, the `Obstacle` that the change waits for. A member that needs
+//! the others' notes sets `is_asking` in its own.
+//!
 //! | file | job |
 //! |---|---|
 //! | `judge.rs` | what an edit makes of the members |
@@ -70,6 +74,7 @@ impl Term {
     }
 }
 
+/// One member's part in the changes of the members.
 #[derive(Debug)]
 pub(super) struct Wishes {
     /// The member lists of the engine's current configuration. The executed configuration may lag far behind
@@ -100,8 +105,6 @@ struct Poll<'a> {
     lists: &'a Lists,
     notes: &'a Notes,
     peers: Peers<'a>,
-    /// True if a local caller is waiting for a membership change.
-    has_caller: bool,
 }
 
 impl Poll<'_> {
@@ -125,7 +128,9 @@ impl Poll<'_> {
     fn is_ready(&self, member: MemberId) -> bool {
         let Poll { now, lists, notes, peers, .. } = *self;
         if peers.has_feature(member, Announcement::WISHES) == Some(false) {
-            peers.links.summarized_process(member).is_none() || peers.summaries.sound.contains(&member)
+            // Without summaries, nothing is known against the member.
+            let sends_summaries = peers.links.summarized_process(member).is_some();
+            !sends_summaries || peers.summaries.sound.contains(&member)
         } else {
             notes.of(now, member, lists.number).is_some_and(|note| note.is_ready)
         }
@@ -153,14 +158,16 @@ impl Poll<'_> {
             lists,
             obstacle: self.obstacle(),
             asker: self.primary_note().and_then(|note| note.obstacle_of),
-            is_confirmed: &|round, since| notes.confirm(status.current_primary, lists.number, round, since),
+            is_confirmed: &|round, since| {
+                notes.is_confirmed(status.current_primary, lists.number, round, since)
+            },
             is_ready: &|member| self.is_ready(member),
             participates,
         };
         let mut offer = None;
         wishes.retain_mut(|open| {
             let is_offer_of_older_wish = offer.is_some();
-            let state = open.follow(&view, &mut offer);
+            let state = open.advance(&view, &mut offer);
             let caller_waits = (open.wish.watch)(&state);
             let is_unfinished = matches!(state, WishState::Offered(_) | WishState::Recorded(_));
             if caller_waits && is_unfinished {
@@ -207,12 +214,14 @@ impl Wishes {
     }
 
     pub(super) fn take_note(&mut self, now: Instant, member: MemberId, note: MemberNote) {
+        // Answer at once, unless a poll is scheduled anyway.
         if note.is_asking {
             self.poll_at.get_or_insert(now);
         }
-        self.notes.take(now, member, note);
+        self.notes.store(now, member, note);
     }
 
+    /// Records the configuration number in a member's status response. 0 means that it has no configuration.
     pub(super) fn note_answer(&mut self, member: MemberId, configuration: u32) {
         if configuration == 0 {
             self.unconfigured.insert(member);
@@ -221,6 +230,7 @@ impl Wishes {
         }
     }
 
+    /// Switches to the configuration that the engine has entered.
     pub(super) fn enter(&mut self, now: Instant, configuration: &Configuration) {
         let is_legacy_readable =
             |lists: &Lists| !lists.has_wish && lists.present.nodes.iter().all(Node::is_voting);
@@ -248,7 +258,8 @@ impl Wishes {
 
     /// Accepts an operator's request to change the members.
     pub(crate) fn add(&mut self, now: Instant, wish: Wish) {
-        self.open.push(OpenWish::new(wish, self.notes.round + 1, now));
+        let next_round = self.notes.round + 1;
+        self.open.push(OpenWish::new(wish, next_round, now));
         self.poll_at = Some(now);
     }
 
@@ -262,8 +273,7 @@ impl Wishes {
     pub(crate) fn wanted(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Wanted {
         let own = cx.settings.engine.member;
         let status = &cx.core.status();
-        let poll =
-            Poll { now, own, status, lists: &self.lists, notes: &self.notes, peers, has_caller: false };
+        let poll = Poll { now, own, status, lists: &self.lists, notes: &self.notes, peers };
         self.lists.shown(Some(poll.obstacle()))
     }
 
@@ -288,12 +298,13 @@ impl Wishes {
         // Send the note and keep polling while a change is under way, or some member asks for notes.
         let Wishes { lists, notes, .. } = &*self;
         let is_asked = notes.fresh(now).any(|(_, note)| note.is_asking);
-        let is_changing = lists.has_wish || status.state_configuration < lists.number;
+        let has_unexecuted_change = status.state_configuration < lists.number;
+        let is_changing = lists.has_wish || has_unexecuted_change;
         let is_involved = status.role != Role::Inactive && (is_asked || is_changing);
         let mut next_poll = None;
         if note.is_asking || is_involved {
             let own = cx.settings.engine.member;
-            let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
+            let poll = Poll { now, own, status, lists, notes, peers };
             // Without a majority or a primary, a membership change can be stuck for days. So poll it
             // frequently only while a caller is waiting.
             let is_stuck = matches!(poll.obstacle(), Obstacle::NoMajority(_) | Obstacle::NoPrimary);
@@ -335,21 +346,23 @@ impl Wishes {
         note.configuration = lists.number;
         note.is_ready = status.state_configuration == lists.number && is_ready;
         note.echo = Some(echo.clone());
-        notes.take(now, own, note.clone());
+        notes.store(now, own, note.clone());
 
-        let poll = Poll { now, own, status, lists, notes, peers, has_caller: false };
+        let poll = Poll { now, own, status, lists, notes, peers };
         // Add the offer of a local caller, and then the primary's report. The note is stored after each step,
         // because the next step reads it like any other member's.
-        note.offer = poll.update_wishes(open, cx.core.unready(now).is_none());
+        let participates = cx.core.unready(now).is_none();
+        note.offer = poll.update_wishes(open, participates);
         note.is_asking = !open.is_empty();
-        notes.take(now, own, note.clone());
+        notes.store(now, own, note.clone());
 
-        let poll = Poll { now, own, status, lists, notes, peers, has_caller: note.is_asking };
-        let PrimaryReport { obstacle, asker, confirmed } = leading.lead(cx, &poll);
+        let poll = Poll { now, own, status, lists, notes, peers };
+        let has_local_caller = !open.is_empty();
+        let PrimaryReport { obstacle, asker, confirmed } = leading.lead(cx, &poll, has_local_caller);
         note.obstacle = obstacle;
         note.obstacle_of = asker;
         note.echo = Some(Echo { confirmed, ..echo });
-        notes.take(now, own, note.clone());
+        notes.store(now, own, note.clone());
         note
     }
 
@@ -388,14 +401,18 @@ impl Wishes {
     ) {
         let is_awaited = obstacle == Some(&Obstacle::Checkpoint) || !self.unconfigured.is_empty();
         let is_needed = is_awaited && cx.files.current_checkpoint().is_none() && status.passed > Decree::ZERO;
-        let needs_copy = is_needed && (status.role == Role::Primary || status.is_primary);
+        // `is_primary` is the application's view, which lags behind `role`.
+        let leads = status.role == Role::Primary || status.is_primary;
+        let needs_copy = is_needed && leads;
         self.needs_checkpoint = needs_copy;
         if is_needed && now >= self.checkpoint_retry_at && !status.saving {
             self.checkpoint_retry_at = now + CHECKPOINT_RETRY;
+            // The events ask for a checkpoint of this decree or a later one, so any will do.
+            let lowest = Decree(1);
             cx.events.push(if needs_copy {
-                Event::CopyCheckpoint(Decree(1))
+                Event::CopyCheckpoint(lowest)
             } else {
-                Event::SaveCheckpoint(Decree(1))
+                Event::SaveCheckpoint(lowest)
             });
             cx.wants_links = true;
         }

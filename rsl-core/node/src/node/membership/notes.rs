@@ -51,10 +51,11 @@ pub(super) struct Notes {
 
 impl Notes {
     pub(super) const fn new(own: MemberId, configuration: u32, random: u64, now: Instant) -> Notes {
+        // The shift leaves room to count up without an overflow.
         Notes { own, round: random >> 1, last: BTreeMap::new(), configuration, entered_at: now }
     }
 
-    pub(super) fn take(&mut self, now: Instant, member: MemberId, note: MemberNote) {
+    pub(super) fn store(&mut self, now: Instant, member: MemberId, note: MemberNote) {
         self.last.insert(member, Received { at: now, note });
     }
 
@@ -64,6 +65,7 @@ impl Notes {
         self.last.retain(|member, _| configuration.members.contains(*member));
     }
 
+    /// The notes that have not expired, with their senders.
     pub(super) fn fresh(&self, now: Instant) -> impl Iterator<Item = (MemberId, &MemberNote)> {
         let fresh = self.last.iter().filter(move |(_, received)| received.is_fresh(now));
         fresh.map(|(member, received)| (*member, &received.note))
@@ -100,8 +102,15 @@ impl Notes {
     /// confirmation must answer a `MemberNote` from this member with a sequence number of at least `round`. A
     /// primary with release 1.1.0 sends no confirmations, so any of its `MemberNote` messages counts if it
     /// arrived after `since`.
-    pub(super) fn confirm(&self, primary: Option<MemberId>, number: u32, round: u64, since: Instant) -> bool {
+    pub(super) fn is_confirmed(
+        &self,
+        primary: Option<MemberId>,
+        number: u32,
+        round: u64,
+        since: Instant,
+    ) -> bool {
         self.last.iter().any(|(member, Received { at, note })| {
+            // This sender knows a later configuration, so its confirmation is not about `number`.
             if note.configuration > number {
                 return false;
             }
@@ -121,18 +130,19 @@ impl Notes {
         if member == self.own {
             return true;
         }
-        let last_vote = status.votes.iter().find(|(id, _)| *id == member).map(|(_, vote)| vote);
+        // `status.votes` has the last acknowledgement of each member.
+        let last_ack = status.votes.iter().find(|(id, _)| *id == member).map(|(_, ack)| ack);
         let received = self.last.get(&member);
         if let Some(Received { note, .. }) = received
             && let Some(echo) = &note.echo
         {
             let names_this_primary = note.configuration == status.configuration && echo.promised == self.own;
             let has_later_note = names_this_primary && self.echoes_own_round(&echo.heard, since.round);
-            let has_later_vote = last_vote.is_some_and(|vote| vote.decree > since.accepted);
-            return has_later_note || has_later_vote;
+            let has_later_ack = last_ack.is_some_and(|ack| ack.decree > since.accepted);
+            return has_later_note || has_later_ack;
         }
         // Without an echo, as from an earlier release, only the times of arrival can be compared.
         received.is_some_and(|received| received.at > since.at)
-            || last_vote.is_some_and(|vote| vote.at > since.at)
+            || last_ack.is_some_and(|ack| ack.at > since.at)
     }
 }

@@ -57,11 +57,11 @@ pub enum ChangeRefused {
     #[error("{0}")]
     Edit(String),
     /// These members would not participate, and the others do not form a majority.
-    #[error("the new set would have no majority: {}", absences(.0))]
+    #[error("the new set would have no majority: {}", describe_absences(.0))]
     NoMajority(Vec<(MemberId, Absence)>),
     /// The change adds or promotes these members, or gives them new addresses, but they would not participate
     /// in the set.
-    #[error("{}", absences(.0))]
+    #[error("{}", describe_absences(.0))]
     Newcomers(Vec<(MemberId, Absence)>),
     /// A member lacks a feature that the set uses.
     #[error(
@@ -80,7 +80,7 @@ pub enum ChangeRefused {
     OtherFamily(MemberId, IpAddr),
 }
 
-fn absences(absent: &[(MemberId, Absence)]) -> String {
+fn describe_absences(absent: &[(MemberId, Absence)]) -> String {
     absent.iter().map(|(member, why)| format!("member {member} {why}")).collect::<Vec<_>>().join("; ")
 }
 
@@ -228,7 +228,8 @@ impl Change {
     /// Returns the members whose address changes, each with its old address. The result is empty unless
     /// `check` is `Check::Moved`.
     pub fn left_behind(&self) -> impl Iterator<Item = &Node> {
-        self.moved().filter(|_| self.check == Check::Moved).filter_map(|node| self.present.get(node.id))
+        let checks_moves = self.check == Check::Moved;
+        self.moved().filter_map(move |node| if checks_moves { self.present.get(node.id) } else { None })
     }
 
     /// Checks the members whose address changes. Compares their answers at the new addresses (`probes`) with
@@ -259,7 +260,7 @@ impl Change {
     }
 
     /// Returns the members that the primary must ask for their status before the change. `own` is the
-    /// primary's id.
+    /// primary's id, and `connected` returns the members to which it has a connection.
     pub fn to_ask(&self, own: MemberId, connected: impl FnOnce() -> Vec<MemberId>) -> Vec<&Node> {
         // Even a forced change is refused if a member's release lacks a feature, so that must be known.
         let uses_new_feature = || has_non_voting(&self.members) || self.adds_ipv6();
@@ -304,6 +305,7 @@ impl Change {
         self.check_releases(state, &announced)?;
         self.check_families()?;
 
+        // Evaluate this before `check_absences` consumes the list. Its refusals take precedence.
         let has_state = |id| present.contains(id) && !is_absent(&absent, id);
         let has_voter_with_state = members.nodes.iter().any(|node| node.is_voting() && has_state(node.id));
         check_absences(present, members, absent, *check)?;
@@ -323,6 +325,7 @@ impl Change {
     /// last announced.
     fn check_silent_members(&self, state: &NodeState, silent: Vec<MemberId>) -> Result<(), ChangeRefused> {
         for member in silent {
+            // A member of a set that has non-voting members already must support them.
             let was_checked_before = has_non_voting(&self.present) && self.present.contains(member);
             if was_checked_before {
                 continue;
@@ -394,8 +397,7 @@ impl Change {
             return Ok(());
         }
         for new in self.added().chain(self.moved()) {
-            if let Some(other) =
-                self.names.of_other_family(new, [&self.present, self.wanted()], self.is_wish())
+            if let Some(other) = self.names.of_other_family(new, &self.present, self.wanted(), self.is_wish())
             {
                 return Err(ChangeRefused::Edit(format!(
                     "members {} and {other} would drop each other's messages, because one is at IPv4 and the other \
@@ -534,11 +536,12 @@ fn check_absences(
     check: Check,
 ) -> Result<(), ChangeRefused> {
     if !members.has_majority(|id| !is_absent(&absent, id)) {
-        if check > Check::Nothing {
+        let is_forced = check == Check::Nothing;
+        if !is_forced {
             return Err(ChangeRefused::NoMajority(absent));
         }
         tracing::warn!(
-            absent = absences(&absent),
+            absent = describe_absences(&absent),
             "the set stops after this change until a majority of the new members runs; the setting check_changes refuses such changes"
         );
     }

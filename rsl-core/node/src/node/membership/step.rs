@@ -7,6 +7,9 @@
 //!
 //! If the successor is not a voter yet, as when all members are replaced, it is promoted ahead of the others.
 //! That is called an *early vote*, and is undone if the handover fails.
+//!
+//! In the code, `present` has the current members, `wanted` the target members, and `next` the members after
+//! the step that is being considered.
 
 use super::addresses::{is_same_entry, stays_reachable};
 use super::judge::{Lists, votes};
@@ -52,17 +55,20 @@ fn ids_where(members: &MemberSet, holds: impl Fn(&Node) -> bool) -> Vec<MemberId
 /// Whether `member` counts for a majority of `next`. One that moves does not, because the others may not
 /// reach its new address. A sole voter needs no others.
 fn counts_for_majority(present: &MemberSet, next: &MemberSet, member: MemberId, facts: &Facts<'_>) -> bool {
-    let stays = present.get(member).zip(next.get(member)).is_some_and(|(old, new)| stays_reachable(old, new));
-    (facts.follows)(member) && (stays || present.voters().all(|node| node.id == member))
+    let entries = present.get(member).zip(next.get(member));
+    let stays_in_place = entries.is_some_and(|(old, new)| stays_reachable(old, new));
+    let is_sole_voter = present.voters().all(|node| node.id == member);
+    (facts.follows)(member) && (stays_in_place || is_sole_voter)
 }
 
 /// The step to the members `next`, if a majority of their voters follows this primary.
-fn change(present: &MemberSet, next: MemberSet, facts: &Facts<'_>) -> Step {
+fn change_if_majority(present: &MemberSet, next: MemberSet, facts: &Facts<'_>) -> Step {
     let counts = |member| counts_for_majority(present, &next, member, facts);
-    let stays =
+    let is_unchanged_voter =
         |new: &Node| present.get(new.id).is_some_and(|old| old.is_voting() && stays_reachable(old, new));
     // If the voters stay the same, committing the change already requires a majority of them.
-    let keeps_voters = next.voters().all(stays) && next.voters().count() == present.voters().count();
+    let keeps_voters =
+        next.voters().all(is_unchanged_voter) && next.voters().count() == present.voters().count();
     if !keeps_voters && !next.has_majority(counts) {
         let missing = ids_where(&next, |node| node.is_voting() && !counts(node.id));
         return Step::Wait(Obstacle::NoMajority(missing));
@@ -75,12 +81,23 @@ fn change(present: &MemberSet, next: MemberSet, facts: &Facts<'_>) -> Step {
     Step::Change(next.nodes.into_iter().map(with_app_port).collect())
 }
 
-/// The step that gives `member` an early vote, or takes it back.
-fn change_vote(present: &MemberSet, member: MemberId, is_voting: bool, facts: &Facts<'_>) -> Step {
-    let entry = |node: &Node| if node.id == member { node.voting(is_voting) } else { node.clone() };
-    change(present, MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() }, facts)
+fn give_early_vote(present: &MemberSet, member: MemberId, facts: &Facts<'_>) -> Step {
+    let is_voting = true;
+    change_vote(present, member, is_voting, facts)
 }
 
+fn take_early_vote_back(present: &MemberSet, member: MemberId, facts: &Facts<'_>) -> Step {
+    let is_voting = false;
+    change_vote(present, member, is_voting, facts)
+}
+
+fn change_vote(present: &MemberSet, member: MemberId, is_voting: bool, facts: &Facts<'_>) -> Step {
+    let entry = |node: &Node| if node.id == member { node.voting(is_voting) } else { node.clone() };
+    let next = MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() };
+    change_if_majority(present, next, facts)
+}
+
+/// Whether the change takes this primary's vote, so that a successor has to make the last step.
 fn must_hand_over(wanted: &MemberSet, facts: &Facts<'_>) -> bool {
     !votes(wanted, facts.primary) && !facts.is_forced
 }
@@ -98,7 +115,8 @@ pub(super) fn next_step(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) ->
     } else if let step @ Step::Change(_) = step_forward(lists, wanted, facts) {
         return step;
     }
-    change_vote(&lists.present, successor, false, facts)
+    // The change cannot proceed now, so the early vote must not stay.
+    take_early_vote_back(&lists.present, successor, facts)
 }
 
 /// Address changes come first. Then new members join as non-voting members, and a leaving primary hands over.
@@ -120,17 +138,14 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
         }
         let counts = |member| counts_for_majority(present, &next, member, facts);
         let needs_joiners = has_joiners && !next.has_majority(counts);
-        let lacks = |member, obstacle| {
-            obstacle == releases::Obstacle::NonVotingMembers && (facts.lacks_non_voting)(member)
-        };
-        let transition = releases::Transition { present, during_change: &next, wanted };
-        if needs_joiners || releases::Usage::default().refusal(transition, lacks).is_some() {
+        if needs_joiners || conflicts_with_release(present, &next, wanted, facts) {
             return Step::Wait(Obstacle::EarlierRelease(of_earlier_release));
         }
     }
     if has_joiners {
+        // A new member begins by copying a checkpoint.
         return if facts.has_checkpoint {
-            change(present, next, facts)
+            change_if_majority(present, next, facts)
         } else {
             Step::Wait(Obstacle::Checkpoint)
         };
@@ -140,11 +155,24 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
     if !behind.is_empty() {
         return Step::Wait(Obstacle::CatchUp(behind));
     }
-    let last_step = change(present, next, facts);
+    let last_step = change_if_majority(present, next, facts);
     if matches!(last_step, Step::Change(_)) && must_hand_over(wanted, facts) {
         return step_to_successor(present, wanted, facts).unwrap_or(last_step);
     }
     last_step
+}
+
+/// Whether the change needs non-voting members in a way that some member's release does not support.
+fn conflicts_with_release(
+    present: &MemberSet,
+    next: &MemberSet,
+    wanted: &MemberSet,
+    facts: &Facts<'_>,
+) -> bool {
+    let lacks_feature =
+        |member, feature| feature == releases::Obstacle::NonVotingMembers && (facts.lacks_non_voting)(member);
+    let transition = releases::Transition { present, during_change: next, wanted };
+    releases::Usage::default().refusal(transition, lacks_feature).is_some()
 }
 
 /// The step that gives members their wanted addresses, or `None` if all have them.
@@ -159,7 +187,7 @@ fn move_step(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Opti
             _ => old.clone(),
         };
         let next = MemberSet { nodes: present.nodes.iter().map(entry).collect(), ..present.clone() };
-        change(present, next, facts)
+        change_if_majority(present, next, facts)
     };
     // Try to move all members at once, because two of them may have traded addresses. If the members that
     // stay in place are no majority, move one at a time.
@@ -168,7 +196,9 @@ fn move_step(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Opti
         return Some(move_all);
     }
     let mut single_moves = moving.iter().map(|member| step_that_moves(&[*member]));
-    Some(single_moves.find(|step| matches!(step, Step::Change(_))).unwrap_or(move_all))
+    let possible_move = single_moves.find(|step| matches!(step, Step::Change(_)));
+    // If no member can move, `move_all` says what the change waits for.
+    Some(possible_move.unwrap_or(move_all))
 }
 
 /// The present members, and the new ones as non-voting members.
@@ -202,19 +232,20 @@ fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>)
     let voters = if facts.early_voter.is_some() { present } else { wanted };
     // Prefer an untried member, or else the one that failed longest ago. In a tie, prefer one that can finish
     // the change, then one that votes before and after it, then one that is ready.
-    let order = |member: &MemberId| {
+    // The lowest key wins, and `None` and `false` sort first.
+    let preference = |member: &MemberId| {
         let last_failure = facts.failed.iter().position(|failed| failed == member);
         let keeps_vote = votes(present, *member) && votes(wanted, *member);
         (last_failure, !(facts.takes_wishes)(*member), !keeps_vote, !(facts.is_ready)(*member))
     };
     let others = ids_where(voters, |node| node.is_voting() && node.id != facts.primary);
-    let successor = others.iter().copied().filter(|member| (facts.follows)(*member)).min_by_key(order);
+    let successor = others.iter().copied().filter(|member| (facts.follows)(*member)).min_by_key(preference);
     match successor {
         None => Some(Step::Wait(Obstacle::NoMajority(others))),
         Some(member) if !(facts.takes_wishes)(member) => None,
         Some(_) if facts.is_pausing => Some(Step::Wait(Obstacle::NoSuccessor(facts.failed.to_vec()))),
         Some(member) if votes(present, member) => Some(Step::HandOver(member)),
-        Some(member) => Some(change_vote(present, member, true, facts)),
+        Some(member) => Some(give_early_vote(present, member, facts)),
     }
 }
 
@@ -227,15 +258,17 @@ pub(super) fn needs_known_releases(
     wanted: &MemberSet,
     has_had_legacy: bool,
 ) -> bool {
-    let non_voting = |nodes: &[Node]| nodes.iter().filter(|node| !node.is_voting()).count();
-    // It must remain possible to replace a dead member, so one future voter may catch up as a non-voting
-    // member. That is safe even if a legacy member counts it as a voter: with only one extra member, any
-    // majority still overlaps every majority of the real voters.
-    let allowed = usize::from(!has_had_legacy && non_voting(&wanted.nodes) == 0);
     // A target member list is committed only if every member's release is known. So if there is such a list,
     // no wait is needed.
     if lists.has_wish {
         return false;
     }
-    non_voting(&lists.present.nodes) == 0 && non_voting(next) > allowed
+    let non_voting_count = |nodes: &[Node]| nodes.iter().filter(|node| !node.is_voting()).count();
+    // It must remain possible to replace a dead member, so one future voter may catch up as a non-voting
+    // member. That is safe even if a legacy member counts it as a voter: with only one extra member, any
+    // majority still overlaps every majority of the real voters.
+    let allows_one = !has_had_legacy && non_voting_count(&wanted.nodes) == 0;
+    let allowed_count = usize::from(allows_one);
+    let has_only_voters = non_voting_count(&lists.present.nodes) == 0;
+    has_only_voters && non_voting_count(next) > allowed_count
 }

@@ -305,7 +305,7 @@ fn a_member_judges_a_change_only_after_the_primary_has_confirmed_its_view() {
             participates: true,
         };
         let mut offer = None;
-        let state = open.follow(&view, &mut offer);
+        let state = open.advance(&view, &mut offer);
         (state, offer.map(|offer| offer.members))
     };
     assert_eq!(follow("1 2 3", false), (WishState::Offered(Obstacle::Changing), None));

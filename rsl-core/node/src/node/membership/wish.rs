@@ -1,5 +1,10 @@
 //! Handles a requested membership change (a `Wish`) at the member that received the call. That member checks
 //! the request against the newest configuration, offers it to the primary, and watches its progress [V7-56].
+//!
+//! The request is an `Edit`, such as adding one member. `lists.present` has the current members, and
+//! `lists.wanted` the target list: the members after the change that is under way. The *offer* is the target
+//! list that this member sends to the primary. The wish is *recorded* once a committed configuration holds
+//! that list. An `Obstacle` is what the change waits for.
 
 use std::fmt;
 use std::time::Duration;
@@ -82,17 +87,24 @@ pub(super) struct View<'a> {
 #[derive(Debug)]
 pub(super) struct OpenWish {
     pub(super) wish: Wish,
-    /// The sequence number of the first `MemberNote` that this member sends after the change was requested,
-    /// and the time of that request. `None` once the primary has confirmed that this member knows the newest
-    /// configuration.
-    unconfirmed: Option<(u64, Instant)>,
+    /// `None` once the primary has confirmed that this member knows the newest configuration.
+    unconfirmed: Option<RequestTime>,
     /// The membership change that this member last proposed to the primary. `Edit::Set` and `Edit::Cancel`
     /// are stored as the resulting member list.
     goal: Option<Edit>,
+    /// The committed target list has included `goal` at some time.
     is_recorded: bool,
     /// When the primary first reported the obstacle that blocks this membership change. The change is refused
     /// if the obstacle lasts too long.
     blocked_since: Option<Instant>,
+}
+
+/// When a change was requested. A confirmation by the primary counts only if it is later.
+#[derive(Clone, Copy, Debug)]
+struct RequestTime {
+    /// The sequence number of the first `MemberNote` that this member sends after the request.
+    round: u64,
+    at: Instant,
 }
 
 /// Whether the primary works on a request.
@@ -106,7 +118,7 @@ impl OpenWish {
     pub(super) const fn new(wish: Wish, round: u64, now: Instant) -> OpenWish {
         OpenWish {
             wish,
-            unconfirmed: Some((round, now)),
+            unconfirmed: Some(RequestTime { round, at: now }),
             goal: None,
             is_recorded: false,
             blocked_since: None,
@@ -115,14 +127,20 @@ impl OpenWish {
 
     /// Advances this membership change request and returns its state. If the member list must change and
     /// `offer` is still `None`, stores in `offer` the proposal to send to the primary.
-    pub(super) fn follow(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
+    pub(super) fn advance(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
         let View { status, lists, .. } = *view;
-        self.unconfirmed.take_if(|(round, since)| (view.is_confirmed)(*round, *since));
-        if let Some(goal) = self.goal.as_ref().filter(|goal| is_met(&lists.wanted, goal)) {
+        if self.unconfirmed.is_some_and(|request| (view.is_confirmed)(request.round, request.at)) {
+            self.unconfirmed = None;
+        }
+
+        if let Some(goal) = &self.goal
+            && is_met(&lists.wanted, goal)
+        {
             self.is_recorded = true;
             return progress(view, goal);
         }
         if self.is_recorded {
+            // The target list lacks the goal now, so another change has replaced this one.
             return WishState::Refused(Obstacle::Replaced);
         }
         if !status.version.has_configuration() {
@@ -131,8 +149,9 @@ impl OpenWish {
         if status.role == Role::Inactive {
             return WishState::Invalid(format!("replica {} is not a member", view.own));
         }
-        if self.unconfirmed.is_some() || offer.is_some() {
-            return self.wait(view, QueuePosition::Queued);
+        let has_older_wish = offer.is_some();
+        if self.unconfirmed.is_some() || has_older_wish {
+            return self.wait_or_refuse(view, QueuePosition::Queued);
         }
         self.apply_edit(view, offer)
     }
@@ -146,18 +165,19 @@ impl OpenWish {
             Err(EditError::AlreadyDone(_)) if self.wish.is_repeated => lists.wanted.clone(),
             // Wait instead of refusing: another member has requested a change that may not show in the
             // configuration yet.
-            Err(_) if has_other_asker => return self.wait(view, QueuePosition::Queued),
+            Err(_) if has_other_asker => return self.wait_or_refuse(view, QueuePosition::Queued),
             Err(error) => return WishState::Invalid(error.into()),
         };
-        let is_whole_list = matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel);
+        let is_whole_list = self.is_whole_list();
         let goal = if is_whole_list { Edit::Set(members.nodes.clone()) } else { self.wish.edit.clone() };
         // The edit changes nothing, so there is nothing to offer.
         if is_same(&members, &lists.wanted) {
             if has_other_asker {
-                return self.wait(view, QueuePosition::Queued);
+                return self.wait_or_refuse(view, QueuePosition::Queued);
             }
             self.is_recorded = true;
-            return progress(view, self.goal.insert(goal));
+            let goal = self.goal.insert(goal);
+            return progress(view, goal);
         }
 
         let is_reviewed =
@@ -178,19 +198,29 @@ impl OpenWish {
         let newcomers = self.wish.newcomers.clone();
         let position =
             if view.asker == Some(view.own) { QueuePosition::Current } else { QueuePosition::Queued };
-        let state = self.wait(view, position);
+        let state = self.wait_or_refuse(view, position);
         if let WishState::Offered(_) = state {
             self.goal = Some(goal);
+            // The primary records a patient offer even while the new voters have no majority.
             *offer = Some(WishOffer { members, is_patient: is_whole_list, is_forced, newcomers });
         }
         state
     }
 
+    /// Whether the edit determines all members, instead of changing one.
+    const fn is_whole_list(&self) -> bool {
+        matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel)
+    }
+
     /// Keeps the request pending, or refuses it once an obstacle has blocked it for `OBSTACLE_TIMEOUT`.
-    fn wait(&mut self, View { now, obstacle, .. }: &View<'_>, position: QueuePosition) -> WishState {
+    fn wait_or_refuse(
+        &mut self,
+        View { now, obstacle, .. }: &View<'_>,
+        position: QueuePosition,
+    ) -> WishState {
         let is_current = position == QueuePosition::Current;
         // A whole list waits for a majority instead of being refused.
-        let is_whole_list = matches!(self.wish.edit, Edit::Set(_) | Edit::Cancel);
+        let is_whole_list = self.is_whole_list();
         let is_blocked = match obstacle {
             // Such a primary takes no request at all. The other obstacles concern only the current one.
             Obstacle::EarlierPrimary(_) => true,
@@ -198,8 +228,12 @@ impl OpenWish {
             Obstacle::NoMajority(_) | Obstacle::Apart(_) => is_current && !is_whole_list,
             _ => false,
         };
-        self.blocked_since = if is_blocked { self.blocked_since.or(Some(*now)) } else { None };
-        if self.blocked_since.is_some_and(|since| now.since(since) >= OBSTACLE_TIMEOUT) {
+        if !is_blocked {
+            self.blocked_since = None;
+            return WishState::Offered(obstacle.clone());
+        }
+        let blocked_since = *self.blocked_since.get_or_insert(*now);
+        if now.since(blocked_since) >= OBSTACLE_TIMEOUT {
             WishState::Refused(obstacle.clone())
         } else {
             WishState::Offered(obstacle.clone())
@@ -216,7 +250,9 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     let is_awaited = |member: &MemberId| !matches!(goal, Edit::Set(_)) || *member == own;
     let behind: Vec<MemberId> =
         named_by(goal).into_iter().filter(|member| is_awaited(member) && !(view.is_ready)(*member)).collect();
+
     if !is_settled(&lists.present, lists.early_voter(), goal) {
+        // The present members do not reflect the edit yet.
         WishState::Recorded(view.obstacle.clone())
     } else if status.state_configuration < lists.number {
         // Do not report success until this member has executed the change, because the caller may next ask
@@ -225,6 +261,7 @@ fn progress(view: &View<'_>, goal: &Edit) -> WishState {
     } else if status.role == Role::Inactive {
         // This member was removed, so the caller may stop it next. Report success only once the new
         // configuration is running, because until then no other member may know of the change.
+        // `defunct` is the highest configuration that a running one has replaced.
         let has_begun = status.defunct >= lists.number.saturating_sub(1);
         if has_begun { WishState::Done } else { WishState::Recorded(Obstacle::NoPrimary) }
     } else if !behind.is_empty() {
