@@ -64,6 +64,41 @@ pub enum Sending {
     Broken,
 }
 
+/// Which checkpoint a member can use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum CheckpointNeed {
+    /// Only the one that its request names.
+    Requested,
+    /// Any one that is newer than this decree.
+    AnyAfter(Decree),
+}
+
+/// Where a partial copy has come from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CopySource {
+    pub(crate) address: SocketAddrV4,
+    /// The size of the whole checkpoint.
+    pub(crate) size: u64,
+}
+
+/// Makes `request` ask for the bytes that `partial` lacks.
+fn ask_for_remainder(request: &mut Header, partial: &PartialCopy) {
+    let [a, b, c, d, upper_half @ ..] = partial.offset.to_le_bytes();
+    let lower_half = [a, b, c, d];
+    let marker = RESUME_MARKER.parse().unwrap_or(MemberId::EMPTY);
+    request.decree = partial.decree;
+    request.ballot = Ballot::new(u32::from_le_bytes(lower_half), marker);
+    request.configuration = u32::from_le_bytes(upper_half);
+}
+
+/// The offset that [`ask_for_remainder`] has put into `request`. `None` for an ordinary request.
+fn requested_offset(request: &Header) -> Option<u64> {
+    if request.ballot.member.as_bytes() != RESUME_MARKER.as_bytes() {
+        return None;
+    }
+    Some(u64::from(request.configuration) << 32 | u64::from(request.ballot.id))
+}
+
 impl Copies {
     pub(super) fn new(partial: Option<PartialCopy>) -> Copies {
         Copies {
@@ -74,44 +109,34 @@ impl Copies {
 }
 
 impl Files {
-    /// Rewrites a checkpoint request so that it resumes the partial copy, if that copy is still useful.
-    /// Returns the address to fetch from, and the checkpoint's size. If `after` is set, the partial copy is
-    /// useful only if it is newer than that decree. Does no disk I/O.
-    pub(crate) fn resume(
-        &self,
-        request: &mut Header,
-        from: SocketAddrV4,
-        size: u64,
-        after: Option<Decree>,
-    ) -> (SocketAddrV4, u64) {
-        let mut known = self.copies.partial.lock();
-        let Some(Partial { copy: partial, is_source_alive }) = known.as_mut() else {
-            return (from, size);
-        };
-        // The request's ballot must be able to carry `RESUME_MARKER`, which is a member id in text.
-        if !request.version.has_string_ids() {
-            return (from, size);
+    /// Rewrites a checkpoint request so that it resumes the partial copy, if that is possible. Returns the
+    /// source of that copy if the request must go there, instead of to the member that the engine has chosen.
+    /// Does no disk I/O.
+    pub(crate) fn resume_copy(&self, request: &mut Header, need: CheckpointNeed) -> Option<CopySource> {
+        let mut partial = self.copies.partial.lock();
+        let Partial { copy, is_source_alive } = partial.as_mut()?;
+        // `RESUME_MARKER` is a text, so it does not fit into a numeric member id.
+        let can_carry_marker = request.version.has_string_ids();
+        if !can_carry_marker {
+            return None;
         }
-        let is_same_checkpoint = partial.decree == request.decree;
-        let is_useful = after.map_or(is_same_checkpoint, |after| partial.decree > after);
-        // Return to the partial copy's source if it answered the last attempt. Another source can continue
-        // the copy only if it offers the same checkpoint.
-        let source_and_size = if is_useful && *is_source_alive {
+
+        let is_requested_checkpoint = copy.decree == request.decree;
+        let is_useful = match need {
+            CheckpointNeed::Requested => is_requested_checkpoint,
+            CheckpointNeed::AnyAfter(decree) => copy.decree > decree,
+        };
+        if is_useful && *is_source_alive {
             // The source has to answer this attempt too, or the next one goes elsewhere.
             *is_source_alive = false;
-            (partial.source, partial.size)
-        } else if is_same_checkpoint {
-            (from, size)
-        } else {
-            return (from, size);
-        };
-        // The lower half of the offset travels as the ballot's number, and the upper as the configuration.
-        let [a, b, c, d, high @ ..] = partial.offset.to_le_bytes();
-        request.ballot =
-            Ballot::new(u32::from_le_bytes([a, b, c, d]), RESUME_MARKER.parse().unwrap_or(MemberId::EMPTY));
-        request.decree = partial.decree;
-        request.configuration = u32::from_le_bytes(high);
-        source_and_size
+            ask_for_remainder(request, copy);
+            return Some(CopySource { address: copy.source, size: copy.size });
+        }
+        // The engine's source can continue the copy only if it offers the same checkpoint.
+        if is_requested_checkpoint {
+            ask_for_remainder(request, copy);
+        }
+        None
     }
 
     /// Copies a checkpoint from a learn stream. If `from` is given, an interrupted copy is kept so that it
@@ -123,26 +148,13 @@ impl Files {
         source: &mut dyn io::Read,
     ) -> Result<CheckpointInfo, PublishError> {
         let request = CopyRequest { decree, size, promised, max_header: self.settings.max_header };
-        let mut source = self.copying(source);
+        let mut source = self.throttled(source);
         let started = self.timer.elapsed();
-        let copied = match from {
-            None => copy_checkpoint(&self.directory, request, &mut source),
-            Some(from) => {
-                // Wait for the previous copy, which may still be running although it was cancelled.
-                let _copying = self.copies.copying.lock();
-                let before = self.copies.partial.lock().take().map(|partial| partial.copy);
-                let copied = self.directory.copy_resumably(from, request, &mut source);
-                // The source counts as answering if the partial copy has changed, and no read has timed out.
-                let is_timeout =
-                    |error: &io::Error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock);
-                let has_timed_out = matches!(&copied, Err(PublishError::Io(error)) if is_timeout(error));
-                let after = self.directory.partial_copy();
-                let is_source_alive = after != before && !has_timed_out;
-                *self.copies.partial.lock() = after.map(|copy| Partial { copy, is_source_alive });
-                copied
-            }
+        let info = match from {
+            None => copy_checkpoint(&self.directory, request, &mut source)?,
+            Some(from) => self.copy_resumably(from, request, &mut source)?,
         };
-        let info = copied?;
+
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.copied += 1;
         checkpoints.note_new(&info, &*self.timer, started);
@@ -151,10 +163,33 @@ impl Files {
         Ok(info)
     }
 
+    /// Copies a checkpoint, and remembers the partial copy that an interruption leaves.
+    fn copy_resumably(
+        &self,
+        from: SocketAddrV4,
+        request: CopyRequest,
+        source: &mut impl io::Read,
+    ) -> Result<CheckpointInfo, PublishError> {
+        // Wait for the previous copy, which may still be running although it was cancelled.
+        let _copying = self.copies.copying.lock();
+        let partial_before = self.copies.partial.lock().take().map(|partial| partial.copy);
+        let copied = self.directory.copy_resumably(from, request, source);
+
+        // The source counts as answering if the partial copy has changed, and no read has timed out.
+        let is_timeout =
+            |error: &io::Error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock);
+        let has_timed_out = matches!(&copied, Err(PublishError::Io(error)) if is_timeout(error));
+        let partial_after = self.directory.partial_copy();
+        let is_source_alive = partial_after != partial_before && !has_timed_out;
+        *self.copies.partial.lock() = partial_after.map(|copy| Partial { copy, is_source_alive });
+        copied
+    }
+
     /// Deletes the partial copy unless it is newer than the current checkpoint.
     pub(super) fn drop_overtaken_copy(&self) {
+        // A running copy is using the file.
         let Some(_copying) = self.copies.copying.try_lock() else { return };
-        let is_overtaken = |partial: &mut Partial| Some(partial.copy.decree) <= self.current_checkpoint();
+        let is_overtaken = |partial: &mut Partial| self.has_checkpoint_from(partial.copy.decree);
         let overtaken = self.copies.partial.lock().take_if(is_overtaken);
         if overtaken.is_some() {
             self.directory.drop_partial_copy();
@@ -164,13 +199,16 @@ impl Files {
     /// Handles a request to resume a copy. Returns the prefix of the reply, and the file offset at which
     /// sending continues.
     pub(super) fn resume_point(&self, request: &Header, file: &dyn DiskFile) -> Option<([u8; 16], u64)> {
-        let is_asked = request.ballot.member.as_bytes() == RESUME_MARKER.as_bytes()
-            && Some(request.decree) <= self.current_checkpoint();
-        if !is_asked {
+        let offset = requested_offset(request)?;
+        if !self.has_checkpoint_from(request.decree) {
             return None;
         }
-        let offset = u64::from(request.configuration) << 32 | u64::from(request.ballot.id);
         continuation(file, offset).ok()
+    }
+
+    /// Whether the current checkpoint is that of `decree` or a later one.
+    fn has_checkpoint_from(&self, decree: Decree) -> bool {
+        self.current_checkpoint().is_some_and(|current| current >= decree)
     }
 
     /// Protects a checkpoint from deletion while it is sent, and for a while after an interrupted transfer.

@@ -1,5 +1,9 @@
 //! The files of a running replica other than its open log: saves and copies checkpoints, and deletes old
 //! files.
+//!
+//! A save first writes a *draft*, which can be checked, and then *publishes* it under its final name. The
+//! *current* checkpoint is the newest one that this run has loaded, saved or copied. During an upgrade of the
+//! service, the *way back* is the older checkpoint and the logs that a rollback would need (`way_back.rs`).
 
 mod copies;
 mod damage;
@@ -24,6 +28,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
+pub(crate) use copies::CheckpointNeed;
 pub use copies::Sending;
 pub use journal::{Releaser, open_journal, rotate_journal};
 pub(crate) use pacing::Yielding;
@@ -238,7 +243,7 @@ impl Files {
 
     /// Wraps the stream of a checkpoint copy. The wrapper frees disk space as needed, pauses for log writes,
     /// and enforces the rate limit for checkpoints.
-    fn copying<T>(&self, stream: T) -> RateLimited<'_, Yielding<room::MakingRoom<'_, T>>> {
+    fn throttled<T>(&self, stream: T) -> RateLimited<'_, Yielding<room::MakingRoom<'_, T>>> {
         let stream = Yielding { stream: self.making_room(stream), pacer: Some(self.pacer()) };
         RateLimited::new(stream, self.settings.checkpoint_rate, &*self.timer)
     }
@@ -254,6 +259,7 @@ impl Files {
     /// Records a published checkpoint. It becomes the current one if it is newer.
     pub fn set_checkpoint(&self, decree: Decree) {
         let newer = |known: u64| (known == NO_CHECKPOINT || decree.0 > known).then_some(decree.0);
+        // An error means that a newer checkpoint is current.
         let _ = self.checkpoint.fetch_update(Ordering::SeqCst, Ordering::SeqCst, newer);
         let name = FileName::Checkpoint(decree);
         // This file may replace a damaged rollback checkpoint of the same decree. If a newer build has saved
@@ -352,10 +358,10 @@ impl Files {
         kept.extend(self.current_checkpoint());
         kept.extend(self.way_back_checkpoint());
         let mut pacer = self.pacer();
-        for failure in
-            self.directory
-                .retain_beside(self.settings.retention, oldest_needed_log, &kept, &mut || pacer.pause())
-        {
+        let retention = self.settings.retention;
+        let failures =
+            self.directory.retain_beside(retention, oldest_needed_log, &kept, &mut || pacer.pause());
+        for failure in failures {
             // A missing file is not an error, because a concurrent clean-up may have deleted it.
             if failure.error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(path = %failure.path.display(), error = %failure.error, "cannot delete a file");
@@ -410,7 +416,7 @@ impl Files {
             state_saved: true,
         };
         let mut writer = CheckpointWriter::new(&self.directory, new)?;
-        write(&mut self.copying(&mut writer))?;
+        write(&mut self.throttled(&mut writer))?;
         writer.finish_temporary()
     }
 
@@ -489,12 +495,11 @@ impl Files {
         let decree = request.at;
         let started = self.timer.elapsed();
         let failed = |error| self.failed_save(decree, &error);
-        let mut writer = self.writer(request, next_vote, true).map_err(failed)?;
-        match write(&mut RateLimited::new(
-            self.making_room(&mut writer),
-            self.settings.checkpoint_rate,
-            &*self.timer,
-        )) {
+        let state_saved = true;
+        let mut writer = self.writer(request, next_vote, state_saved).map_err(failed)?;
+        let rate = self.settings.checkpoint_rate;
+        let answer = write(&mut RateLimited::new(self.making_room(&mut writer), rate, &*self.timer));
+        match answer {
             SaveAnswer::Saved => Ok(Draft { file: writer.finish_later().map_err(failed)?, decree, started }),
             SaveAnswer::Refused => {
                 self.checkpoints.lock().refused += 1;

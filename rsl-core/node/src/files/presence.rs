@@ -60,6 +60,7 @@ impl Files {
     fn lost(&self, checkpoint: Option<Decree>) -> Vec<FileName> {
         let logs = self.index().files();
         let next = checkpoint.map_or(Decree::ZERO, Decree::next);
+        // A log is named after its first decree, so this is the one in which the replay would begin.
         let first_needed = logs.iter().rposition(|log| log.name <= next).unwrap_or(0);
         let is_lost = |name: FileName, min_len| self.directory().has_lost(&name.to_string(), min_len);
         let mut lost = Vec::new();
@@ -74,20 +75,20 @@ impl Files {
             }
         }
 
-        // Only a lost checkpoint can be replaced by other files.
-        let Some(&FileName::Checkpoint(own)) = lost.first() else { return lost };
+        // Only a lost checkpoint can be replaced by other files. It is the first in the list.
+        let Some(&FileName::Checkpoint(lost_checkpoint)) = lost.first() else { return lost };
         let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
         // The files are not lost if a newer checkpoint exists. A clean-up may delete them just before that
         // checkpoint becomes current.
         let is_replaced = listing
             .checkpoints
             .iter()
-            .any(|later| *later > own && !self.checkpoints_skipped_at_startup.contains(later));
+            .any(|later| *later > lost_checkpoint && !self.checkpoints_skipped_at_startup.contains(later));
         if is_replaced {
             return Vec::new();
         }
         let has_all_logs = lost.len() == 1;
-        if has_all_logs && self.can_replay_to(own, &listing) { Vec::new() } else { lost }
+        if has_all_logs && self.can_replay_to(lost_checkpoint, &listing) { Vec::new() } else { lost }
     }
 
     /// Returns whether a restart could reach `decree` by replaying the logs, starting from an older

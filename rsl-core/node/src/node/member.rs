@@ -1,5 +1,11 @@
 //! The parts of a member that the legacy library lacks, and the order in which they run in each turn of the
 //! event loop.
+//!
+//! `Member` surrounds the consensus engine, `cx.core`. Its parts check the senders of messages, keep the
+//! identity file, compare the members' histories and states, and change the members. In each turn, the node
+//! calls `take` for each event, then `begin_turn` and `before_engine`, runs the engine, calls `end_turn`, and
+//! finally calls `review` for each of the engine's effects. The parts talk to the engine through `cx.events`.
+//! An event that is inserted at index 0 takes effect before the messages of the same turn.
 
 use std::hint::cold_path;
 use std::mem;
@@ -21,7 +27,7 @@ use super::{Action, NodeEvent, Order, ServiceStatus, readiness};
 use crate::engine::{
     Answer, Apply, Effect, Event, FetchKind, PeerLink, Question, Role, SaveOutcome, StopReason,
 };
-use crate::files::Schedule;
+use crate::files::{CheckpointNeed, Schedule};
 use crate::format::{DirectoryRecord, Repair, Subject};
 use crate::start::Started;
 use crate::types::{Configuration, Decree, Instant};
@@ -36,6 +42,9 @@ const LEGACY_READ_INTERVAL: Duration = Duration::from_millis(100);
 const LOST_IDENTITY_DELAY: Duration = Duration::from_secs(1);
 /// The feature bits of a member that runs the legacy library: it announces none.
 const LEGACY_FEATURES: u64 = 0;
+/// The answers to `CanBecomePrimary`. A consent carries the primary's cookie, which is empty here.
+const MAY_LEAD: Answer = Answer::MayLead(Some(Bytes::new()));
+const MAY_NOT_LEAD: Answer = Answer::MayLead(None);
 
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -43,12 +52,15 @@ pub(crate) struct Member {
     pub(super) refusals: Refusals,
     pub(super) summaries: Summaries,
     pub(super) links: Links,
+    /// The replicas that have invited this one into their set. They can supply a state.
     pub(super) inviters: Inviters,
     pub(super) service: Service,
+    /// The changes of the members that operators have requested.
     pub(super) wishes: Wishes,
     pipelining: PipeliningSwitch,
     founding: Founding,
     file_watch: FileWatch,
+    /// When the files are next checked for damage.
     scrub: Option<Schedule>,
     /// If set, the replica restarts for this reason at the end of the current iteration of the event loop.
     restart: Option<StopReason>,
@@ -78,21 +90,25 @@ impl Member {
     ) -> Member {
         let mut identity =
             IdentityState::new(record, &cx.core, &cx.state, started, &cx.settings, random, now);
-        let takes_state = matches!(cx.state.service.repairs.lock().pending, Some(Repair::TakeState(_)));
+        let copies_state = matches!(cx.state.service.repairs.lock().pending, Some(Repair::TakeState(_)));
         // Copying another member's state repairs every kind of divergence, except different log entries.
-        if takes_state && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests) {
-            identity.note_difference(None);
+        if copies_state && identity.differs().is_some_and(|(subject, _)| subject != Subject::Requests) {
+            let no_difference = None;
+            identity.note_difference(no_difference);
         }
 
         // A replica that already abstains from elections keeps its own deadline.
         let may_lead_at_once = cx.abstains_until == now;
+        // A directory with a complete log belongs to no set only if it has lost its identity file.
         let has_lost_identity = identity.belongs_to_no_set(&cx.core) && !cx.core.must_relearn();
         if has_lost_identity && may_lead_at_once {
             cx.abstains_until = now + LOST_IDENTITY_DELAY;
         }
-        let differs = identity.differs().is_some();
-        cx.state.differs.store(differs, Ordering::Relaxed);
-        if differs {
+
+        // A replica that has stopped because it diverged stays stopped after a restart.
+        let has_diverged = identity.differs().is_some();
+        cx.state.differs.store(has_diverged, Ordering::Relaxed);
+        if has_diverged {
             cx.events.push(Event::Differs);
         }
         actions.push(identity.announce(&cx.core));
@@ -136,7 +152,13 @@ impl Member {
             cx.events.insert(0, Event::AwaitsIdentity(awaits_identity));
         }
 
-        let has_legacy_peers = environment.has_legacy_peers();
+        self.watch_legacy_peers(cx, now, environment.has_legacy_peers());
+    }
+
+    /// Reports a legacy member that pipelining shuts out, and slows the confirmation of reads while legacy
+    /// peers are connected.
+    fn watch_legacy_peers(&mut self, cx: &mut Context, now: Instant, has_legacy_peers: bool) {
+        let identity = &self.identity;
         // A silent connection does not prove that a member runs the legacy library, because the operating
         // system also accepts connections for a frozen process. Only the member's messages count.
         let has_heard_legacy =
@@ -221,17 +243,25 @@ impl Member {
             }
             Message::FetchCheckpoint(header) => {
                 if let FetchKind::Checkpoint { decree, size, .. } = kind {
-                    // A primary only stores the copied checkpoint, so any decree will do. Other roles load
-                    // the checkpoint, so it must be newer than their log.
-                    let after = (cx.core.role() != Role::Primary).then(|| cx.core.accepted());
-                    (*from, *size) = cx.files.resume(header, *from, *size, after);
+                    // A primary only stores the copy, so it needs the checkpoint that it has asked for. Other
+                    // roles load the copy, so any checkpoint that is newer than their log will do.
+                    let need = if cx.core.role() == Role::Primary {
+                        CheckpointNeed::Requested
+                    } else {
+                        CheckpointNeed::AnyAfter(cx.core.accepted())
+                    };
+                    if let Some(partial) = cx.files.resume_copy(header, need) {
+                        *from = partial.address;
+                        *size = partial.size;
+                    }
                     // A resumed copy may be of another checkpoint than the engine has asked for.
                     *decree = header.decree;
                 }
                 header.checksum = cx.state.fingerprint();
                 // The replica will skip the entries before the checkpoint, so it adopts a peer's hashes of
                 // them.
-                self.identity.copying = self.summaries.differences.peer_history_with(header.decree);
+                self.identity.copied_checkpoint_hashes =
+                    self.summaries.differences.peer_history_with(header.decree);
             }
             _ => {}
         }
@@ -247,15 +277,13 @@ impl Member {
         let abstains = now < cx.abstains_until;
         let has_wrong_list = self.identity.has_other_list_for(cx.configuration_number());
         if lacks_identity || abstains || has_wrong_list {
-            return Some(Answer::MayLead(None));
+            return Some(MAY_NOT_LEAD);
         }
         if !cx.state.progress.lacks_state() {
             return None;
         }
         // Without a state, the replica leads only to commit an agreed skip [V7-52].
-        // An empty cookie means yes, and no cookie means no.
-        let cookie = if self.service.agreed_skip(cx).is_some() { Some(Bytes::new()) } else { None };
-        Some(Answer::MayLead(cookie))
+        Some(if self.service.agreed_skip(cx).is_some() { MAY_LEAD } else { MAY_NOT_LEAD })
     }
 
     /// Handles any event except `NodeEvent::Written`.
@@ -377,7 +405,9 @@ impl Member {
             Founding::report_stranded(cx, &self.identity, now);
         }
         self.founding.watch(cx, &self.identity, turn);
-        if mem::take(&mut self.summaries.should_send) || turn.is_periodic {
+
+        let are_summaries_requested = mem::take(&mut self.summaries.should_send);
+        if are_summaries_requested || turn.is_periodic {
             cold_path();
             self.summaries.update_held(&cx.core, is_logged);
             let wants_checkpoint = self.checkpoint_to_request(cx);
@@ -390,11 +420,12 @@ impl Member {
     /// new member needs one.
     fn checkpoint_to_request(&self, cx: &Context) -> Option<Decree> {
         let is_repairing = self.file_watch.is_repairing() || cx.core.is_replacing_files();
+        // `copy_at` is the oldest decree whose checkpoint this primary could use.
         if is_repairing && let Some(decree) = cx.core.status().copy_at {
             return Some(decree);
         }
         // For a new member, any decree will do.
-        self.wishes.needs_checkpoint().then_some(Decree(1))
+        if self.wishes.needs_checkpoint() { Some(Decree(1)) } else { None }
     }
 
     /// Inspects an effect before it becomes an action, and may change it. Returns false if it must be
@@ -444,6 +475,7 @@ impl Member {
         true
     }
 
+    /// Collects the problems that the parts know of, for the readiness check.
     #[cold]
     pub(super) fn trouble(&self, cx: &Context) -> Trouble {
         let verdict = || Some(self.service.verdict_finding(cx)?.to_string());

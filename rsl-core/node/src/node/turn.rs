@@ -214,7 +214,7 @@ impl ReplicaNode {
             }
         }
         self.end_core_turn(now, actions);
-        self.member.identity.follow(&self.cx.core, turn.is_periodic, actions);
+        self.member.identity.update(&self.cx.core, turn.is_periodic, actions);
         self.cx.metadata.update(self.cx.core.return_mark(), self.cx.core.must_relearn());
     }
 

@@ -1,7 +1,10 @@
 //! Opens the data directory and its journal when a replica starts.
+//!
+//! A journal makes the log entries of many replicas durable with one sync, so their own log files may lag
+//! behind it. At a start, the entries that *earlier runs* have left in the journal are copied into the log.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::{Start, StartJournal, random_bytes};
@@ -16,10 +19,14 @@ const METADATA_BYTES: u64 = 1 << 20;
 
 /// Fails if the replica is restarting within its process and its directory is gone. Otherwise the restart
 /// would create a new, empty directory [HARD-399].
-pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> {
+pub(super) fn require_directory_on_restart(start: &Start<'_>) -> Result<(), DirectoryError> {
     let path = start.data_directory()?;
-    if start.is_restart && Listing::read(&**start.disk, &path).unwrap_or_default().history().next().is_none()
-    {
+    if !start.is_restart {
+        return Ok(());
+    }
+    let files = Listing::read(&**start.disk, &path).unwrap_or_default();
+    let has_history = files.history().next().is_some();
+    if !has_history {
         let why = "the member directory has been moved or deleted (see docs/RECOVERY.md#deleted-files-or-a-replaced-volume)";
         return Err(DirectoryError::Io { path, source: io::Error::new(io::ErrorKind::NotFound, why) });
     }
@@ -29,11 +36,16 @@ pub(super) fn require_last_run(start: &Start<'_>) -> Result<(), DirectoryError> 
 /// Deletes old checkpoints if startup lacks the disk space for its metadata files and journal. Deletes
 /// nothing if the directory may belong to another member.
 pub(super) fn make_room(start: &Start<'_>) {
-    let is_own = |path: &PathBuf| match IdentityAtStart::read(&**start.disk, path) {
+    let Ok(path) = start.data_directory() else { return };
+    let is_own = match IdentityAtStart::read(&**start.disk, &path) {
         IdentityAtStart::Kept(identity) => identity.member == start.node.id,
-        found => matches!(found, IdentityAtStart::Absent | IdentityAtStart::NewSet(_)),
+        IdentityAtStart::Absent | IdentityAtStart::NewSet(_) => true,
+        _ => false,
     };
-    let Some(path) = start.data_directory().ok().filter(is_own) else { return };
+    if !is_own {
+        return;
+    }
+
     let free_at_journal = start.journal.and_then(|journal| start.disk.free_space(journal).ok());
     // Equal free space is taken to mean that the journal and the directory share a volume.
     let shares_volume = free_at_journal.is_some() && free_at_journal == start.disk.free_space(&path).ok();
@@ -53,13 +65,13 @@ pub(super) fn open_journal<J>(
         .disk
         .create_dir(working)
         .map_err(|source| DirectoryError::Io { path: working.to_owned(), source })?;
-    let source = |error| match error {
+    let to_io_error = |error| match error {
         LockError::Io(source) => source,
         held => io::Error::new(io::ErrorKind::ResourceBusy, held),
     };
     open(path)
         .map(Some)
-        .map_err(|error| DirectoryError::Journal { path: path.to_owned(), source: source(error) })
+        .map_err(|error| DirectoryError::Journal { path: path.to_owned(), source: to_io_error(error) })
 }
 
 /// Opens the data directory, and recovers missing log records from the journal. The journal then drops the
@@ -68,11 +80,14 @@ pub(super) fn open(
     start: &Start<'_>,
     journal: Option<&impl StartJournal>,
 ) -> Result<Directory, DirectoryError> {
-    let Some(journal) = journal else { return open_after(start, None) };
-    let (directory, recovered) = journal.with_earlier_runs(|earlier| {
-        open_after(start, Some(earlier)).map(|directory| (directory, earlier.take_recovered()))
+    let Some(journal) = journal else {
+        let no_earlier_runs = None;
+        return open_and_recover(start, no_earlier_runs);
+    };
+    let (directory, recovered_runs) = journal.with_earlier_runs(|earlier| {
+        open_and_recover(start, Some(earlier)).map(|directory| (directory, earlier.take_recovered()))
     })?;
-    for key in recovered {
+    for key in recovered_runs {
         journal.end_run(key);
     }
     Ok(directory)
@@ -80,7 +95,10 @@ pub(super) fn open(
 
 /// Opens the data directory, and recovers its log entries from the journal. If the journal is damaged and
 /// repairs are allowed, the replica fetches those entries from the other members instead.
-fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Result<Directory, DirectoryError> {
+fn open_and_recover(
+    start: &Start<'_>,
+    mut earlier: Option<&mut EarlierRuns>,
+) -> Result<Directory, DirectoryError> {
     let disk = start.disk;
     let id = start.node.id;
     let working = start.working_dir;
@@ -99,7 +117,11 @@ fn open_after(start: &Start<'_>, mut earlier: Option<&mut EarlierRuns>) -> Resul
     };
     let path = start.data_directory()?;
     let may_repair = is_damage && start.repair_damage;
-    if !may_repair || !give_up_damaged_journal(disk, &path, start.members)? {
+    if !may_repair {
+        return Err(error);
+    }
+    let has_given_up_journal = give_up_damaged_journal(disk, &path, start.members)?;
+    if !has_given_up_journal {
         return Err(error);
     }
     tracing::error!(alert = true, %error, "the replica starts without its journal, and catches up before it votes");

@@ -1,4 +1,9 @@
 //! Starts a replica: reads from its directory everything that a node needs [XFER-44].
+//!
+//! [`Start::run`] opens and locks the directory, checks whose it is, loads a checkpoint into the application
+//! (the *target*), and replays the log. An application has its state either in memory, where each start
+//! rebuilds it, or on disk, where it *resumes* from a stored position. A *journal* is an optional file that
+//! makes the log entries of many replicas durable with one sync.
 
 mod directory;
 mod errors;
@@ -154,11 +159,11 @@ impl Start<'_> {
         target: &mut dyn StartTarget,
         random: &mut dyn FnMut() -> u64,
     ) -> Result<Started<J>, StartError> {
-        directory::require_last_run(&self)?;
+        directory::require_directory_on_restart(&self)?;
         directory::make_room(&self);
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
-        right_to_vote::take_over(&self, &directory)?;
+        right_to_vote::update_outdated_metadata(&self, &directory)?;
 
         // Find out whose directory this is, and whether the given list of members fits it.
         let found = IdentityAtStart::read(&**self.disk, directory.path());
@@ -172,6 +177,8 @@ impl Start<'_> {
             Some(record) => right_to_vote::check_list(&self, &directory, record)?,
             None => GivenList::Fits,
         };
+
+        // Tell the target about the directory, before it gets a state.
         let mut provenance = Provenance::default();
         provenance.has_other_list = list == GivenList::Other;
         provenance.lineage = identity.as_ref().and_then(DirectoryRecord::lineage);
@@ -187,7 +194,10 @@ impl Start<'_> {
         if let Some(resume) = &resume {
             self.check_stored_state(resume, &restored.recovered)?;
         }
-        if let (GivenList::GrowsSoleMember, Some(given), Some(record)) = (list, self.members, &mut identity) {
+        if list == GivenList::GrowsSoleMember
+            && let Some(given) = self.members
+            && let Some(record) = &mut identity
+        {
             right_to_vote::found_longer_list(given, &directory, record, &restored.recovered)?;
         }
         log_notes(&restored.notes, had_no_identity);
@@ -206,8 +216,9 @@ impl Start<'_> {
             }
             None => None,
         };
-        let way_back = target.way_back();
-        if resume.is_some() || way_back.is_some() {
+        let rollback_version = target.way_back();
+        let has_state_on_disk = resume.is_some();
+        if has_state_on_disk || rollback_version.is_some() {
             // Serve older log files too, so that lagging members can catch up without copying the state.
             // Copying a store is far slower, and the receiver cannot vote meanwhile. Also, a member that runs
             // an older build cannot load a newer build's checkpoint [XFER-54] [V7-63].
@@ -218,12 +229,14 @@ impl Start<'_> {
         let history_beside = right_to_vote::history_beside(&self, directory.path());
         let mut files = Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer);
         files.given_members = self.members.cloned();
+        // A checkpoint has its own members, so the given list matters only without one.
         files.has_other_list = list == GivenList::Other && checkpoint.is_none();
         files.had_pending_repair_at_startup = repairs.pending.is_some();
         files.history_beside = history_beside;
-        files.keep_way_back(way_back);
+        files.keep_way_back(rollback_version);
         files.find_way_back();
-        files.make_room(0);
+        let extra_bytes = 0;
+        files.make_room(extra_bytes);
         Ok(Started {
             files: Arc::new(files),
             is_vouched,
@@ -240,6 +253,7 @@ impl Start<'_> {
         })
     }
 
+    /// Loads a checkpoint into `target`, and replays the log.
     fn restore(&self, directory: &Directory, target: &mut dyn StartTarget) -> Result<Restored, StartError> {
         let settings = RestoreSettings {
             member: self.node.id,
@@ -268,6 +282,7 @@ impl Start<'_> {
         Ok(restored?)
     }
 
+    /// Checks that a state on disk fits the log, or that the replica can get another one.
     fn check_stored_state(&self, resume: &Resume, recovered: &Recovered) -> Result<(), StartError> {
         resume.check(recovered)?;
         let Configuration { number, initial_decree, members } = &recovered.voting_configuration;
@@ -328,16 +343,20 @@ impl NodeState {
         let is_under_repair =
             self.service.repairs.lock().pending.is_some() || self.service.refusal.get().is_some();
         self.service.execution_record.set_end_of_start(recovered.accepted.decree());
-        progress
-            .set_lacks_state(is_under_repair || started.resume.is_some_and(|resume| resume.lacks_state()));
-        progress.set_refuted(
-            !progress.lacks_state() && self.service.verdict().is_some_and(|verdict| verdict.stops),
-        );
+        let lacks_stored_state = started.resume.is_some_and(|resume| resume.lacks_state());
+        progress.set_lacks_state(is_under_repair || lacks_stored_state);
+        // A state that an earlier run has found to be wrong stays refuted.
+        let is_refuted =
+            !progress.lacks_state() && self.service.verdict().is_some_and(|verdict| verdict.stops);
+        progress.set_refuted(is_refuted);
+
         progress.set_executed(recovered.executed);
         progress.set_finished(recovered.executed);
         progress.set_passed(recovered.executed);
         progress.set_version(version);
-        *self.stored.promised.lock() = recovered.relearn.is_none().then_some(recovered.promised);
+        // A directory that may have lost data does not know its promise.
+        let may_have_lost_data = recovered.relearn.is_some();
+        *self.stored.promised.lock() = if may_have_lost_data { None } else { Some(recovered.promised) };
         *self.configuration.lock() = recovered.state_configuration.clone();
     }
 }

@@ -1,5 +1,10 @@
 //! The startup checks for the right to vote: which member owns this directory, and whether the given list of
 //! members matches the recorded list [V7-25] [V7-54].
+//!
+//! A member that votes from another member's directory, or with a shorter list of members than before, could
+//! break a promise or form a second majority. The *identity file* guards against both. Its contents, a
+//! `DirectoryRecord`, name the directory's member and set, and hold the member's `past`: the configuration
+//! and the list with which it has last voted. The *given* list is the one that the caller passes at startup.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -23,7 +28,10 @@ const MAX_NEIGHBOURS: usize = 64;
 
 /// Updates the metadata files if they are outdated because another program or an operator has changed the
 /// directory.
-pub(crate) fn take_over(start: &Start<'_>, directory: &Directory) -> Result<(), DirectoryError> {
+pub(crate) fn update_outdated_metadata(
+    start: &Start<'_>,
+    directory: &Directory,
+) -> Result<(), DirectoryError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
     if !start.has_identity {
         return Ok(());
@@ -49,6 +57,7 @@ pub(crate) fn open_identity(
     let path = directory.path().join(IDENTITY_FILE);
     let disk = &**directory.disk();
     let failed = |source| DirectoryError::Io { path: path.clone(), source };
+    // A tool that prepares a new set leaves a lineage: the set's identity, and where its history has forked.
     let mut lineage = None;
     let is_lost = matches!(found, IdentityAtStart::Damaged(_));
     let known = match found {
@@ -65,7 +74,7 @@ pub(crate) fn open_identity(
         unreadable => return Err(failed(io::Error::other(unreadable.to_string())).into()),
     };
 
-    let History { is_cleaned, newest_checkpoint } =
+    let HistoryFiles { is_cleaned, newest_checkpoint } =
         examine_history(directory, known.as_ref(), node.id).map_err(failed)?;
     // The directory counts as empty if it belonged to another member, and a script has deleted that member's
     // history.
@@ -92,7 +101,8 @@ pub(crate) fn open_identity(
         return Ok(record);
     }
 
-    // The directory comes from another member.
+    // The directory comes from another member. That is safe if an operator has made it for this one. It is
+    // refused if the owner is a stranger. Otherwise it may be a deliberate copy of a peer's directory.
     let configuration = newest_checkpoint.and_then(|header| header.configuration);
     if configuration.is_some_and(|configuration| was_added_by_operator(node.id, &configuration, &record.past))
     {
@@ -111,6 +121,8 @@ pub(crate) fn open_identity(
         // in between would leave no sign that the directory came from another member.
         directory.disown().map_err(failed)?;
     }
+
+    // The directory stays in its set, but gets a new id and forgets the former owner's generations.
     let Identity { claim, settled_at, .. } = record.identity;
     record.identity = identity_of(node, random_directory_id(random)).claiming(claim, settled_at);
     record.generation = 0;
@@ -124,13 +136,18 @@ fn identity_of(node: &Node, directory: DirectoryId) -> Identity {
 }
 
 /// Makes a new record provisional if the directory has a log but no file of this library, because a legacy
-/// program has then written that log.
+/// program has then written that log. A provisional set identity can be replaced later, and is tied to the
+/// newest checkpoint [V7-48].
 fn mark_if_legacy(directory: &Directory, record: &mut DirectoryRecord) -> io::Result<()> {
     let disk = &**directory.disk();
     let files = Listing::read(disk, directory.path())?;
     let has_log = files.logs.iter().any(|log| files.size(FileName::Log(*log)) > 0);
     let had_identity_file = record.past.has_lost_identity || record.lineage().is_some();
-    if has_log && !had_identity_file && directory.progress()? == Progress::default() {
+    if !has_log || had_identity_file {
+        return Ok(());
+    }
+    let has_progress_file = directory.progress()? != Progress::default();
+    if !has_progress_file {
         record.is_provisional = true;
         record.checkpoint = checkpoint_fingerprint(disk, directory.path(), files.checkpoints.last().copied());
     }
@@ -143,6 +160,7 @@ fn was_added_by_operator(own: MemberId, configuration: &Configuration, past: &Pa
     if configuration.number != past.voted_in || past.list.is_empty() {
         return false;
     }
+    // `past.list` has a hash for each member with which the directory has voted.
     let nodes = configuration.members.nodes.iter().filter(|listed| listed.id == own).cloned().collect();
     let own_entries = ListHash::entries(&MemberSet { nodes, ..MemberSet::default() });
     own_entries.iter().any(|entry| !past.list.contains(entry))
@@ -165,7 +183,10 @@ fn update_own_record(node: &Node, directory: &Directory, record: &mut DirectoryR
         );
     }
     let was_cleaned = record.past.is_cleaned;
-    record.past.is_cleaned |= is_cleaned && known.claim.settled.is_some();
+    // The mark lets the member leave its set, so it is needless without one.
+    if is_cleaned && known.claim.settled.is_some() {
+        record.past.is_cleaned = true;
+    }
     if has_moved || record.past.is_cleaned != was_cleaned {
         record.identity = current;
         write_identity(directory, record);
@@ -173,7 +194,7 @@ fn update_own_record(node: &Node, directory: &Directory, record: &mut DirectoryR
 }
 
 /// What the logs and checkpoints of a directory show.
-struct History {
+struct HistoryFiles {
     /// An external script has deleted this member's logs and checkpoints, and may have replaced them with
     /// another member's checkpoint [V7-55].
     is_cleaned: bool,
@@ -184,7 +205,7 @@ fn examine_history(
     directory: &Directory,
     known: Option<&DirectoryRecord>,
     own: MemberId,
-) -> io::Result<History> {
+) -> io::Result<HistoryFiles> {
     let disk = &**directory.disk();
     let files = Listing::read(disk, directory.path())?;
     let header = |decree: &Decree| {
@@ -202,7 +223,8 @@ fn examine_history(
             && !files.history().any(|name| name == copy_mark(*decree))
             && header(decree).is_some_and(|header| header.member != owner)
     };
-    Ok(History {
+    // A directory with neither logs nor checkpoints counts as cleaned too.
+    Ok(HistoryFiles {
         is_cleaned: files.logs.is_empty() && files.checkpoints.iter().all(is_copied_by_script),
         newest_checkpoint: files.checkpoints.last().and_then(header),
     })
@@ -231,6 +253,7 @@ pub(crate) fn check_list(
     record: &mut DirectoryRecord,
 ) -> Result<GivenList, StartError> {
     let failed = |source| DirectoryError::Io { path: directory.path().to_owned(), source };
+    // After a change of the members, the list comes from the log and the checkpoints.
     let given = if record.past.voted_in <= 1 { start.members } else { None };
     let recorded = &record.past.list;
     let Some(given) = given.map(ListHash::entries) else { return Ok(GivenList::Fits) };
@@ -251,6 +274,7 @@ pub(crate) fn check_list(
         return Ok(GivenList::Other);
     }
     if has_grown && recorded.len() == 1 && start.version.has_configuration() {
+        // `found_longer_list` stores this list, after the log has been read.
         return Ok(GivenList::GrowsSoleMember);
     }
     record.past.list = given;
@@ -271,7 +295,8 @@ pub(crate) fn found_longer_list(
     recovered: &Recovered,
 ) -> Result<(), DirectoryError> {
     record.past.list = ListHash::entries(given);
-    if recovered.relearn.is_none() && recovered.voting_configuration.number == 1 {
+    let is_log_complete = recovered.relearn.is_none();
+    if is_log_complete && recovered.voting_configuration.number == 1 {
         record.past.voted_in = 0;
         record.past.found(recovered.accepted.position());
     }
@@ -317,6 +342,7 @@ pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
         let path = start.working_dir.join(&entry.name);
         let is_of_former_id = match IdentityAtStart::read(disk, &path) {
             IdentityAtStart::Kept(known) => !is_listed(known.member) && known.rsl_port == start.node.rsl_port,
+            // Without an identity file, the directory's name is its member id.
             _ => entry.name.parse().is_ok_and(|member| !is_listed(member)),
         };
         (is_of_former_id && has_history(&path)).then_some(path)

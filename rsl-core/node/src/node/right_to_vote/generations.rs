@@ -6,6 +6,10 @@
 //! returns with a lower generation or a shorter log, the others refuse it and tell it why. That member then
 //! catches up before it votes. A host that is restored from a memory snapshot loses data without restarting
 //! its replica. To detect that, the messages of a running member are also compared with its earlier reports.
+//!
+//! `Generations` has both sides: what this member announces about its own directory, and the `Minimum` that
+//! it expects of each peer. A member is *in doubt* while it may have lost data, and otherwise *sound*. An
+//! *incarnation* is the random id of one process.
 
 use std::collections::BTreeSet;
 
@@ -53,6 +57,7 @@ struct Minimum {
 }
 
 impl Minimum {
+    /// A higher generation always suffices, because the member has caught up to get it.
     fn is_met_by(self, generation: u64, reach: Reach) -> bool {
         generation > self.generation
             || (generation == self.generation && reach.holds(self.held.decree, self.held.ballot_rank))
@@ -68,8 +73,7 @@ struct LastReport {
 
 #[derive(Debug)]
 pub(crate) struct Generations {
-    /// The generation of this directory.
-    own: u64,
+    own_generation: u64,
     /// The highest generation that any peer remembers for this member.
     remembered: Option<u64>,
     /// The highest generation and log position that a peer expected of this directory, and that the directory
@@ -83,7 +87,7 @@ pub(crate) struct Generations {
     /// The other members of the configuration.
     peers: BTreeSet<MemberId>,
     /// What each of them has last reported.
-    members: MemberMap<LastReport>,
+    reports: MemberMap<LastReport>,
     /// For each peer, the id of the directory that its remembered generation belongs to. Covers only the
     /// reports received since this replica started.
     directories: MemberMap<DirectoryId>,
@@ -95,7 +99,7 @@ pub(crate) struct Generations {
 
 impl Generations {
     pub(crate) fn new(record: &DirectoryRecord, core: &Engine) -> Generations {
-        let last = |stored: &MemberRecord| {
+        let last_report = |stored: &MemberRecord| {
             // The file does not have the ballot's owner, so expect no more than the lowest rank.
             let ballot_rank = record.ballots.get(&stored.member).copied().map_or(0, lowest_rank);
             let minimum =
@@ -107,7 +111,7 @@ impl Generations {
         let reach = core.reach();
         let highest_lost_decree = core.has_held();
         Generations {
-            own: record.generation,
+            own_generation: record.generation,
             remembered: None,
             highest_unmet: None,
             began_with: Reach {
@@ -117,7 +121,7 @@ impl Generations {
             },
             is_in_doubt: core.must_relearn(),
             peers: BTreeSet::new(),
-            members: record.members.iter().map(last).collect(),
+            reports: record.members.iter().map(last_report).collect(),
             directories: MemberMap::default(),
             needs_write: false,
             has_new_position: false,
@@ -125,14 +129,14 @@ impl Generations {
     }
 
     pub(crate) const fn own(&self) -> u64 {
-        self.own
+        self.own_generation
     }
 
     pub(crate) const fn voting_status(&self) -> VotingStatus {
         if self.is_in_doubt {
             VotingStatus::InDoubt
         } else {
-            VotingStatus::Sound { generation: self.own, began_with: self.began_with.newest }
+            VotingStatus::Sound { generation: self.own_generation, began_with: self.began_with.newest }
         }
     }
 
@@ -155,15 +159,15 @@ impl Generations {
         // generation, so it skips this step.
         let is_founder = core.accepted() == Decree::ZERO && self.remembered.is_none();
         if !self.is_in_doubt && !is_founder {
-            let highest = self.own.max(core.accepted().0).max(self.remembered.unwrap_or(0));
-            self.own = highest.min(MAX_GENERATION) + 1;
+            let highest = self.own_generation.max(core.accepted().0).max(self.remembered.unwrap_or(0));
+            self.own_generation = highest.min(MAX_GENERATION) + 1;
         }
         true
     }
 
     /// Compares this directory with the generation and log position that a peer remembers for this member.
     /// Returns true if the comparison reveals new data loss. `reach` is the current end of the log.
-    pub(crate) fn is_outdated_by(&mut self, reminder: &Reminder, reach: Reach) -> bool {
+    pub(crate) fn detect_loss(&mut self, reminder: &Reminder, reach: Reach) -> bool {
         // A report of this process is compared with the present log. That of an earlier process is compared
         // with the log at startup, which may have grown since.
         let (decree, reach) = match reminder.held_in_this_run {
@@ -173,7 +177,9 @@ impl Generations {
         let held = Held { decree, ballot_rank: reminder.ballot.unwrap_or(0) };
         let minimum = Minimum { generation: reminder.generation, held };
         self.remembered = self.remembered.max(Some(minimum.generation));
-        let is_new_loss = !minimum.is_met_by(self.own, reach) && self.highest_unmet < Some(minimum);
+        // Peers repeat their reminders, and each loss counts only once.
+        let is_known = self.highest_unmet.is_some_and(|unmet| unmet >= minimum);
+        let is_new_loss = !minimum.is_met_by(self.own_generation, reach) && !is_known;
         if is_new_loss {
             self.highest_unmet = Some(minimum);
         }
@@ -182,7 +188,7 @@ impl Generations {
 
     /// Takes the other members of a new configuration, and forgets those that have left.
     pub(crate) fn set_peers(&mut self, peers: BTreeSet<MemberId>) {
-        self.members.retain(|member, _| peers.contains(member));
+        self.reports.retain(|member, _| peers.contains(member));
         self.directories.retain(|member, _| peers.contains(member));
         self.peers = peers;
     }
@@ -192,7 +198,7 @@ impl Generations {
     /// Generation 0 is exempt, because it belongs to a founder, which may have lost nothing but its identity
     /// file.
     fn minimum(&self, caller: &Caller) -> Option<Minimum> {
-        let Minimum { generation, held } = self.members.get(&caller.member)?.minimum;
+        let Minimum { generation, held } = self.reports.get(&caller.member)?.minimum;
         let has_other_directory =
             self.directories.get(&caller.member).is_some_and(|first| *first != caller.directory);
         let must_rise = has_other_directory && generation > 0;
@@ -200,8 +206,8 @@ impl Generations {
     }
 
     /// Whether the last stored report for this member came from the same process as `caller`.
-    fn has_reported(&self, caller: &Caller) -> bool {
-        self.members.get(&caller.member).is_some_and(|last| last.incarnation == caller.incarnation)
+    fn is_last_reporter(&self, caller: &Caller) -> bool {
+        self.reports.get(&caller.member).is_some_and(|last| last.incarnation == caller.incarnation)
     }
 
     /// Whether the peer `caller` started with a lower directory generation or a shorter log than this replica
@@ -211,8 +217,9 @@ impl Generations {
         // For a member of an earlier release, only the length of its log is known.
         let by_length = Reach { committed: began_with, newest: began_with, ballot: 0 };
         let reach = caller.supplement.map_or(by_length, |supplement| supplement.began_with);
-        // The start of a process says nothing against a report that the same process has sent later.
-        if self.has_reported(caller) {
+        // If the remembered report comes from this very process, it is newer than the position at startup,
+        // so the two must not be compared.
+        if self.is_last_reporter(caller) {
             return false;
         }
         self.minimum(caller).is_some_and(|minimum| !minimum.is_met_by(generation, reach))
@@ -239,17 +246,18 @@ impl Generations {
         let reach = Reach { committed: Decree::ZERO, newest: decree, ballot };
         // Compare only the log position. The sender's generation may be stale, because announcements can
         // arrive late.
-        let is_less = |minimum: Minimum| !minimum.is_met_by(generation.max(minimum.generation), reach);
-        self.has_reported(caller) && self.minimum(caller).is_some_and(is_less)
+        let is_unmet = |minimum: Minimum| !minimum.is_met_by(generation.max(minimum.generation), reach);
+        self.is_last_reporter(caller) && self.minimum(caller).is_some_and(is_unmet)
     }
 
     /// Adds to `reminder` the generation and log position that this replica remembers for the peer `caller`.
     /// Returns false if it remembers nothing.
-    pub(crate) fn remind(&self, caller: &Caller, reminder: &mut Reminder) -> bool {
+    pub(crate) fn add_minimum_to(&self, reminder: &mut Reminder, caller: &Caller) -> bool {
         let Some(Minimum { generation, held }) = self.minimum(caller) else { return false };
         reminder.generation = generation;
         reminder.ballot = Some(held.ballot_rank);
-        if self.has_reported(caller) && caller.voting_status != Some(VotingStatus::InDoubt) {
+        // The field tells the peer which log to compare with: its present one, or the one at its startup.
+        if self.is_last_reporter(caller) && caller.voting_status != Some(VotingStatus::InDoubt) {
             reminder.held_in_this_run = Some(held.decree);
         } else {
             reminder.held = held.decree;
@@ -264,22 +272,23 @@ impl Generations {
         let Some(VotingStatus::Sound { generation, .. }) = caller.voting_status else { return };
         let Caller { member, incarnation, .. } = *caller;
         let minimum = Minimum { generation, held };
-        let last = self.members.get(&member).map(|last| last.minimum);
         if !self.peers.contains(&member) || generation > MAX_GENERATION {
             return;
         }
         self.directories.insert(member, caller.directory);
-        if last < Some(minimum) {
-            self.needs_write |= generation > last.map_or(0, |last| last.generation);
+        let previous = self.reports.get(&member).map(|report| report.minimum);
+        if previous.is_none_or(|previous| previous < minimum) {
+            let has_new_generation = generation > previous.map_or(0, |previous| previous.generation);
+            self.needs_write |= has_new_generation;
             self.has_new_position |= held.decree > Decree::ZERO;
-            self.members.insert(member, LastReport { minimum, incarnation });
+            self.reports.insert(member, LastReport { minimum, incarnation });
         }
     }
 
     /// Forgets the directory generation of a member that runs the legacy library or an early release. Those
     /// libraries do not update the generation.
     pub(crate) fn forget(&mut self, member: MemberId) {
-        self.needs_write |= self.members.remove(&member).is_some();
+        self.needs_write |= self.reports.remove(&member).is_some();
     }
 
     /// Whether the identity file needs a write for more than the peers' log positions.
@@ -296,14 +305,15 @@ impl Generations {
         self.needs_write = true;
     }
 
+    /// Copies the generations and the peers' positions into `record`, which the caller is about to write.
     pub(crate) fn write_into(&mut self, record: &mut DirectoryRecord) {
-        record.generation = self.own;
+        record.generation = self.own_generation;
         record.members.clear();
         record.ballots = Default::default();
-        for (&member, &LastReport { minimum: Minimum { generation, held }, incarnation }) in
-            self.members.iter()
-        {
-            if generation > 0 || held.decree > Decree::ZERO {
+        for (&member, report) in self.reports.iter() {
+            let LastReport { minimum: Minimum { generation, held }, incarnation } = *report;
+            let demands_anything = generation > 0 || held.decree > Decree::ZERO;
+            if demands_anything {
                 record.members.push(MemberRecord { member, generation, held: held.decree, incarnation });
                 record.ballots.insert(member, ballot_number_of(held.ballot_rank));
             }
@@ -337,13 +347,13 @@ mod tests {
     /// ballot 3.
     fn generations(is_in_doubt: bool) -> Generations {
         Generations {
-            own: 5,
+            own_generation: 5,
             remembered: None,
             highest_unmet: None,
             began_with: reach(10, 100, 3),
             is_in_doubt,
             peers: [member()].into(),
-            members: MemberMap::default(),
+            reports: MemberMap::default(),
             directories: MemberMap::default(),
             needs_write: false,
             has_new_position: false,
@@ -368,7 +378,7 @@ mod tests {
 
     fn reminder_for(witness: &Generations, caller: &Caller) -> Reminder {
         let mut reminder = Reminder::default();
-        assert!(witness.remind(caller, &mut reminder));
+        assert!(witness.add_minimum_to(&mut reminder, caller));
         reminder
     }
 
@@ -399,7 +409,7 @@ mod tests {
         ] {
             let (caller, mut own) = (restarted(began_with), Generations { began_with, ..generations(false) });
             assert_eq!(witness.is_old(&caller), is_old, "{began_with:?}");
-            assert_eq!(own.is_outdated_by(&reminder_for(&witness, &caller), Reach::ALL), is_old);
+            assert_eq!(own.detect_loss(&reminder_for(&witness, &caller), Reach::ALL), is_old);
         }
     }
 
@@ -420,8 +430,8 @@ mod tests {
         assert_eq!(has_shrunk, [true, true, false]);
         let reminder = reminder_for(&witness, &caller);
         assert_eq!(reminder.held, Decree::ZERO, "an earlier release would compare that with its start");
-        assert!(!generations(false).is_outdated_by(&reminder, reach(200, 201, 4)));
-        assert!(generations(false).is_outdated_by(&reminder, reach(150, 151, 4)));
+        assert!(!generations(false).detect_loss(&reminder, reach(200, 201, 4)));
+        assert!(generations(false).detect_loss(&reminder, reach(150, 151, 4)));
     }
 
     /// An old directory may be damaged too. Repairing the damage is not enough then [V7-46].
@@ -433,8 +443,8 @@ mod tests {
             {
                 let (mut own, mut reminder) = (generations(is_in_doubt), Reminder::default());
                 (reminder.generation, reminder.held) = (generation, Decree(held));
-                assert_eq!(own.is_outdated_by(&reminder, Reach::ALL), is_outdated);
-                assert!(!own.is_outdated_by(&reminder, Reach::ALL));
+                assert_eq!(own.detect_loss(&reminder, Reach::ALL), is_outdated);
+                assert!(!own.detect_loss(&reminder, Reach::ALL));
             }
         }
     }

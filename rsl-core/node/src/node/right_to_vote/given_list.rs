@@ -20,11 +20,13 @@ pub fn could_found_second_set(
         return false;
     }
     let may_be_empty = |member: MemberId| member == own || !present.contains(member);
-    let empty = list.nodes.iter().filter(|node| may_be_empty(node.id)).count();
+    let empty_count = list.nodes.iter().filter(|node| may_be_empty(node.id)).count();
     if waits_for_all || list.voters().count() == 1 {
-        empty == list.nodes.len()
+        // The founder needs an answer from every listed member.
+        empty_count == list.nodes.len()
     } else {
-        list.has_majority(may_be_empty) && 2 * empty > list.nodes.len()
+        // It needs a majority of the voters, and a majority of all listed members.
+        list.has_majority(may_be_empty) && 2 * empty_count > list.nodes.len()
     }
 }
 

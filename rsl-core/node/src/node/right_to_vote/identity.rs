@@ -1,5 +1,13 @@
-//! Maintains the identity file of a running replica. Also builds the `Statement`, which tells other members
-//! this replica's configuration and history [V7-25].
+//! Maintains the identity file of a running replica, and announces its contents to the other members [V7-25].
+//!
+//! The file says which member and which set own the directory, and what the member must remember across
+//! restarts, such as the last configuration in which it has voted. `record` is the file's contents in memory.
+//! A change reaches the disk in one of two ways: *urgently*, before the next message or log record, or in the
+//! background. `updates.rs` has the changes that follow from the engine's progress.
+//!
+//! To *found* a set is to start it for the first time, and its first members are the *founders*. A set's
+//! identity is *settled* once the members have agreed on it. `must_relearn` means that the directory is new
+//! or may have lost data, so that the member does not vote yet.
 
 mod updates;
 
@@ -32,7 +40,7 @@ const ELECTION_DELAYS_FOR_LIST: u32 = 5;
 
 /// A write of the identity file that is running in the background.
 #[derive(Clone, Copy, Debug)]
-struct Write {
+struct BackgroundWrite {
     /// The `SetClaim` that is being written, which holds this member's state in the agreement on the set's
     /// identity. The agreement continues once the write is durable.
     claim: Option<SetClaim>,
@@ -59,13 +67,13 @@ pub(crate) struct IdentityState {
     configuration: Configuration,
     announced: Announced,
     /// The decree of the last checkpoint that the engine asked to save.
-    saving: Option<Decree>,
+    saving_checkpoint: Option<Decree>,
     /// The checkpoint that last triggered a write of the identity file. Used only while the set's identity is
     /// provisional, which means that the set may still return to the legacy library [V7-48].
     provisional_checkpoint: Option<Decree>,
     /// The history hashes for the checkpoint that is being copied, as a peer has reported them.
-    pub(crate) copying: Vec<(Decree, u64)>,
-    writing: Option<Write>,
+    pub(crate) copied_checkpoint_hashes: Vec<(Decree, u64)>,
+    writing: Option<BackgroundWrite>,
     /// True if the identity file must be written before the next message is sent or the next log record is
     /// written.
     pub(crate) is_urgent: bool,
@@ -79,6 +87,7 @@ pub(crate) struct IdentityState {
     retry_at: Instant,
 }
 
+/// The facts about the engine that `SetIdentity` needs.
 pub(crate) fn view(core: &Engine) -> View {
     View { role: core.role(), promised: core.promised() }
 }
@@ -101,14 +110,17 @@ impl IdentityState {
     ) -> IdentityState {
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let (newest, _) = core.reached();
+        // A directory that an operator has prepared, such as a restored backup, makes this member a founder.
         let is_prepared = record.note_prepared(newest, &recovered.voting_configuration, checkpoint);
-        let file = record.identity;
         let mut generations = Generations::new(&record, core);
         if is_prepared {
             generations.note_unwritten();
         }
+
+        let file = record.identity;
+        let incarnation = random();
         let mut announcement =
-            Announcement::new(random(), file.directory, file.ip, file.rsl_port, file.learn_port);
+            Announcement::new(incarnation, file.directory, file.ip, file.rsl_port, file.learn_port);
         announcement.claim = file.claim;
         announcement.features |= Announcement::RECEIPTS
             | Announcement::WISHES
@@ -117,6 +129,7 @@ impl IdentityState {
             | Announcement::REQUEST_HASHES;
         announcement.max_vote_len =
             u32::try_from(settings.engine.max_vote_len).ok().and_then(NonZeroU32::new);
+
         files.set_identity(record.clone());
         IdentityState {
             machine: SetIdentity::new(file.member, announcement, random())
@@ -127,9 +140,9 @@ impl IdentityState {
             history: Arc::clone(&state.history),
             configuration: recovered.voting_configuration.clone(),
             announced: Announced::default(),
-            saving: None,
+            saving_checkpoint: None,
             provisional_checkpoint: None,
-            copying: Vec::new(),
+            copied_checkpoint_hashes: Vec::new(),
             writing: None,
             is_urgent: false,
             founds_with_pipelining: settings.found_with_pipelining,
@@ -175,7 +188,8 @@ impl IdentityState {
                     .to_owned(),
             );
         }
-        let (member, _) = self.machine.doubts()?;
+        let (member, _reported_set) = self.machine.doubts()?;
+        // In these cases, the replica waits for something other than the identity.
         if core.role() == Role::Inactive || core.waits_for() == Some(Wait::OtherMembers) {
             return None;
         }
@@ -238,7 +252,8 @@ impl IdentityState {
     /// Makes this member leave its former set and join `set`.
     pub(crate) fn leave_for(&mut self, now: Instant, set: SetId, core: &Engine, actions: &mut Vec<Action>) {
         let is_provisional = self.record.is_provisional;
-        self.record = self.record.identity.into();
+        // Begin a new record. The past, the history and the peers' generations belong to the former set.
+        self.record = DirectoryRecord::from(self.record.identity);
         self.record.is_provisional = is_provisional;
         self.generations = Generations::new(&self.record, core);
         self.machine.leave();
@@ -257,6 +272,7 @@ impl IdentityState {
         heard.or_else(|| self.record.past.features_of(member))
     }
 
+    /// Stores the features of the other members in the record.
     fn remember_releases(&mut self) {
         // Take the members from the configuration, because `self.machine` does not know them until the first
         // iteration of the event loop has ended.
@@ -266,7 +282,7 @@ impl IdentityState {
             Past::releases_of(others.filter_map(|member| Some((member, self.features_of(member)?))));
         if releases != self.record.past.releases {
             self.record.past.releases = releases;
-            self.generations.note_unwritten();
+            self.write_in_background();
         }
     }
 
@@ -282,8 +298,8 @@ impl IdentityState {
     pub(crate) fn note_founders(&mut self, core: &Engine, actions: &mut Vec<Action>) {
         let is_founding = self.record.past.voted_in == 0 && self.configuration.number == 1;
         let founders = if is_founding {
-            let (heard, stated) = self.machine.founders_met();
-            self.founders_met() | heard | stated
+            let (heard_since_start, met_by_peers) = self.machine.founders_met();
+            self.recorded_founders() | heard_since_start | met_by_peers
         } else {
             0
         };
@@ -292,45 +308,52 @@ impl IdentityState {
         let met = (list_hash, founders);
         if self.record.met != met {
             self.record.met = met;
-            self.generations.note_unwritten();
+            self.write_in_background();
             actions.push(self.announce(core));
         }
     }
 
     /// Returns a bit set of the founders that were seen running. Returns 0 if the stored bit set belongs to a
     /// different member list.
-    fn founders_met(&self) -> u64 {
-        let (list, met) = self.record.met;
-        if met != 0 && list == ListHash::of(&self.configuration.members).sum() { met } else { 0 }
+    fn recorded_founders(&self) -> u64 {
+        let (list_hash, founders) = self.record.met;
+        if founders == 0 {
+            return 0;
+        }
+        let is_same_list = list_hash == ListHash::of(&self.configuration.members).sum();
+        if is_same_list { founders } else { 0 }
     }
 
     /// Decides whether this member may found a set although its log may be incomplete. The decision depends
     /// on what the identity file records about the member's past, and on what the other listed members
     /// report [V7-54].
     pub(crate) fn founding(&mut self, core: &Engine, actions: &mut Vec<Action>) -> Founding {
-        let stated = self.machine.founding();
-        let meets_history = stated == Founding::ListsDiffer || self.machine.has_met_history();
+        let reported = self.machine.founding();
+        // Remember any sign that the set has run before, because the member that shows it may go silent.
+        let meets_history = reported == Founding::ListsDiffer || self.machine.has_met_history();
         if meets_history && !self.record.past.has_met_history {
             self.record.past.has_met_history = true;
-            self.generations.note_unwritten();
+            self.write_in_background();
             actions.push(self.announce(core));
         }
 
         let past = &self.record.past;
-        if stated == Founding::ListsDiffer || self.has_other_list_for(self.configuration.number) {
+        if reported == Founding::ListsDiffer || self.has_other_list_for(self.configuration.number) {
             return Founding::ListsDiffer;
         }
-        if past.voted_in >= self.configuration.number.max(1) {
+        // `voted_in` is 0 if the member has never voted, which must not count for configuration 0.
+        let has_voted_in_configuration = past.voted_in >= self.configuration.number.max(1);
+        if has_voted_in_configuration {
             return Founding::Over;
         }
         // Founding needs replies from all members if the set may have a history that another founder has not
         // seen. If the local log has entries, all replies are required anyway.
-        let (heard, _) = self.machine.founders_met();
-        let misses_founder = self.founders_met() & !heard != 0;
-        let may_have_history = past.has_met_history || misses_founder;
-        match stated {
+        let (heard_since_start, _) = self.machine.founders_met();
+        let silent_founders = self.recorded_founders() & !heard_since_start;
+        let may_have_history = past.has_met_history || silent_founders != 0;
+        match reported {
             Founding::Open | Founding::From(_) if may_have_history && has_no_ballot(core) => Founding::ByAll,
-            _ => stated,
+            _ => reported,
         }
     }
 
@@ -361,15 +384,23 @@ impl IdentityState {
 
     /// Has the identity file written before the next message or log record.
     fn write_urgently(&mut self) {
-        self.publish();
+        self.stage_record();
         self.is_urgent = true;
     }
 
+    /// Has the identity file written by a later [`step`](Self::step). `Generations` keeps that flag for the
+    /// whole file.
+    const fn write_in_background(&mut self) {
+        self.generations.note_unwritten();
+    }
+
     /// Brings the record up to date, and hands it to `Files` for the next write. Does no I/O.
-    fn publish(&mut self) {
-        let checkpoints = self.files.current_checkpoint().into_iter().chain(self.saving);
+    fn stage_record(&mut self) {
+        let checkpoints = self.files.current_checkpoint().into_iter().chain(self.saving_checkpoint);
         self.record.past.history = self.history.lock().to_store(checkpoints);
-        self.record.past.has_lost_identity &= self.record.identity.claim.settled.is_none();
+        if self.record.identity.claim.settled.is_some() {
+            self.record.past.has_lost_identity = false;
+        }
         self.generations.write_into(&mut self.record);
         self.files.set_identity(self.record.clone());
     }
@@ -378,11 +409,11 @@ impl IdentityState {
     /// checkpoint is published.
     pub(crate) fn prepare_save(&mut self, decree: Decree) {
         let is_unwritten = self.generations.is_unwritten();
-        self.saving = Some(decree);
-        self.publish();
-        // `publish` has cleared the mark, but the save may fail before it writes the file.
+        self.saving_checkpoint = Some(decree);
+        self.stage_record();
+        // `stage_record` has cleared the mark, but the save may fail before it writes the file.
         if is_unwritten {
-            self.generations.note_unwritten();
+            self.write_in_background();
         }
     }
 
@@ -402,7 +433,7 @@ impl IdentityState {
             self.write_urgently();
         }
         let includes_periodic_work = true;
-        self.follow(core, includes_periodic_work, actions);
+        self.update(core, includes_periodic_work, actions);
     }
 
     /// If the replica has stopped because it diverged, returns what differed and in which range of decrees.
@@ -411,6 +442,7 @@ impl IdentityState {
         Some((self.record.differs_in, self.record.differs?))
     }
 
+    /// Records that the replica has diverged, or with `None` that it is repaired.
     pub(crate) fn note_difference(&mut self, difference: Option<(Subject, (Decree, Decree))>) {
         let (subject, decrees) = difference.unzip();
         self.record.differs_in = subject.unwrap_or(Subject::Requests);
@@ -432,6 +464,7 @@ impl IdentityState {
         let is_progress_due = self.generations.has_unwritten_progress() && now >= self.next_progress_write_at;
         let needs_write = self.generations.is_unwritten() || is_progress_due;
         let claim = match self.machine.step(now, view(core)) {
+            // The agreement needs the peers' claims, or a durable claim of this member.
             Some(Step::Ask) => return Some(self.query_peers(core)),
             Some(Step::Store(claim)) => Some(claim),
             None => None,
@@ -441,12 +474,12 @@ impl IdentityState {
             return None;
         }
         if let Some(claim) = claim {
-            let settled_at = claim.settled.map_or(0, |_| environment.date().as_secs());
+            let settled_at = if claim.settled.is_some() { environment.date().as_secs() } else { 0 };
             self.record.identity = self.record.identity.claiming(claim, settled_at);
         }
-        self.writing = Some(Write { claim });
+        self.writing = Some(BackgroundWrite { claim });
         self.next_progress_write_at = now + WRITE_INTERVAL;
-        self.publish();
+        self.stage_record();
         Some(Action::StoreIdentity)
     }
 
@@ -464,7 +497,7 @@ impl IdentityState {
         let claim = self.writing.take().and_then(|write| write.claim);
         if !is_durable {
             self.retry_at = now + WRITE_RETRY_DELAY;
-            self.generations.note_unwritten();
+            self.write_in_background();
             if claim.is_some() {
                 self.machine.not_stored(now);
             }
@@ -479,21 +512,23 @@ impl IdentityState {
         self.machine.stored(now, claim);
     }
 
-    fn to_announce(&self, core: &Engine) -> Announced {
+    fn facts_to_announce(&self, core: &Engine) -> Announced {
         Announced { is_primary: core.is_primary(), checkpoint: self.files.current_checkpoint() }
     }
 
     /// Returns the action that announces this replica's current identity, configuration and history to its
     /// peers.
     pub(crate) fn announce(&mut self, core: &Engine) -> Action {
-        self.announced = self.to_announce(core);
+        self.announced = self.facts_to_announce(core);
         let statement = self.statement(core, &self.history.lock());
         self.machine.set_voting_status(self.generations.voting_status());
         self.machine.set_statement(statement);
         let mut supplement = Supplement::default();
         supplement.began_with = self.generations.began_with();
-        supplement.met = self.founders_met();
+        supplement.met = self.recorded_founders();
         self.machine.set_supplement(supplement);
+
+        // The driver begins each new connection with this query, which carries the announcement.
         let greeting = Header { configuration: 1, ..self.header(core) };
         Action::Announce(Box::new((*self.machine.announcement(), Message::StatusQuery(greeting))))
     }

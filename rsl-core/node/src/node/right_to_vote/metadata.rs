@@ -59,8 +59,10 @@ impl MetadataWrite {
 /// Tracks the contents of the directory's metadata files, and the pending writes to them.
 #[derive(Debug, Default)]
 pub(crate) struct DirectoryMetadata {
-    /// The value of the last `MetadataWrite::Returning`, or the one that was found at startup.
+    /// The stored marker which says that this member has lost data, and is returning to its set. It is the
+    /// value of the last `MetadataWrite::Returning`, or the one that was found at startup.
     return_mark: Option<Position>,
+    /// An operator has run `rsl vouch`, so that the member may vote without proof that it has lost nothing.
     pub(crate) is_vouched: bool,
     /// True if the `rsl vouch` marker file was consumed after the last directory check began. That check's
     /// result may then be stale.
@@ -78,6 +80,7 @@ pub(crate) struct DirectoryMetadata {
 
 impl DirectoryMetadata {
     pub(crate) fn new(recovered: &Recovered, limits: Limits) -> DirectoryMetadata {
+        // `relearn` may also be an ordinary log position, which is no such marker.
         let return_mark = recovered.relearn.filter(|mark| Promise::lost_in(*mark).is_some());
         DirectoryMetadata { return_mark, limits, ..DirectoryMetadata::default() }
     }
@@ -109,9 +112,10 @@ impl DirectoryMetadata {
         if self.unwritten > 0 {
             for action in actions.extract_if(.., |action| action.waits_for_metadata()) {
                 let is_losable = matches!(action, Action::Send(..) | Action::Flush | Action::Observe(_));
-                let is_repeated = matches!((self.held.last(), &action), (Some(Action::Flush), Action::Flush));
+                let is_repeated_flush =
+                    matches!((self.held.last(), &action), (Some(Action::Flush), Action::Flush));
                 let is_full = self.held.len() >= self.limits.held_messages;
-                let is_dropped = is_repeated || (is_full && is_losable);
+                let is_dropped = is_repeated_flush || (is_full && is_losable);
                 if !is_dropped {
                     self.held.push(action);
                 }
@@ -122,10 +126,12 @@ impl DirectoryMetadata {
     }
 
     /// Schedules the writes that persist whether this member may vote. These writes must finish before the
-    /// replica logs a fetched record or votes.
+    /// replica logs a fetched record or votes. `mark` is the engine's present `return_mark`, and
+    /// `must_relearn` is true while the member may not vote.
     pub(crate) fn update(&mut self, mark: Option<Position>, must_relearn: bool) {
         let has_returned = mark.is_none() && self.return_mark.is_some();
-        if has_returned || (self.is_vouched && !must_relearn) {
+        let has_vouch_taken_effect = self.is_vouched && !must_relearn;
+        if has_returned || has_vouch_taken_effect {
             self.order(MetadataWrite::ForgetVouch);
             self.is_vouched = false;
             self.has_used_vouch = true;

@@ -22,18 +22,26 @@ use crate::wire::{Named, Summary};
 /// A `Summary` message is resent after this time even if nothing has changed, because the previous one may
 /// have been lost.
 pub(crate) const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// The operator is told about a connected member that has sent no summary for this long.
+const MAX_SILENCE: Duration = REPEAT_INTERVAL.saturating_mul(3);
 /// The maximum number of checksums in a received summary. This release never sends more.
 pub(crate) const MAX_CHECKSUMS: usize = 256;
 /// The maximum length of the client address in a received summary. This release never sends a longer address.
 const MAX_CLIENT_ADDRESS: usize = 4096;
+
+/// The decrees that a summary reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct LogPosition {
+    committed: Decree,
+    durable: Decree,
+}
 
 /// The last `Summary` message that was sent to one member.
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     /// Identifies the peer process that the summary was sent to.
     incarnation: u64,
-    /// The last committed decree and the last durable decree that the summary reported.
-    decrees: (Decree, Decree),
+    position: LogPosition,
     at: Instant,
     /// The time since which this replica has been waiting for a summary from the recipient.
     silent_since: Instant,
@@ -86,6 +94,7 @@ impl Summaries {
     pub(crate) fn take(&mut self, cx: &mut Context, member: MemberId, summary: Summary) {
         let own = cx.settings.engine.member;
         let mut addresses = cx.state.client_addresses.lock();
+        // Forget the sender's previous address, and those of former members.
         addresses.retain(|known, _| *known != member && (*known == own || cx.members.contains(*known)));
         // The address is copied, because a slice would keep the whole receive buffer alive.
         if let Some(address) = summary.client_address
@@ -94,6 +103,8 @@ impl Summaries {
             addresses.insert(member, address.to_vec().into());
         }
         drop(addresses);
+
+        // A member that may not vote reports decree 0 (see `update_held`).
         if summary.held > Decree::ZERO {
             self.sound.insert(member);
         } else {
@@ -130,12 +141,14 @@ impl Summaries {
     ) {
         let Turn { now, is_periodic, environment } = turn;
         let history = cx.state.history.lock();
-        let decrees = (history.last(), self.held);
+        let position = LogPosition { committed: history.last(), durable: self.held };
         for link in environment.links() {
             if is_periodic && link.unsent == 0 && links.needs_probe(now, link.member) {
                 links.expect_answer(now, link.member);
                 actions.push(probe(&cx.core, link.member));
             }
+
+            // Skip a peer that has not answered yet, or whose release knows no summaries.
             let Some(incarnation) = links.summarized_process(link.member) else {
                 continue;
             };
@@ -144,17 +157,18 @@ impl Summaries {
             }
             let last = self.sent.get(&link.member).filter(|sent| sent.incarnation == incarnation);
             let silent_since = last.map_or(now, |sent| sent.silent_since);
+            // A new process and a request for a checkpoint need a summary at once. Any other can wait.
             if let Some(last) = last
                 && wants_checkpoint.is_none()
             {
-                let is_outdated = last.decrees != decrees || now.since(last.at) >= REPEAT_INTERVAL;
+                let is_outdated = last.position != position || now.since(last.at) >= REPEAT_INTERVAL;
                 let has_other_history = self.differences.of(link.member).is_some();
                 let resends = is_periodic && (is_outdated || has_other_history);
                 if !resends {
                     continue;
                 }
             }
-            if now.since(silent_since) > 3 * REPEAT_INTERVAL {
+            if now.since(silent_since) > MAX_SILENCE {
                 cx.reports.tell_no_summaries(now, link.member);
             }
 
@@ -169,7 +183,7 @@ impl Summaries {
             }
             summary.wants_checkpoint = wants_checkpoint.unwrap_or_default();
             summary.client_address = cx.settings.client_address.clone().filter(|address| !address.is_empty());
-            self.sent.insert(link.member, Sent { incarnation, decrees, at: now, silent_since });
+            self.sent.insert(link.member, Sent { incarnation, position, at: now, silent_since });
             actions.push(Action::Send(
                 Destination::Peer(link.member),
                 Named::Summary(identity.header(&cx.core), summary).into(),
@@ -189,9 +203,11 @@ impl Summaries {
         let Summaries { differences, refuted, .. } = &mut *self;
         let members = &cx.members;
         differences.compare(now, |decree| cx.state.history.lock().after(decree));
-        let judged = || differences.judge(now, cx.settings.engine.member, members);
-        let of_requests = refuted.map(Difference::Own).or_else(judged);
-        if let Some(difference) = of_requests {
+        let log_difference = match *refuted {
+            Some(decrees) => Some(Difference::Own(decrees)),
+            None => differences.judge(now, cx.settings.engine.member, members),
+        };
+        if let Some(difference) = log_difference {
             findings.push(Finding::of(Subject::Requests, difference));
         }
         if let Some(cause) = cause_to_stop(&mut findings, identity.differs()) {

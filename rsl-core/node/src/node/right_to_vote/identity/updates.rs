@@ -1,4 +1,8 @@
 //! Brings the identity record up to date after the engine has run, and decides how soon it must be written.
+//!
+//! The record is the contents of the identity file. The field `past` has what this member has done so far.
+//! The record also has hashes of the *history*, the sequence of committed entries, at each checkpoint. A set
+//! identity is *provisional* while the set may still return to the legacy library.
 
 use super::IdentityState;
 use crate::engine::{Engine, Role};
@@ -9,7 +13,7 @@ use crate::types::Decree;
 impl IdentityState {
     /// Updates the identity record and the announcement. Called before any vote that the engine has just
     /// produced is logged or sent. `is_periodic` adds the periodic work.
-    pub(crate) fn follow(&mut self, core: &Engine, is_periodic: bool, actions: &mut Vec<Action>) {
+    pub(crate) fn update(&mut self, core: &Engine, is_periodic: bool, actions: &mut Vec<Action>) {
         if is_periodic {
             self.remember_releases();
         }
@@ -28,11 +32,16 @@ impl IdentityState {
         self.update_provisional(core);
         let has_new_generation = self.generations.own() != self.record.generation;
 
-        let current = self.to_announce(core);
-        let checks_checkpoint = is_periodic || current.checkpoint != self.announced.checkpoint;
-        let checkpoint = if checks_checkpoint { current.checkpoint } else { None };
-        let was_copied = checkpoint.is_some_and(|decree| self.resume_history_if_copied(decree));
-        let lacks_hash = checkpoint.is_some_and(|decree| !self.has_recorded_hash(decree));
+        let current = self.facts_to_announce(core);
+        let mut was_copied = false;
+        let mut lacks_hash = false;
+        if let Some(checkpoint) = current.checkpoint
+            && (is_periodic || current.checkpoint != self.announced.checkpoint)
+        {
+            was_copied = self.resume_history_if_copied(checkpoint);
+            lacks_hash = !self.has_recorded_hash(checkpoint);
+        }
+        // The file ties a provisional identity to the current checkpoint, so each new one needs a write.
         let has_new_provisional_checkpoint =
             self.record.is_provisional && self.provisional_checkpoint != current.checkpoint;
         if has_new_provisional_checkpoint {
@@ -44,12 +53,13 @@ impl IdentityState {
         if has_founded || past_changed || has_new_generation || was_copied {
             self.write_urgently();
         } else if has_voted || has_new_provisional_checkpoint || lacks_hash {
-            self.generations.note_unwritten();
+            self.write_in_background();
         }
         let announcement_changed = voting_status_changed || has_voted || current != self.announced;
         if is_periodic || announcement_changed {
             actions.push(self.announce(core));
         }
+        // The query carries the new generation to the peers.
         if has_new_generation {
             actions.push(self.query_peers(core));
         }
@@ -90,7 +100,9 @@ impl IdentityState {
         } else {
             Some(core.promised().id.max(past.highest_ballot.unwrap_or(0)))
         };
+        // A member whose history was deleted may join another set only until it votes again.
         let is_cleaned = past.is_cleaned && core.must_relearn();
+        // A set that is founded from this directory pipelines at once, if this one ever has.
         let resumes_pipelining =
             self.founds_with_pipelining && (past.resumes_pipelining || core.is_pipelining());
 
@@ -111,7 +123,7 @@ impl IdentityState {
             !core.is_pipelining() && (record.is_provisional || record.past.has_legacy_member());
         if record.is_provisional != is_provisional {
             record.is_provisional = is_provisional;
-            self.generations.note_unwritten();
+            self.write_in_background();
         }
     }
 
@@ -120,7 +132,7 @@ impl IdentityState {
     fn resume_history_if_copied(&self, checkpoint: Decree) -> bool {
         let was_copied = checkpoint > self.history.lock().last();
         if was_copied {
-            *self.history.lock() = History::resume(checkpoint, &self.copying);
+            *self.history.lock() = History::resume(checkpoint, &self.copied_checkpoint_hashes);
         }
         was_copied
     }
