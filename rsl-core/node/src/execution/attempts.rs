@@ -3,6 +3,10 @@
 //! If a source sends only keep-alives, the receiver cannot tell whether the source's application is slow or
 //! hangs. So the receiver keeps waiting for that source, asks the next source in parallel, and takes the copy
 //! that arrives first.
+//!
+//! Each request to one source is an `Attempt`. The thread that receives the copy reports its progress in a
+//! `Watch`, through which the attempt is also cancelled. A source is *silent* if no bytes arrive at all, and
+//! *stalled* if the copy does not grow, even though keep-alives may arrive.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -147,13 +151,14 @@ impl<S: Copy + PartialEq> Attempts<S> {
         let last_progress_at = self.last_progress_at.get_or_insert(now);
         for attempt in &mut self.running {
             let watch = &attempt.watch;
-            let steps = attempt.watch.steps();
+            let steps = watch.steps();
             // The receiver does not read from the source while it is busy with its own disk. Do not count
             // that time as silence from the source.
             if watch.arrived() > attempt.arrived || watch.is_busy() {
                 attempt.arrived = watch.arrived();
                 attempt.heard_at = now;
             }
+            // A stall ends the period of steady progress.
             if now >= attempt.stalls_at {
                 attempt.steady_since = now;
             }

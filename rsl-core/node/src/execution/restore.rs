@@ -1,4 +1,9 @@
 //! Restores the application's state during a restart or an offline replay.
+//!
+//! `storage` reads the checkpoint and the log, and calls `Restoring` for each step. A state in memory is
+//! loaded from the checkpoint. A state on disk usually *resumes* instead: it stays as it is, and the replay
+//! skips the decrees that it has already. During a *repair*, the application starts without a state, and
+//! waits for another member's.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -25,7 +30,7 @@ pub struct Restoring<'a> {
     /// The directory with the checkpoints.
     directory: &'a Path,
     /// True if the restore may continue from a state on disk. False for an offline replay.
-    resumes: bool,
+    may_resume: bool,
     /// How the replica continues from its state on disk. `None` for a state in memory.
     resume: Option<Resume>,
     provenance: Provenance,
@@ -39,7 +44,7 @@ impl<'a> Restoring<'a> {
     /// Prepares the restore for a replica that starts.
     #[must_use]
     pub fn for_start(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
-        Restoring { resumes: true, ..Restoring::for_replay(executor, directory) }
+        Restoring { may_resume: true, ..Restoring::for_replay(executor, directory) }
     }
 
     /// Creates a `Restoring` for an offline replay. Such a replay never resumes from an existing state on
@@ -48,15 +53,15 @@ impl<'a> Restoring<'a> {
     pub fn for_replay(executor: Executor<'a>, directory: &'a Path) -> Restoring<'a> {
         let provenance = Provenance::default();
         let hashes = Vec::new();
-        Restoring { executor, directory, resumes: false, resume: None, provenance, hashes, disk: None }
+        Restoring { executor, directory, may_resume: false, resume: None, provenance, hashes, disk: None }
     }
 
     /// Returns whether the application must load the checkpoint. It need not if its state on disk is already
     /// recent enough, or if a repair of the state is pending.
     fn must_load(&mut self, checkpoint: Option<&mut CheckpointReader>) -> io::Result<bool> {
         let Executor { state, host, .. } = self.executor;
-        let saved = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
-        let stored = if self.resumes { host.stored_position() } else { Ok(None) };
+        let checkpoint_decree = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
+        let stored = if self.may_resume { host.stored_position() } else { Ok(None) };
         let stored = stored.inspect_err(|error| {
             self.executor.fail(format!("its stored position cannot be read: {error}"))
         })?;
@@ -79,7 +84,7 @@ impl<'a> Restoring<'a> {
         };
         let reached = match self.resume {
             Some(resume) if !needs_checkpoint => resume.stored_decree(),
-            _ => saved,
+            _ => checkpoint_decree,
         };
         let awaits_repair = self.check_for_repair(reached);
         Ok(needs_checkpoint && !awaits_repair)
@@ -126,6 +131,7 @@ impl<'a> Restoring<'a> {
         }
         let awaits_repair = pending.is_some() || state.service.refusal.get().is_some();
         if awaits_repair {
+            // Execute nothing until a state arrives.
             state.stored.skip_through(Decree(u64::MAX));
         }
         awaits_repair
@@ -195,7 +201,8 @@ impl RestoreTarget for Restoring<'_> {
 
     fn reconfigured(&mut self, configuration: &Configuration) {
         let _lock = self.executor.state.callbacks.exclusive();
-        self.executor.change_configuration(configuration.clone(), None);
+        let no_caller = None;
+        self.executor.change_configuration(configuration.clone(), no_caller);
     }
 
     fn save(&mut self, into: &mut dyn Write) -> SaveAnswer {
@@ -249,6 +256,11 @@ impl StartTarget for Restoring<'_> {
 
     fn failure(&self) -> Option<String> {
         let state = self.executor.state;
-        state.failure().or(state.service.is_abandoned().then_some("the replica ends")).map(str::to_owned)
+        let why = match state.failure() {
+            Some(why) => why,
+            None if state.service.is_abandoned() => "the replica ends",
+            None => return None,
+        };
+        Some(why.to_owned())
     }
 }

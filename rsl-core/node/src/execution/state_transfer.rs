@@ -116,6 +116,7 @@ impl CopyPosition {
     pub fn next_step(self, state: &NodeState, waited: Duration) -> CopyStep {
         let CopyPosition { decree, promised, .. } = self;
         let progress = &state.progress;
+        // `passed` is the last committed decree, and `newest` the newest entry in the log.
         let newest = *state.stored.accepted.lock();
         let is_final =
             progress.passed().next() >= decree || promised.is_some_and(|promised| newest.ballot >= promised);
@@ -196,6 +197,7 @@ impl<'a> Executor<'a> {
         if !recipient.may_have(&state.service) {
             return Err(refused("its state has yet to match an agreed digest"));
         }
+        // The empty state of decree 0 is never worth a copy.
         if decree < at_least.max(Decree(1)) {
             return Err(refused(&format!("it has executed only up to decree {decree}")));
         }
@@ -208,6 +210,7 @@ impl<'a> Executor<'a> {
             // copied state may end exactly at an uncommitted change. That is harmless, because such an entry
             // has no requests, and the backup omits it.
             let executed = state.progress.executed();
+            // A replica knows its promise unless it may have lost data.
             let has_whole_log = state.stored.promised.lock().is_some();
             if state.progress.passed() > executed {
                 return Err(refused("it is still executing its log up to its state: try again"));

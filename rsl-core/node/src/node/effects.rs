@@ -23,7 +23,7 @@ pub(super) struct DeferredEffects {
     applies: Vec<Apply>,
     /// The `Resolve` and `CanBecomePrimary` actions. They are deferred, because the application must first be
     /// notified of a bootstrap or a demotion.
-    later: Vec<Action>,
+    after_applies: Vec<Action>,
     batch: Batch,
     /// The lowest decree of a vote in the batch.
     first_vote: Option<Decree>,
@@ -53,7 +53,7 @@ impl Dispatcher {
             actions.push(Action::Apply(deferred.applies));
         }
         self.give_back(actions);
-        actions.append(&mut deferred.later);
+        actions.append(&mut deferred.after_applies);
         if deferred.clean_up {
             actions.push(Action::CleanUp);
         }
@@ -112,7 +112,7 @@ impl Dispatcher {
                 // the set [PROTO-126].
                 self.primary = None;
                 self.hint_primary(status().current_primary.unwrap_or(MemberId::EMPTY), actions);
-                deferred.later.push(Action::Resolve);
+                deferred.after_applies.push(Action::Resolve);
             }
             Effect::PersistMembers(request) => {
                 self.is_persisting = true;
@@ -120,7 +120,7 @@ impl Dispatcher {
             }
             Effect::BootstrapEnded { token, result } => actions.push(Action::BootstrapEnded(token, result)),
             Effect::Ask { question, ask: ask @ Question::CanBecomePrimary } => {
-                deferred.later.push(Action::Ask(question, ask))
+                deferred.after_applies.push(Action::Ask(question, ask))
             }
             Effect::Ask { question, ask } => actions.push(Action::Ask(question, ask)),
             Effect::Apply(apply) => {
@@ -143,8 +143,8 @@ impl Dispatcher {
             Effect::CleanUp { serve_from } => {
                 self.files.index().trim(serve_from);
                 let checkpoint = self.files.current_checkpoint().unwrap_or_default();
-                let first = serve_from.min(checkpoint).min(self.state.progress.finished());
-                self.state.history.lock().trim(first, &self.limits);
+                let oldest_needed = serve_from.min(checkpoint).min(self.state.progress.finished());
+                self.state.history.lock().trim(oldest_needed, &self.limits);
                 deferred.clean_up = true;
             }
             // The write must follow the log write `after`. That order holds without a check, because batches

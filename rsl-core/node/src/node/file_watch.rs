@@ -161,6 +161,7 @@ impl FileWatch {
         {
             cx.events.push(Event::FreeSpace(free_space));
         }
+        // The check may have seen a marker that this replica has used since.
         if is_vouched && !cx.metadata.has_used_vouch {
             FileWatch::take_vouch(cx);
         }
@@ -168,7 +169,12 @@ impl FileWatch {
 
         // `lost` is out of date if another checkpoint has become current during the check.
         let is_current = !self.is_directory_deleted && checkpoint == cx.files.current_checkpoint();
-        let renews_metadata = is_current && (self.repair_files(cx, lost) || lacks_identity);
+        let mut renews_metadata = false;
+        if is_current {
+            // Whatever has deleted logs or checkpoints may have deleted the metadata files too.
+            let has_begun_repair = self.repair_files(cx, lost);
+            renews_metadata = has_begun_repair || lacks_identity;
+        }
         if renews_metadata {
             cx.metadata.order(MetadataWrite::Renew);
             if let Some(mark) = cx.core.return_mark() {
@@ -198,8 +204,6 @@ impl FileWatch {
     /// because the service itself may be moving those files away.
     fn repair_files(&mut self, cx: &mut Context, lost: Vec<FileName>) -> bool {
         let checkpoint = cx.files.current_checkpoint();
-        // The newest log may contain decrees below the number in its file name [V7-21]. A restart still needs
-        // a checkpoint that reaches that number.
         let newest_log = cx.files.index().files().last().map(|log| log.name);
         let is_newly_lost = |name: &FileName| !self.lost.contains(name);
         let has_lost_newest =
@@ -227,6 +231,8 @@ impl FileWatch {
             && cx.core.role() == Role::Secondary
             && let Some(newest_log) = newest_log
         {
+            // The newest log may contain decrees below the number in its file name [V7-21]. A restart still
+            // needs a checkpoint that reaches that number.
             cx.events.push(Event::SaveCheckpoint(newest_log.previous()));
         }
         begins_repair

@@ -1,4 +1,10 @@
 //! The `Core`, which executes the log on an application, together with its table of clients and its time.
+//!
+//! The requests of one log entry (a `Vote`) form a *batch*, and a `Head` summarizes them. Besides the
+//! service's commands, a batch may hold requests of the library. One of them asks for a *digest*, a hash of
+//! the state, and a later *record* puts the majority's digest into the log for all members to compare with.
+//! The state is in memory, or on disk in the application's *store*. `ServiceState` has what this thread
+//! shares with the event loop.
 
 mod checkpoints;
 
@@ -35,7 +41,7 @@ const ANSWERS_PER_RELEASE: u32 = 128;
 #[must_use]
 pub struct DueDigest {
     decree: Decree,
-    since: Instant,
+    due_at: Instant,
 }
 
 /// Why a member must stop.
@@ -73,7 +79,9 @@ pub type Create<A> = Box<dyn Fn() -> A + Send + Sync>;
 pub struct Core<A> {
     /// Makes an empty application. `None` for a state on disk, which is loaded in place.
     create: Option<Arc<dyn Fn() -> A + Send + Sync>>,
+    /// Whether several state objects may exist at once.
     objects: Objects,
+    /// Detects state objects that share their data.
     canary: Mutex<Option<Canary<A>>>,
     /// True if the application's factory modified the live state while it created a new state object.
     is_cleared: AtomicBool,
@@ -87,6 +95,7 @@ pub struct Core<A> {
     /// The table of clients. It has its own lock, so that submitting a write does not wait for the
     /// application.
     clients: RwLock<Clients>,
+    /// The newest applied entries, for the streams of commands.
     recent: Recent,
     saver: Mutex<Saver>,
     pub(super) leadership: Leadership,
@@ -191,16 +200,16 @@ impl<A: Application> Core<A> {
         let decree = vote.decree();
         // The indexes of the requests that are not applied. Streams leave them out.
         let mut unapplied = Vec::new();
-        let mut count = 0;
+        let mut done_count = 0;
         let mut on_done = |done| {
             if matches!(done, Done::Repeated(_) | Done::Skipped) {
-                unapplied.push(count);
+                unapplied.push(done_count);
             }
-            count += 1;
+            done_count += 1;
             callers.hold(done);
             // With a state on disk, no answer is delivered before the end of the batch, because the
             // transaction may still fail.
-            if count % ANSWERS_PER_RELEASE == 0 && !self.is_on_disk() {
+            if done_count % ANSWERS_PER_RELEASE == 0 && !self.is_on_disk() {
                 callers.release();
             }
         };
@@ -209,17 +218,20 @@ impl<A: Application> Core<A> {
         let head = Head::of(vote, state.time);
         // The state counts as half-applied until the batch is complete, so every early return leaves it so.
         state.is_torn = true;
-        // If applying fails, this member must stop acting as leader. `clients` may hold answers from the
-        // failed transaction, and a leader would return those answers for duplicate requests.
-        let applied = TooOld::check(head.version, self.traits.version).map_err(Ended::from).and_then(|()| {
-            self.prepare_batch(&mut state, vote, head, &service);
-            self.apply(&mut state, vote, host, &service, &mut on_done)
-        });
-        if let Err(ended) = applied {
+        let outcome = match TooOld::check(head.version, self.traits.version) {
+            Ok(()) => {
+                self.prepare_batch(&mut state, vote, head, &service);
+                self.apply(&mut state, vote, host, &service, &mut on_done)
+            }
+            Err(too_old) => Err(Ended::from(too_old)),
+        };
+        if let Err(ended) = outcome {
+            // This member must stop acting as leader. `clients` may hold answers from the failed transaction,
+            // and a leader would return those answers for duplicate requests.
             self.end_term();
             return Err(ended);
         }
-        if count != vote.request_count() {
+        if done_count != vote.request_count() {
             let why = if service.is_abandoned() {
                 "a batch is incomplete"
             } else {
@@ -236,16 +248,18 @@ impl<A: Application> Core<A> {
         callers.release();
         callers.applied(decree);
 
+        // The remaining work does not delay the answers.
         if head.has_records {
             self.show_digest_to_canary(decree, &service);
             if self.is_on_disk() && head.only_records {
-                self.keep_covering_digest(host, &service)?;
+                self.store_recorded_digest(host, &service)?;
             }
         }
         if self.is_on_disk() && self.state.read().is_sync_due(host) {
+            // Asking for the position makes the store durable.
             self.state.write().stored_position(host)?;
         }
-        // `check` is set if the batch asks for a digest.
+        // `check` is set if the batch asks for a digest. A demanded digest must not be skipped to save time.
         let Some(is_demanded) = head.check else { return Ok(None) };
         Ok(self.due_digest(decree, is_demanded, host.now(), &service))
     }
@@ -257,6 +271,7 @@ impl<A: Application> Core<A> {
             self.clients.write().keys.turn_back(state.time.0 - head.time.0);
         }
         state.enter(vote.decree(), head, service.skips_in(vote.decree()));
+        // A store saves the verdict with every batch, even one without records.
         if head.has_records || self.is_on_disk() {
             compare_with_digests(state, vote, head, service);
         }
@@ -275,22 +290,24 @@ impl<A: Application> Core<A> {
     /// Persists the log's latest digest in the store, so that the member can verify its state after a
     /// restart. The digest is recomputed first and persisted only if it still matches, because even a batch
     /// without commands may change the state [V7-58].
-    fn keep_covering_digest(&self, host: &impl CoreHost, service: &ServiceState) -> io::Result<()> {
+    fn store_recorded_digest(&self, host: &impl CoreHost, service: &ServiceState) -> io::Result<()> {
         let covering = {
             let applied = service.applied.lock();
             // The recomputation delays execution, so only a cheap digest is worth it.
             if applied.digest_took > QUICK_DIGEST {
                 return Ok(());
             }
+            // The recorded digest of the present state, if there is one.
             applied.agreement.covering(applied.changed_at, applied.decree)
         };
         let still_holds = |record: &DigestRecord| {
             caught(|| self.state.read().application.digest()).is_ok_and(|digest| digest == record.digest)
         };
-        match covering.filter(still_holds) {
-            Some(record) => self.state.write().store_covering(record, host, &self.clients.read()),
-            None => Ok(()),
+        let Some(record) = covering else { return Ok(()) };
+        if !still_holds(&record) {
+            return Ok(());
         }
+        self.state.write().store_covering(record, host, &self.clients.read())
     }
 
     /// Passes a batch to the application. If a command fails, the error and the file `execution.txt` both
@@ -304,22 +321,26 @@ impl<A: Application> Core<A> {
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
         let decree = vote.decree();
+        // The command that is being applied, which a failure is attributed to.
         let mut unfinished = None;
+        // A traced decree has each command noted in `execution.txt` first, in case the process dies in it.
         let is_traced = service.execution_record.begin(decree);
         // The application reports the index of each command, and `None` after the last one. If it fails
         // before the first command, the failure is not attributed to any command.
-        let mut applying = |index: Option<u32>| {
-            if index.is_some() || unfinished.is_some() {
+        let mut on_command = |index: Option<u32>| {
+            let has_begun_commands = index.is_some() || unfinished.is_some();
+            if has_begun_commands {
                 unfinished = Some(Unfinished { decree, index });
             }
-            if is_traced && let Some(at) = unfinished {
-                service.execution_record.note(at);
+            if is_traced && let Some(position) = unfinished {
+                service.execution_record.note(position);
             }
         };
         let apply = || {
+            // The commands of a trusted batch need no check for fields that this build does not know.
             let is_trusted = self.has_versions() || service.is_readable(decree);
             let input = BatchInput { vote, is_trusted, service, clients: &self.clients };
-            state.apply(input, host, &mut applying, done)?;
+            state.apply(input, host, &mut on_command, done)?;
             self.set_alarm(state, host)
         };
         let failure = match catch_unwind(AssertUnwindSafe(apply)) {
@@ -388,8 +409,10 @@ impl<A: Application> Core<A> {
         let is_pause_over = now >= *self.next_digest_at.lock();
         let applied = &mut *service.applied.lock();
         let need = applied.agreement.needs_digest(decree);
-        let is_optional = need == DigestNeed::Optional;
-        if is_optional && self.is_recovered() && service.may_delegate.load(Ordering::Relaxed) {
+
+        // A serving primary leaves an optional digest to the secondaries, so that its clients do not wait.
+        let may_delegate = || self.is_recovered() && service.may_delegate.load(Ordering::Relaxed);
+        if need == DigestNeed::Optional && may_delegate() {
             RareBranch::DigestDelegated.reached();
             applied.delegated = Some(decree);
             applied.last_delegated = Some(decree);
@@ -398,14 +421,16 @@ impl<A: Application> Core<A> {
             return None;
         }
         applied.delegated = None;
+
         let is_wanted = match need {
             DigestNeed::Required => true,
             DigestNeed::Optional => is_pause_over || is_demanded,
             DigestNeed::Useless => false,
         };
-        if is_wanted && self.traits.has_digest && !service.is_abandoned() {
+        let can_compute = || self.traits.has_digest && !service.is_abandoned();
+        if is_wanted && can_compute() {
             applied.skipped_digest = None;
-            return Some(DueDigest { decree, since: now });
+            return Some(DueDigest { decree, due_at: now });
         }
         applied.skipped_digest = Some(decree);
         applied.digest_handled_at = decree;
@@ -419,7 +444,7 @@ impl<A: Application> Core<A> {
         // crash every member.
         let digest = caught(|| self.state.read().application.digest());
         let ended = host.now();
-        let took = ended.since(due.since);
+        let took = ended.since(due.due_at);
         *self.next_digest_at.lock() = ended + took * MIN_DIGEST_PAUSE;
         let applied = &mut *service.applied.lock();
         applied.digest_handled_at = due.decree;
@@ -436,6 +461,7 @@ impl<A: Application> Core<A> {
         }
     }
 
+    /// Tells the host when the application wants to be woken next.
     fn set_alarm(&self, state: &mut State<A>, host: &impl CoreHost) -> io::Result<()> {
         if self.keeps_time() {
             host.set_alarm(Alarm { at: state.application.alarm()?, reached: state.time });

@@ -1,4 +1,8 @@
 //! The order in which the application executes decrees, saves its state and is notified.
+//!
+//! The event loop queues jobs with `submit`. The execution thread asks `next` for its next step, and the
+//! callback thread takes the notifications that have become *due*, which means that all earlier jobs are
+//! done. A *gap* is a decree that could not be executed. All later decrees are then abandoned.
 
 use std::collections::VecDeque;
 
@@ -336,7 +340,10 @@ impl ExecutionOrder {
         self.awaits_save_decision = None;
         // If a fetch of log entries was interrupted, the next entry might have been an instruction to skip a
         // queued command. The queued decrees are therefore not executed until the replica restarts.
-        self.has_gap |= std::mem::take(&mut self.reads_ahead);
+        if self.reads_ahead {
+            self.reads_ahead = false;
+            self.has_gap = true;
+        }
         self.saves.clear();
     }
 
@@ -349,6 +356,7 @@ impl ExecutionOrder {
 
     /// Whether execution must wait in order to stay behind a running fetch (see `reads_ahead`).
     fn is_close_to_fetch(&self) -> bool {
+        // The queue does not grow without limit for this purpose.
         let has_long_backlog = self.bytes >= self.limit.min(READ_AHEAD_BYTES)
             || matches!(self.jobs.back(), Some(Job::ReadBack { .. }));
         self.reads_ahead && !has_long_backlog
@@ -390,8 +398,10 @@ impl ExecutionOrder {
         if self.has_ended {
             self.make_all_due();
         }
-        (!self.due_notifications.is_empty())
-            .then(|| (std::mem::take(&mut self.due_notifications), self.due_count))
+        if self.due_notifications.is_empty() {
+            return None;
+        }
+        Some((std::mem::take(&mut self.due_notifications), self.due_count))
     }
 
     /// Records that the application has received the notifications up to this number.
@@ -564,7 +574,9 @@ impl ExecutionOrder {
 
     /// Handles the engine's decision about a decree that asked for a checkpoint.
     fn note_save_decision(&mut self, decree: Decree) {
-        self.awaits_save_decision.take_if(|asked| *asked == decree);
+        if self.awaits_save_decision == Some(decree) {
+            self.awaits_save_decision = None;
+        }
     }
 
     /// Adds a StateCopied notification. If two are pending, only the newer one is delivered [XFER-25].

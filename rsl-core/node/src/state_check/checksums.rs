@@ -97,6 +97,7 @@ impl Checksums {
     /// of each group in `levels` are always included.
     pub(crate) fn sample_of(&self, size: usize) -> Vec<(Decree, u64)> {
         let levels = || self.levels.iter().filter(|kept| !kept.is_empty());
+        // One place of each level is for its oldest checksum.
         let newest_per_level = (size / levels().count().max(1)).max(2) - 1;
         let mut sums = vec![(self.first, 0)];
         sums.extend(levels().flat_map(|kept| kept.iter().rev().take(newest_per_level).chain(kept.front())));
@@ -129,10 +130,12 @@ pub(crate) fn compare(own: impl Fn(Decree) -> Option<u64>, theirs: &[(Decree, u6
         theirs.iter().filter_map(|(decree, sum)| Some((*decree, own(*decree)?.wrapping_sub(*sum))));
     let (first, offset) = common.next()?;
     let mut last = first;
-    for (decree, found) in common {
+    for (decree, later_offset) in common {
         if decree <= last {
+            // The sample is not in ascending order, so it is invalid.
             return None;
-        } else if found != offset {
+        }
+        if later_offset != offset {
             return Some(Comparison::Different(last.next(), decree));
         }
         last = decree;

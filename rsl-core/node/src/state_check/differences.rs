@@ -1,5 +1,9 @@
 //! Finds the members whose running checksum differs from this replica's, and decides by majority who is
 //! right [V7-47].
+//!
+//! Each peer sends a *sample*: the values of its running checksum after some decrees. `hear` stores it,
+//! `compare` finds the range of decrees (`Decrees`, both ends included) in which the peer agrees or differs,
+//! and `judge` counts the members on each side.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,6 +54,7 @@ impl Differences {
     /// Makes room in `peers` for `caller`. Non-members are tracked too, because this replica may have missed
     /// a membership change.
     pub(crate) fn make_room(&mut self, caller: MemberId, members: &MemberSet, limits: &Limits) {
+        // A replica that is known to differ is the last to be forgotten.
         let worth = |peer: &Peer| (peer.different.is_some(), peer.heard_at);
         limits.make_room(&mut self.peers, caller, |other| members.contains(other), worth);
     }
@@ -138,14 +143,14 @@ impl Differences {
 
     /// Returns the most serious difference between this replica and another member, and which side is wrong.
     pub(crate) fn judge(&self, now: Instant, own: MemberId, members: &MemberSet) -> Option<Difference> {
-        let is_heard = |peer: &&Peer| now.since(peer.heard_at) < SAMPLE_LIFETIME;
-        let different = |member: MemberId| self.peers.get(&member).filter(is_heard)?.different;
-        let differing = || members.nodes.iter().filter_map(|node| Some((node.id, different(node.id)?)));
+        let is_recent = |peer: &&Peer| now.since(peer.heard_at) < SAMPLE_LIFETIME;
+        let divergence_of = |member: MemberId| self.peers.get(&member).filter(is_recent)?.different;
+        let differing = || members.nodes.iter().filter_map(|node| Some((node.id, divergence_of(node.id)?)));
 
         // This replica is wrong if the members that differ from it agree with each other and are a majority.
         let is_of_majority = |one: MemberId| {
             let agrees = |other| !samples_differ(&self.peers[&one].sample, &self.peers[&other].sample);
-            members.has_majority(|other| different(other).is_some() && agrees(other))
+            members.has_majority(|other| divergence_of(other).is_some() && agrees(other))
         };
         let refuting = differing().filter(|(member, _)| is_of_majority(*member));
         if let Some(decrees) =

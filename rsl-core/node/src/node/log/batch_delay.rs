@@ -12,12 +12,14 @@
 //!
 //! A secondary batches the requests that it forwards in the same way. Its batch counts as in flight until the
 //! requests are committed.
+//!
+//! A log entry is called a *vote*. The state is the `Phase`. It cycles from `Idle` to `Voting` when requests
+//! are taken, and to `AwaitingClients` when they commit. `RequestQueue::count_and_wake_at(n)` returns the
+//! number of waiting requests, and also arranges that the event loop is woken when `n` are waiting.
 
 mod pace;
 
 use std::time::Duration;
-
-use bytes::Bytes;
 
 use self::pace::Pace;
 use crate::engine::{Command, Role};
@@ -40,6 +42,13 @@ const MAX_SKIPPED_WAITS: u32 = 1024;
 /// The size at which a log entry counts as full. Above this size, the commit latency depends mostly on the
 /// size. A larger batch would gain little, and would leave the disk or the processors idle.
 const FULL_VOTE_BYTES: usize = 512 * 1024;
+/// A number of requests that is never reached, so that no batch counts as full.
+const NO_FULL_COUNT: usize = usize::MAX;
+
+/// The overlap score rises by `OVERLAP_SCORE_STEP` when an entry is proposed while another is in flight, and
+/// falls by 1 when an entry commits.
+const OVERLAP_SCORE_STEP: u8 = 2;
+const MAX_OVERLAP_SCORE: u8 = 8;
 
 /// The batching state of one replica.
 #[derive(Debug)]
@@ -48,10 +57,10 @@ pub(crate) struct BatchDelay {
     /// The replica's role when the phase began.
     role: Role,
     /// The number of requests in the current or last vote, and when they were passed to the engine.
-    sent: usize,
+    sent_count: usize,
     sent_at: Instant,
     /// When this many requests are queued, they are sent without waiting for the log entry in flight or for
-    /// more clients.
+    /// more clients. `NO_FULL_COUNT` turns that off.
     full_count: usize,
     /// The commit latency of the last log entry.
     latency: Duration,
@@ -66,8 +75,7 @@ pub(crate) struct BatchDelay {
     /// The time at which the buffered requests go to the engine, even if the previous entry is still in
     /// flight.
     early_send_at: Option<Instant>,
-    /// A score from 0 to 8 for how often log entries have overlapped recently. It rises by 2 when an entry is
-    /// proposed while another is in flight, and falls by 1 when an entry commits.
+    /// How often log entries have overlapped recently.
     overlap_score: u8,
 }
 
@@ -89,9 +97,9 @@ impl Default for BatchDelay {
         BatchDelay {
             phase: Phase::Idle,
             role: Role::Inactive,
-            sent: 0,
+            sent_count: 0,
             sent_at: Instant(0),
-            full_count: usize::MAX,
+            full_count: NO_FULL_COUNT,
             latency: Duration::ZERO,
             waits_to_skip: 0,
             skip_backoff: 1,
@@ -113,7 +121,8 @@ impl BatchDelay {
                 if !self.should_send_early(now, request_queue) {
                     return Taken::default();
                 }
-                self.overlap_score = (self.overlap_score + 2).min(8);
+                // The next entry overlaps the one in flight.
+                self.overlap_score = (self.overlap_score + OVERLAP_SCORE_STEP).min(MAX_OVERLAP_SCORE);
             }
             Phase::AwaitingClients { wanted, until } if has_same_role => {
                 // The event loop is woken when `wanted` requests are waiting.
@@ -122,6 +131,7 @@ impl BatchDelay {
                 if !have_arrived && is_in_time {
                     return Taken::default();
                 }
+                // The wait is over, with or without success.
                 self.adjust_backoff(have_arrived && is_in_time);
             }
             // There is nothing to wait for, or the timeout or a change of the role has ended the wait.
@@ -140,24 +150,31 @@ impl BatchDelay {
             Command::Replicate(requests) => requests.len(),
             _ => 1,
         };
-        self.sent = taken.commands.iter().map(count).sum::<usize>() + taken.forwards.len();
+        self.sent_count = taken.commands.iter().map(count).sum::<usize>() + taken.forwards.len();
         self.sent_at = now;
         self.early_send_at = None;
 
         if role != Role::Primary {
             self.pace.forget_votes();
-            if role == Role::Secondary && self.sent > 0 {
+        }
+        if self.sent_count == 0 {
+            return taken;
+        }
+        match role {
+            Role::Primary => {
+                self.pace.sent(now);
+                let timeout = (4 * self.latency).clamp(MIN_VOTE_TIMEOUT, MAX_VOTE_TIMEOUT);
+                self.full_count = self.requests_per_full_vote(&taken);
+                // More requests may have arrived since the queue was drained.
+                let has_next_batch = self.should_send_early(now, request_queue);
+                self.phase = if has_next_batch { Phase::Due } else { Phase::Voting { until: now + timeout } };
+            }
+            Role::Secondary => {
                 self.phase = Phase::Voting { until: now + MIN_VOTE_TIMEOUT };
-                self.full_count = usize::MAX;
+                self.full_count = NO_FULL_COUNT;
             }
-        } else if self.sent > 0 {
-            self.pace.sent(now);
-            self.phase =
-                Phase::Voting { until: now + (4 * self.latency).clamp(MIN_VOTE_TIMEOUT, MAX_VOTE_TIMEOUT) };
-            self.full_count = self.requests_per_full_vote(&taken);
-            if self.should_send_early(now, request_queue) {
-                self.phase = Phase::Due;
-            }
+            // No other role gets a commit to wait for.
+            _ => {}
         }
         taken
     }
@@ -177,7 +194,7 @@ impl BatchDelay {
             return true;
         }
         // Timers have only millisecond precision, so also wake the event loop whenever the queue has grown by
-        // half.
+        // half. Requests that wait for `next_at` get a timer too.
         let grown_by_half = waiting.saturating_add(1 + waiting / 2);
         let has_requests = request_queue.count_and_wake_at(grown_by_half) > 0;
         if has_requests {
@@ -189,18 +206,19 @@ impl BatchDelay {
     /// Estimates how many requests fill a log entry, based on the size of the requests in `taken`. A full
     /// entry is proposed without delay.
     fn requests_per_full_vote(&self, taken: &Taken) -> usize {
+        // The last batch of local requests and the forwarded ones serve as the sample.
         let requests = match taken.commands.last() {
             Some(Command::Replicate(requests)) => &requests[..],
             _ => &[],
         };
         let count = requests.len() + taken.forwards.len();
         if count == 0 || !self.is_pipelining {
-            return usize::MAX;
+            return NO_FULL_COUNT;
         }
-        let payloads = requests.iter().map(|request| &request.payload);
-        let bytes: usize =
-            payloads.chain(taken.forwards.iter().map(|write| &write.payload)).map(Bytes::len).sum();
-        FULL_VOTE_BYTES.div_ceil((bytes / count).max(1))
+        let local_bytes: usize = requests.iter().map(|request| request.payload.len()).sum();
+        let forwarded_bytes: usize = taken.forwards.iter().map(|write| write.payload.len()).sum();
+        let average_len = (local_bytes + forwarded_bytes) / count;
+        FULL_VOTE_BYTES.div_ceil(average_len.max(1))
     }
 
     /// Sets whether several log entries may be in flight at once.
@@ -255,7 +273,7 @@ impl BatchDelay {
     fn await_clients(&mut self, now: Instant, latency: Duration, request_queue: &RequestQueue) {
         self.latency = latency;
         self.overlap_score = self.overlap_score.saturating_sub(1);
-        if self.may_overlap() && self.pace.is_busy() {
+        if self.may_overlap() && self.pace.has_vote_in_flight() {
             // While several log entries are in flight, `Pace` decides when the next one is proposed,
             // regardless of when the earlier ones commit.
             if self.should_send_early(now, request_queue) {
@@ -266,7 +284,7 @@ impl BatchDelay {
 
         let waiting = request_queue.count_and_wake_at(1);
         // Assume that each request, whether just committed or still waiting, has a client of its own.
-        let clients = self.sent.saturating_add(waiting);
+        let clients = self.sent_count.saturating_add(waiting);
         // Wait for only seven eighths of the clients, because some may be slow or may send nothing more.
         let wanted = (clients - clients / 8).min(self.full_count);
         let is_worth_waiting = waiting < wanted && clients > 1;
@@ -291,7 +309,7 @@ impl BatchDelay {
         // If few requests are waiting, most clients had a request in the last log entry, and send the next
         // one only after they get the answer. Wait for as long as that entry took. Otherwise, requests arrive
         // independently of the answers, and five eighths of that time is enough.
-        let timeout = if waiting <= self.sent / 4 { self.latency } else { self.latency * 5 / 8 };
+        let timeout = if waiting <= self.sent_count / 4 { self.latency } else { self.latency * 5 / 8 };
         let timeout = timeout.min(MAX_CLIENT_WAIT);
         if self.may_overlap() { timeout.min(self.pace.interval()) } else { timeout }
     }
@@ -300,6 +318,7 @@ impl BatchDelay {
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match self.phase {
             Phase::Idle => None,
+            // A time in the past means at once.
             Phase::Due => Some(Instant(0)),
             Phase::Voting { until } => Some(self.early_send_at.map_or(until, |at| at.min(until))),
             Phase::AwaitingClients { until, .. } => Some(until),

@@ -29,8 +29,11 @@ const MAX_MICROS_PER_BYTE: u64 = 8;
 /// An action to take on a silent or closed connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Remedy {
+    /// Send a status query.
     Probe,
+    /// Replace the connection.
     Redial,
+    /// Have the engine resend its unanswered messages.
     SendAgain,
 }
 
@@ -135,7 +138,8 @@ impl Links {
             cx.reports.tell_other_limit(now, member, limit, own);
         }
         let limit = self.limits().map(|(limit, _)| limit).fold(own, u64::min);
-        if cx.state.request_queue.set_limit(limit) != limit {
+        let previous_limit = cx.state.request_queue.set_limit(limit);
+        if previous_limit != limit {
             cx.events.push(Event::VoteLimit(limit));
         }
     }
@@ -165,6 +169,8 @@ impl Links {
         let start_wait = |link: &mut Link| {
             let has_receipts = link.has_receipts();
             let reply_wait = link.reply_wait.get_or_insert(ReplyWait { until, is_probed: false });
+            // Nothing shows that a long message is still arriving at such a peer, so allow for a slow
+            // transfer.
             if !has_receipts && !reply_wait.is_probed {
                 let transfer_time = Duration::from_micros(message.encoded_len() * MAX_MICROS_PER_BYTE);
                 reply_wait.until = reply_wait.until.max(now + transfer_time);

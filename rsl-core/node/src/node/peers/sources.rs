@@ -15,9 +15,13 @@ use crate::wire::{Announcement, Header, Join, LogRange, Message};
 /// join. After a membership change, only the removed members may have a state. Removed members keep sending
 /// invitations until the new members commit an entry.
 #[derive(Debug, Default)]
-pub(crate) struct Inviters(VecDeque<SocketAddrV4>);
+pub(crate) struct Inviters {
+    /// The newest comes first.
+    learn_ports: VecDeque<SocketAddrV4>,
+}
 
 impl Inviters {
+    /// Remembers the sender of an invitation, if it belongs to this set and this replica lacks its state.
     pub(crate) fn note(
         &mut self,
         state: &NodeState,
@@ -30,21 +34,21 @@ impl Inviters {
         // If this replica has no set identity, the sender's id and address must match a member that is listed
         // in this replica's checkpoint.
         let is_inviter = |node: &Node| (node.id, node.ip) == (join.header.member, *port.ip());
-        let own = *state.set_identity.lock();
-        let is_of_this_set = match own {
-            Some(_) => announcement.claim.settled == own,
+        let own_set = *state.set_identity.lock();
+        let is_of_this_set = match own_set {
+            Some(_) => announcement.claim.settled == own_set,
             None => state.configuration.lock().members.nodes.iter().any(is_inviter),
         };
-        if state.progress.lacks_state() && is_of_this_set && !self.0.contains(&port) {
-            self.0.push_front(port);
-            self.0.truncate(limits.non_members);
+        if state.progress.lacks_state() && is_of_this_set && !self.learn_ports.contains(&port) {
+            self.learn_ports.push_front(port);
+            self.learn_ports.truncate(limits.non_members);
         }
     }
 
     /// Removes and returns the addresses of the replicas that have sent an invitation. Each address is used
     /// only once, because another set may take it over later.
     pub(crate) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
-        self.0.drain(..)
+        self.learn_ports.drain(..)
     }
 }
 
@@ -89,9 +93,11 @@ impl Sources {
         let size = offered.checkpoint_size;
         let has_own =
             || files.directory().disk().open(&files.checkpoint_path(decree), OpenMode::Read).is_ok();
+        // A peer without a real checkpoint offers decree 0 with size 0.
+        let offers_checkpoint = decree > Decree::ZERO || size > 0;
         if decree < self.at_least {
             Offer::TooOld
-        } else if decree > Decree::ZERO || size > 0 {
+        } else if offers_checkpoint {
             let request =
                 Message::FetchCheckpoint(Header { checksum: self.fingerprint, ..self.header(decree) });
             Offer::Copy(Box::new(request), CheckpointInfo { decree, size })

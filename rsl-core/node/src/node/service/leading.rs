@@ -90,6 +90,7 @@ impl Service {
     /// features are used [V7-62].
     pub(super) fn watch_releases(&self, cx: &Context, peers: Peers<'_>) {
         let mut are_all_known = !cx.members.nodes.is_empty();
+        // The feature bits that at least one member lacks.
         let mut missing = 0;
         for member in others(cx) {
             match peers.identity.features_of(member) {
@@ -98,7 +99,8 @@ impl Service {
             }
         }
         let shared = &cx.state.service;
-        shared.common_features.store(if are_all_known { !missing } else { 0 }, Ordering::Release);
+        let common = if are_all_known { !missing } else { 0 };
+        shared.common_features.store(common, Ordering::Release);
         shared.missing_features.store(missing, Ordering::Release);
         // Release 1.1.0 is the last one that lacks this feature.
         let has_earlier_release = missing & Announcement::NAMED_POSITIONS != 0;
@@ -156,6 +158,7 @@ impl Service {
         let reports = || self.reports_of_others(cx);
         let higher_version = common_version.filter(|version| *version > applied.rules.version);
         let to_reproduce = if higher_version.is_some() {
+            // Keep the digest that was chosen first, so that the target does not move with each new one.
             Some(self.leading.to_reproduce.unwrap_or(applied.agreement.newest()))
         } else {
             None
@@ -260,6 +263,7 @@ impl Service {
             leading.demanded_after = None;
             return;
         }
+        // `None` is lower than any decree.
         let is_demanded = leading.awaited_after > leading.demanded_after;
         let is_routine_due = leading.is_routine_digest_due && now >= leading.next_routine_digest_at;
         if !is_demanded && !is_routine_due {

@@ -60,6 +60,7 @@ const ANSWER_SAMPLE_SIZE: usize = 32;
 const MAX_DIGEST_TIME: Duration = Duration::from_secs(3600);
 /// The reason for a failed checkpoint or digest is cut to this many characters in a report.
 const MAX_REASON_CHARS: usize = 400;
+const MAX_UTF8_CHAR_LEN: usize = 4;
 
 /// What an operator asks of the service at one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +96,7 @@ pub struct ServiceStatus {
     pub time_ahead: Option<Duration>,
 }
 
+/// The last report that was received from one member.
 #[derive(Debug)]
 struct Heard {
     at: Instant,
@@ -152,7 +154,7 @@ fn is_within_limits(report: &ServiceReport) -> bool {
         && report.command_checksums.len() <= SAMPLE_PARTS + 2
         && report.digests.len() <= MAX_DIGESTS
         && report.skips.len() <= MAX_SKIPS
-        && reasons.all(|why| why.len() <= 4 * MAX_REASON_CHARS)
+        && reasons.all(|why| why.len() <= MAX_REASON_CHARS * MAX_UTF8_CHAR_LEN)
 }
 
 #[derive(Debug)]
@@ -234,6 +236,7 @@ impl Service {
         is_at_listed_address: bool,
         report: ServiceReport,
     ) {
+        // The sender may have hidden its digests from release 1.1.0. This call moves them back.
         let mut report = report.with_digests_moved();
         // Reports from release 1.1.0 have no `StateReport`, so fill in values that match its behaviour. That
         // release compares digests only within one version of the service, and offers every checkpoint that
@@ -255,13 +258,16 @@ impl Service {
             self.askers.retain(|(asker, _)| *asker != member);
             self.askers.push((member, from.connection));
         }
-        let known = self
-            .heard
-            .get(&member)
-            .map(|heard| &heard.report)
-            .filter(|known| known.incarnation == report.incarnation);
-        if is_at_listed_address && known.is_none_or(|known| known.sent_at <= report.sent_at) {
-            if known.is_none() {
+        if !is_at_listed_address {
+            return;
+        }
+
+        let previous = self.heard.get(&member).map(|heard| &heard.report);
+        let previous = previous.filter(|previous| previous.incarnation == report.incarnation);
+        // A report and an answer use different connections, so one may overtake the other.
+        let is_newest = previous.is_none_or(|previous| previous.sent_at <= report.sent_at);
+        if is_newest {
+            if previous.is_none() {
                 self.leading.note_new_process();
             }
             // Adopt the sender's `readable_through`, the decree up to which commands need no check for
@@ -351,6 +357,7 @@ impl Service {
         let executed = applied.answers.last();
         let urgent = self.urgent_facts(cx, &applied);
         drop(applied);
+        // During a difference or a repair, a report goes out in every periodic turn.
         let is_troubled =
             self.comparison.has_differences() || cx.state.service.repairs.lock().pending.is_some();
         let has_majority_clock = cx.state.service.clock.lock().is_some_and(|clock| !clock.is_reported);
@@ -406,18 +413,17 @@ impl Service {
         report.incarnation = peers.identity.machine.announcement().incarnation;
         report.sent_at = now;
         report.version = shared.traits.get().map_or(0, |traits| traits.version);
-        let own = self.clock.time_at(now);
-        report.clock = own.0;
-        report.majority_clock = shared
-            .clock
-            .lock()
-            .filter(|clock| !clock.is_reported)
-            .map_or(0, |clock| clock.reached(own, now).0);
+        let own_time = self.clock.time_at(now);
+        report.clock = own_time.0;
+        // Pass on the majority's clock only if this member has measured it. 0 means that it has not.
+        let measured_clock = shared.clock.lock().filter(|clock| !clock.is_reported);
+        report.majority_clock = measured_clock.map_or(0, |clock| clock.reached(own_time, now).0);
         report.waits_to_skip = self.awaited_skip(cx).map(|(position, _)| position);
 
         let applied = shared.applied.lock();
         let stopped_for = peers.identity.differs().map(|(subject, _)| subject);
         let executes = !cx.state.progress.lacks_state() && !cx.state.differs();
+        // `None` says that the application has no digest, and decree 0 that the state has matched none.
         report.reproduced = applied.reproduced().map(|decree| if executes { decree } else { Decree::ZERO });
         report.wants_digest_after = if executes { self.wanted_digest(cx, &applied) } else { None };
         report.digest_took = Some(applied.digest_took);
@@ -504,7 +510,7 @@ impl Service {
     /// The status of the service. `None` unless the application is a `Replicated`.
     pub(crate) fn status(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Option<ServiceStatus> {
         let differ = |subject| peers.summaries.findings.iter().any(|finding| finding.subject == subject);
-        let leads = self.leads(cx, now);
+        let leads = self.clock_leads(cx, now);
         Some(ServiceStatus {
             own_version: cx.state.service.traits.get()?.version,
             set_version: cx.state.service.applied.lock().rules.version,

@@ -5,6 +5,9 @@
 //! member then reports that it is waiting to skip the command. That report shows that the member has not
 //! applied the command. When all have reported that, they elect a primary without a state, which proposes the
 //! skip as a log entry. Only that entry, once it is committed, lets a member skip the command.
+//!
+//! The repair that is under way is `pending` in the shared `Repairs`, which are stored in `repairs.dat`.
+//! [`Service::watch_repairs`] advances it.
 
 use std::mem;
 
@@ -25,7 +28,7 @@ pub(super) struct Repairing {
     /// The operator's repair orders, as last written to `repairs.dat`.
     written: Repairs,
     /// The decree of the checkpoint from which the replica has started.
-    checkpoint: Decree,
+    startup_checkpoint: Decree,
     /// True once the engine has been told to vote although the application has no state.
     votes_without_state: bool,
     /// True while this replica is primary although the application has no state.
@@ -34,7 +37,7 @@ pub(super) struct Repairing {
     has_proposed: bool,
     /// True while execution holds back newly fetched entries, because a later entry may order one of their
     /// commands to be skipped.
-    reads_ahead: bool,
+    holds_execution: bool,
     /// The decree of the last skipped command for which this primary has requested a checkpoint. It requests
     /// one after each skipped command.
     checkpoint_requested_for: Decree,
@@ -46,11 +49,11 @@ impl Repairing {
     pub(super) fn new<J>(started: &Started<J>) -> Repairing {
         Repairing {
             written: started.repairs.clone(),
-            checkpoint: started.recovered.checkpoint.map_or(Decree::ZERO, |info| info.decree),
+            startup_checkpoint: started.recovered.checkpoint.map_or(Decree::ZERO, |info| info.decree),
             votes_without_state: false,
             leads_only_to_skip: false,
             has_proposed: false,
-            reads_ahead: false,
+            holds_execution: false,
             checkpoint_requested_for: Decree::ZERO,
             needs_restart: false,
         }
@@ -60,12 +63,15 @@ impl Repairing {
     /// checkpoint never executes the command.
     fn request_checkpoint_after_skip(&mut self, cx: &Context, repairs: &Repairs) {
         let skipped = repairs.skips.last().map_or(Decree::ZERO, |skip| skip.decree);
-        let covered = self.checkpoint_requested_for.max(cx.files.current_checkpoint().unwrap_or_default());
+        let saved = cx.files.current_checkpoint().unwrap_or_default();
+        let is_covered = skipped <= saved.max(self.checkpoint_requested_for);
+        // Only a primary has an open queue.
         let queue = &cx.state.request_queue;
-        if skipped <= covered || !queue.is_open() {
+        if is_covered || !queue.is_open() {
             return;
         }
-        if queue.submit(Kind::Checkpoint.bare(None), Cookie::NONE, Grouping::Batched).is_ok() {
+        let no_time = None;
+        if queue.submit(Kind::Checkpoint.bare(no_time), Cookie::NONE, Grouping::Batched).is_ok() {
             self.checkpoint_requested_for = skipped;
         }
     }
@@ -87,6 +93,7 @@ impl Service {
         self.repairing.written = Repairs::default();
     }
 
+    /// Checks an operator's order to take the state of `source`, and begins that repair.
     pub(super) fn take_state(
         &mut self,
         cx: &Context,
@@ -98,12 +105,14 @@ impl Service {
         let is_member = cx.members.contains(source) || cx.core.status().state_members.contains(source);
         if source == cx.settings.engine.member || !is_member {
             return Err(format!("{source} is not another member of its set"));
-        } else if peers.summaries.has_other_history() {
+        }
+        if peers.summaries.has_other_history() {
             return Err(format!(
                 "it has executed other requests, and the state of another member does not repair its log (see {})",
                 Subject::Requests.section()
             ));
-        } else if !self.can_load_state_of(cx, source) {
+        }
+        if !self.can_load_state_of(cx, source) {
             return Err(format!(
                 "member {source} runs a newer build, whose state this member cannot load: upgrade it first"
             ));
@@ -121,9 +130,12 @@ impl Service {
     /// Cancels a pending `TakeState` repair and schedules a restart, because an operator has now chosen this
     /// member's own state. The member whose state was to be copied may never come back.
     pub(super) fn withdraw_taking_state(&mut self, cx: &Context) -> Result<(), String> {
-        let order =
-            cx.state.service.repairs.lock().pending.take_if(|repair| matches!(repair, Repair::TakeState(_)));
-        self.repairing.needs_restart |= order.is_some();
+        let is_taking_state = |repair: &mut Repair| matches!(repair, Repair::TakeState(_));
+        let withdrawn = cx.state.service.repairs.lock().pending.take_if(is_taking_state);
+        if withdrawn.is_some() {
+            self.repairing.needs_restart = true;
+        }
+        // The operator's order is repeated, so an earlier call may have withdrawn the repair.
         if self.repairing.needs_restart {
             Ok(())
         } else {
@@ -162,7 +174,8 @@ impl Service {
                  of them back (see docs/SERVICES.md#upgrade-your-service)"
                     .to_owned(),
             );
-        } else if let Some((position, members)) = self.awaited_skip(cx) {
+        }
+        if let Some((position, members)) = self.awaited_skip(cx) {
             let members: Vec<String> = members.iter().map(ToString::to_string).collect();
             let others = if members.is_empty() {
                 String::new()
@@ -186,8 +199,10 @@ impl Service {
                 "it copies the state of member {source}, as an operator has ordered \
                      (see docs/RECOVERY.md#a-service-that-is-not-deterministic)"
             )),
+            // Without an order, the replica waits only if the application has refused a checkpoint.
             _ => {
-                Some(format!("it waits for the state of another member: {}", cx.state.service.refusal.get()?))
+                let refusal = cx.state.service.refusal.get()?;
+                Some(format!("it waits for the state of another member: {refusal}"))
             }
         }
     }
@@ -208,8 +223,8 @@ impl Service {
     /// fetched commands to be skipped.
     pub(crate) fn hold_execution(&mut self, cx: &Context, actions: &mut Vec<Action>) {
         let is_fetching = cx.state.service.is_on() && cx.core.is_fetching();
-        if self.repairing.reads_ahead != is_fetching {
-            self.repairing.reads_ahead = is_fetching;
+        if self.repairing.holds_execution != is_fetching {
+            self.repairing.holds_execution = is_fetching;
             cx.state.order.lock().set_reading_ahead(is_fetching);
             // The empty list only wakes the execution thread.
             actions.push(Action::Apply(Vec::new()));
@@ -229,9 +244,11 @@ impl Service {
                 cx.wants_links = true;
                 // The application is not told that this replica has become primary. Replace the notification
                 // with an order to resume execution.
-                *apply = Apply::Hold(false);
+                let is_paused = false;
+                *apply = Apply::Hold(is_paused);
                 false
             }
+            // An application that was not told of the leadership is not told of its end or its recovery.
             Apply::Status { is_primary: false } => mem::take(&mut self.repairing.leads_only_to_skip),
             Apply::PrimaryRecovered => self.repairing.leads_only_to_skip,
             // Drop the tokens. The `Skip` request bypassed the request queue, so executing it must not free
@@ -247,6 +264,7 @@ impl Service {
         }
     }
 
+    /// Has `repairs.dat` written, if the repairs have changed.
     fn store_repairs(&mut self, cx: &mut Context) {
         let repairs = cx.state.service.repairs.lock();
         if *repairs != self.repairing.written {
@@ -258,18 +276,17 @@ impl Service {
     /// The position of the command to skip, once all members are waiting to skip that command.
     pub(crate) fn agreed_skip(&self, cx: &Context) -> Option<CommandPosition> {
         let (position, missing) = self.awaited_skip(cx)?;
-        (missing.is_empty() && cx.members.contains(cx.settings.engine.member)).then_some(position)
+        let is_member = cx.members.contains(cx.settings.engine.member);
+        if missing.is_empty() && is_member { Some(position) } else { None }
     }
 
     /// If the operator chooses a different member's state as correct while this replica is waiting to copy a
     /// state, copies from that member instead.
-    fn follow_choice(&self, cx: &Context) {
+    fn switch_to_chosen_source(&self, cx: &Context) {
+        let is_chosen = |member: &&MemberId| self.state_of(**member).is_some_and(|state| state.is_chosen);
         if let Some(Repair::TakeState(source)) = &mut cx.state.service.repairs.lock().pending
             && cx.state.progress.lacks_state()
-            && let Some(chosen) = self
-                .present
-                .iter()
-                .find(|member| self.state_of(**member).is_some_and(|state| state.is_chosen))
+            && let Some(chosen) = self.present.iter().find(is_chosen)
         {
             *source = *chosen;
         }
@@ -282,7 +299,8 @@ impl Service {
             return;
         }
         self.repairing.has_proposed = true;
-        let payload = Kind::Skip(position).bare(None);
+        let no_time = None;
+        let payload = Kind::Skip(position).bare(no_time);
         let token = RequestToken(Cookie::NONE.0);
         let request = Request { payload, token, exclusive: true, last_decree: false };
         cx.events.push(Event::Command(Command::Replicate(vec![request])));
@@ -297,8 +315,8 @@ impl Service {
         is_periodic: bool,
     ) -> Option<StopReason> {
         self.propose_agreed_skip(cx);
-        let mut restarts = mem::take(&mut self.repairing.needs_restart);
-        self.follow_choice(cx);
+        let mut must_restart = mem::take(&mut self.repairing.needs_restart);
+        self.switch_to_chosen_source(cx);
 
         let state = &cx.state;
         let repairing = &mut self.repairing;
@@ -313,25 +331,28 @@ impl Service {
         }
         // Restart if this replica became primary without a state and has since received a state. The
         // application was never told that the replica is primary.
-        restarts |= repairing.leads_only_to_skip && !lacks_state;
+        if repairing.leads_only_to_skip && !lacks_state {
+            must_restart = true;
+        }
 
         let mut repairs = state.service.repairs.lock();
         repairing.request_checkpoint_after_skip(cx, &repairs);
 
-        // A repair ends when the skip is committed, or when a state has arrived.
+        // A repair ends when the skip is committed, or when a state has arrived. Just after the order, the
+        // replica still has its old state, so a state does not count while a restart is due.
         match repairs.pending {
             Some(Repair::Skip { position, .. }) if lacks_state && repairs.skips.contains(&position) => {
                 tracing::warn!("the members have agreed to skip the command at position {position}");
                 RareBranch::SkipAgreed.reached();
                 repairs.pending = None;
-                restarts = true;
+                must_restart = true;
             }
-            Some(_) if !lacks_state && !restarts => {
-                // For a state in memory, the repair is complete only after a checkpoint. Otherwise a restart
-                // would lose the copied state.
-                let needed = state.stored.skips_through().max(repairing.checkpoint.next());
-                if state.stored.is_on() || cx.files.current_checkpoint().is_some_and(|saved| saved >= needed)
-                {
+            Some(_) if !lacks_state && !must_restart => {
+                // For a state in memory, the repair is complete only after a new checkpoint. Otherwise a
+                // restart would lose the copied state.
+                let needed = state.stored.skips_through().max(repairing.startup_checkpoint.next());
+                let is_saved = || cx.files.current_checkpoint().is_some_and(|saved| saved >= needed);
+                if state.stored.is_on() || is_saved() {
                     tracing::warn!("the repair is complete: this replica has the state of another member");
                     RareBranch::StateTaken.reached();
                     repairs.pending = None;
@@ -346,11 +367,11 @@ impl Service {
 
         if let Some(waits_for) = self.awaited_repair(cx)
             && is_periodic
-            && !restarts
+            && !must_restart
         {
             cx.reports.tell_repair(now, &waits_for);
         }
         // No checkpoint was copied, but this is the reason for which the driver restarts a replica.
-        restarts.then_some(StopReason::CheckpointCopied)
+        if must_restart { Some(StopReason::CheckpointCopied) } else { None }
     }
 }

@@ -26,6 +26,7 @@ pub(super) fn offers_checkpoints(report: &ServiceReport) -> bool {
 }
 
 impl Service {
+    /// Tells the engine which checkpoint to offer, and whether this member must save its own as primary.
     pub(super) fn watch_rollout(&mut self, cx: &mut Context) {
         let Some(own) = cx.state.service.traits.get().map(|traits| traits.version) else { return };
         cx.files.keep_way_back(cx.state.service.way_back());
@@ -37,6 +38,7 @@ impl Service {
         // The primary saves checkpoints itself if no peer offers any, or if a peer runs a newer build. A
         // newer peer may offer a checkpoint that this build cannot load.
         let reports = || self.connected.iter().map(|member| self.report_of(*member));
+        // A peer without a report is assumed to be a source, and so is one that may connect later.
         let has_source =
             self.connected.is_empty() || reports().any(|report| report.is_none_or(offers_checkpoints));
         let saves_itself = !has_source || reports().flatten().any(|report| report.version > own);
@@ -52,9 +54,9 @@ impl Service {
     /// the set's version, the load is still attempted, and its failure stops the replica.
     pub(crate) fn can_load_state_of(&self, cx: &Context, member: MemberId) -> bool {
         let own = cx.state.service.traits.get().map_or(0, |traits| traits.version);
-        self.report_of(member).is_none_or(|report| {
-            report.state.as_ref().is_none_or(|state| report.version <= own.max(state.set_version))
-        })
+        let Some(report) = self.report_of(member) else { return true };
+        let Some(state) = &report.state else { return true };
+        report.version <= own.max(state.set_version)
     }
 
     /// Returns true if some peers have a usable state, but each of them runs a newer build whose state this

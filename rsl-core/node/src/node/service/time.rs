@@ -51,22 +51,28 @@ fn has_persisted(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool
 
 impl Service {
     pub(super) fn watch_clocks(&mut self, cx: &mut Context, peers: Peers<'_>, now: Instant) {
+        self.update_majority_clock(cx, peers, now);
+        self.report_skew(cx, now);
+    }
+
+    /// Computes the majority's clock from the members' reports, and passes it to the other threads.
+    fn update_majority_clock(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
         let own = cx.settings.engine.member;
         let heard = &self.heard;
         let voters = || cx.members.voters().map(|node| node.id);
         // A member with an earlier release does not report its clock, so assume that its clock equals this
         // replica's.
         let shares_own_clock = |member| member == own || peers.links.is_earlier_release(member);
-        let others =
+        let other_reports =
             voters().filter(|member| !shares_own_clock(*member)).filter_map(|member| heard.get(&member));
-        let others: Vec<_> =
-            others.map(|heard| Offset::from_reading(Time(heard.report.clock), heard.at)).collect();
+        let other_clocks: Vec<_> =
+            other_reports.map(|heard| Offset::from_reading(Time(heard.report.clock), heard.at)).collect();
         let own_clock_count = voters().filter(|member| shares_own_clock(*member)).count();
         let quorum = voters().count() / 2 + 1;
-        let clocks = LatestClock::clocks(&others, self.clock, own_clock_count, quorum);
+        let clocks = LatestClock::clocks(&other_clocks, self.clock, own_clock_count, quorum);
         let time_of_set = cx.state.service.applied.lock().time;
         let latest = self.skew.latest.among(clocks, quorum, time_of_set, now);
-        let measured = MajorityClock::among(others, own_clock_count, quorum);
+        let measured = MajorityClock::among(other_clocks, own_clock_count, quorum);
         // A secondary may be unable to reach any member but the primary. It then relies on the primary's
         // report of the majority's clock.
         let newest_report =
@@ -75,8 +81,10 @@ impl Service {
             MajorityClock::reported(Offset::from_reading(Time(heard.report.majority_clock), heard.at))
         });
         *cx.state.service.clock.lock() = measured.or(reported).map(|clock| clock.with_latest(latest));
+    }
 
-        let leads = self.leads(cx, now).unwrap_or_default();
+    fn report_skew(&mut self, cx: &mut Context, now: Instant) {
+        let leads = self.clock_leads(cx, now).unwrap_or_default();
         let is_clock_wrong = leads.own_clock_seconds.abs() > MAX_SKEW.as_secs_f64();
         if has_persisted(&mut self.skew.clock_wrong_since, is_clock_wrong, now) {
             cx.reports.tell_wrong_clock(now, leads.own_clock_seconds);
@@ -87,7 +95,7 @@ impl Service {
     }
 
     /// Returns `None` if the application keeps no time, or too few clocks are known.
-    pub(super) fn leads(&self, cx: &Context, now: Instant) -> Option<Leads> {
+    pub(super) fn clock_leads(&self, cx: &Context, now: Instant) -> Option<Leads> {
         let shared = &cx.state.service;
         let own = self.clock.time_at(now);
         let clock = (*shared.clock.lock())?;
@@ -103,6 +111,6 @@ impl Service {
     }
 
     pub(super) fn is_time_ahead(&self, cx: &Context, now: Instant) -> bool {
-        self.leads(cx, now).is_some_and(|leads| leads.time_of_set > MAX_SKEW)
+        self.clock_leads(cx, now).is_some_and(|leads| leads.time_of_set > MAX_SKEW)
     }
 }

@@ -1,4 +1,8 @@
 //! How the `Core` loads, saves and verifies the state of its application.
+//!
+//! A state in memory is loaded into a new object, which `create` makes. A state on disk (a *store*) is loaded
+//! in place. A *proof* verifies a checkpoint by loading it into a second object and comparing the digests.
+//! That is safe only if the objects share no data, which the `Canary` watches.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -38,6 +42,7 @@ impl<A: Application> Core<A> {
         let service = host.service();
         unknown_values::watch(&service, || self.try_load(saved, run, host)).inspect_err(|error| {
             *service.load_error.lock() = Some(error.to_string());
+            // A later checkpoint must supersede this one, or the next upgrade would load it [V7-63].
             if OfNewerBuild::is(error) {
                 let mut applied = service.applied.lock();
                 applied.withdrawn_checkpoint = applied.withdrawn_checkpoint.max(decree);
@@ -71,8 +76,10 @@ impl<A: Application> Core<A> {
         *self.clients.write() = clients;
         state.run = run;
         self.recent.restart(state.decree);
-        self.publish(&mut state, &service, None);
+        let no_batch = None;
+        self.publish(&mut state, &service, no_batch);
 
+        // Begin the check of the state anew.
         let mut applied = service.applied.lock();
         applied.restart_answers(state.decree);
         // The digests of the replaced state say nothing about the loaded state.
@@ -92,7 +99,7 @@ impl<A: Application> Core<A> {
         // Verify a state on disk now, before it is served. It is not rebuilt from the log, so no replay will
         // check it [V7-58].
         if let Some(decree) = digest_to_verify {
-            self.take_digest(DueDigest { decree, since: host.now() }, host);
+            self.take_digest(DueDigest { decree, due_at: host.now() }, host);
         }
         Ok(())
     }
@@ -164,6 +171,7 @@ impl<A: Application> Core<A> {
         let state = self.state.read();
         let sharing = self.canary.lock().as_ref()?.sharing(&state.application, &*create);
         match sharing {
+            // Nothing suggests that the objects share data.
             Sharing::Unseen => {
                 let digest = match state.snapshot_digest.get() {
                     Some(digest) => Ok(Some(*digest)),
@@ -179,6 +187,7 @@ impl<A: Application> Core<A> {
                 );
                 None
             }
+            // Creating another object has changed the live state, so that state must not be used again.
             Sharing::Cleared => {
                 drop(state);
                 self.state.write().is_torn = true;

@@ -55,7 +55,10 @@ impl Pace {
         } else {
             latency.min(self.unloaded_latency * 9 / 8)
         };
-        while self.in_flight.pop_front_if(|began| *began + latency <= now).is_some() {}
+        // The committed entry began `latency` ago. Remove it and all earlier ones.
+        while self.in_flight.front().is_some_and(|began| *began + latency <= now) {
+            self.in_flight.pop_front();
+        }
     }
 
     /// Forgets the votes in flight, because the replica is not primary and gets no result for them.
@@ -68,8 +71,7 @@ impl Pace {
         self.unloaded_latency > NETWORK_BOUND_RATIO * self.write_time
     }
 
-    /// Whether a vote is in flight.
-    pub(super) fn is_busy(&self) -> bool {
+    pub(super) fn has_vote_in_flight(&self) -> bool {
         !self.in_flight.is_empty()
     }
 

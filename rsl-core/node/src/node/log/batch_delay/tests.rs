@@ -1,5 +1,7 @@
 //! When requests leave for the engine.
 
+use bytes::Bytes;
+
 use super::*;
 use crate::shared::{Cookie, Grouping};
 

@@ -95,6 +95,7 @@ impl Service {
     fn missing_digest(&self, cx: &Context, applied: &Applied) -> Option<Decree> {
         let is_unchecked = applied.checked() == Checked::Unchecked;
         let is_check_requested = applied.digest_requested_at >= applied.must_match_from;
+        // A digest that is requested already will check the state, so no further one is needed for that.
         let for_readiness = if is_unchecked && !is_check_requested {
             applied.joined_at.map(|joined| joined.max(applied.must_match_from))
         } else {
@@ -156,6 +157,7 @@ impl Service {
     /// Returns a message for the operator until the state has passed its check. The member is not ready
     /// meanwhile, so an upgrade or a promotion waits.
     pub(crate) fn awaited_check(&self, cx: &Context) -> Option<String> {
+        // A service without digests has no check to wait for.
         cx.state.service.digest_kind()?;
         let finished = cx.state.progress.finished();
         let applied = cx.state.service.applied.lock();

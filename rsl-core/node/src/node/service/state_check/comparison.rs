@@ -2,6 +2,9 @@
 //!
 //! Only members with the same version of the application are compared. This module reports that states
 //! differ, but takes no action. The digests in the log decide which state is wrong [V7-58].
+//!
+//! Answers are compared by running checksums, and states by *digests*, which are hashes of the whole state. A
+//! `Span` is a range of commands that contains a differing answer. An *incarnation* identifies one process.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -138,15 +141,17 @@ impl Comparison {
         reports: &Reports<'_>,
     ) -> Option<Difference> {
         let mut found = Vec::new();
-        let known = std::mem::take(&mut self.states);
+        let previous_states = std::mem::take(&mut self.states);
         for (&member, report) in reports {
             let Some(Mismatch { decree, mine, theirs, diverged_in }) =
                 find_mismatch(digests, &report.digests)
             else {
                 continue;
             };
-            let divergence =
-                known.get(&member).copied().unwrap_or(Divergence { decrees: diverged_in, found_at: now });
+            let divergence = previous_states
+                .get(&member)
+                .copied()
+                .unwrap_or(Divergence { decrees: diverged_in, found_at: now });
             self.states.insert(member, divergence);
 
             let Divergence { decrees, found_at } = divergence;
@@ -154,8 +159,10 @@ impl Comparison {
                 if member == own { Some(mine) } else { digest_at(&reports.get(&member)?.digests, decree) }
             };
             if members.has_majority(|member| digest_of(member) == Some(theirs)) {
+                // This replica is in the minority, which the digest in the log will show.
                 return None;
-            } else if members.has_majority(|member| digest_of(member) == Some(mine)) {
+            }
+            if members.has_majority(|member| digest_of(member) == Some(mine)) {
                 found.push(Difference::Theirs(member, decrees));
             } else if now.since(found_at) >= MAJORITY_TIMEOUT {
                 found.push(Difference::Undecided(member, decrees));

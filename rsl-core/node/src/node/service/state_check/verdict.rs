@@ -149,7 +149,8 @@ impl Service {
         }
     }
 
-    /// Returns whether a state in memory still needs a checkpoint at `decree` or later.
+    /// Returns whether a state in memory still needs a checkpoint at `decree` or later. A state with a
+    /// verdict must not be saved.
     pub(in crate::node::service) fn lacks_checkpoint(&self, cx: &Context, decree: Decree) -> bool {
         let is_saved = decree <= cx.files.current_checkpoint().unwrap_or_default();
         !is_saved && !cx.state.stored.is_on() && !self.judging.has_verdict
