@@ -11,8 +11,8 @@ use crate::replicated::Snapshot;
 
 /// The writer of a checkpoint yields to the log, and notices a shutdown, only between two writes.
 const WRITE_LEN: usize = 64 << 10;
-/// An allocator returns a block of this size to the system when it is freed, so the proof that follows a save
-/// does not add to the copy's memory.
+/// An allocator returns a block of this size to the system when it is freed, so the trial load that follows a
+/// save does not add to the copy's memory.
 const MAX_BLOCK_LEN: usize = 64 << 20;
 
 /// Bytes in blocks of growing size. A single `Vec` could need twice its memory while it grows.
@@ -21,11 +21,12 @@ struct Blocks(Vec<Vec<u8>>);
 
 impl Write for Blocks {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.last().is_none_or(|last| last.len() == last.capacity()) {
-            let capacity = self.0.last().map_or(WRITE_LEN, |last| MAX_BLOCK_LEN.min(4 * last.len()));
-            let mut block = Vec::new();
-            block.try_reserve_exact(capacity)?;
-            self.0.push(block);
+        match self.0.last() {
+            None => self.add_block(WRITE_LEN)?,
+            Some(last) if last.len() == last.capacity() => {
+                self.add_block(MAX_BLOCK_LEN.min(4 * last.len()))?
+            }
+            Some(_) => {}
         }
         let last = self.0.last_mut().expect("there is a block");
         let count = bytes.len().min(last.capacity() - last.len());
@@ -39,6 +40,13 @@ impl Write for Blocks {
 }
 
 impl Blocks {
+    fn add_block(&mut self, capacity: usize) -> io::Result<()> {
+        let mut block = Vec::new();
+        block.try_reserve_exact(capacity)?;
+        self.0.push(block);
+        Ok(())
+    }
+
     fn write_to(self, into: &mut dyn Write) -> io::Result<()> {
         for block in self.0 {
             for part in block.chunks(WRITE_LEN) {

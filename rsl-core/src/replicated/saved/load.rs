@@ -1,5 +1,8 @@
-//! Loads a saved state: `serde_state!` replaces the factory's object, and `json_state!` overwrites
-//! it [V7-60].
+//! Loads a saved state, from JSON or from CBOR [V7-60].
+//!
+//! The service's *factory* has created an initial object before the load. `serde_state!` replaces that object
+//! with the loaded one, and `json_state!` overwrites its fields in place. A saved value is *unknown* if the
+//! type of this build has no field for it, unless the service has listed its name as `removed`.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Read};
@@ -9,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserializer, Serialize};
 
 use super::names::Names;
-use super::watched::watched;
+use super::watched::Watched;
 use super::{JSON_DEPTH, Json, MAGIC, MAX_DEPTH, read, survey, with_stack};
 use crate::node::replicated::note_unknown_value;
 
@@ -19,13 +22,13 @@ pub struct Loader<'a, T> {
     state: &'a mut T,
     is_in_place: bool,
     /// The factory's object, once the loaded one has replaced it.
-    replaced: Option<T>,
+    factory_object: Option<T>,
     names: Names,
 }
 
 impl<'a, T: Serialize + DeserializeOwned + Send> Loader<'a, T> {
     pub(super) fn in_place(state: &'a mut T) -> Self {
-        Loader { state, is_in_place: true, replaced: None, names: Names::new() }
+        Loader { state, is_in_place: true, factory_object: None, names: Names::new() }
     }
 
     /// Reads the state.
@@ -33,11 +36,12 @@ impl<'a, T: Serialize + DeserializeOwned + Send> Loader<'a, T> {
     /// # Errors
     /// The errors of the state's `Deserialize`.
     pub fn read<'de, D: Deserializer<'de>>(&mut self, from: D) -> Result<(), D::Error> {
-        let from = watched(from, &mut self.names);
+        let from = Watched::value(from, &mut self.names);
         if self.is_in_place {
             return T::deserialize_in_place(from, self.state);
         }
-        self.replaced = Some(std::mem::replace(self.state, T::deserialize(from)?));
+        let loaded = T::deserialize(from)?;
+        self.factory_object = Some(std::mem::replace(self.state, loaded));
         Ok(())
     }
 
@@ -63,25 +67,35 @@ impl<'a, T: Serialize + DeserializeOwned + Send> Loader<'a, T> {
         removed: &[&str],
     ) -> io::Result<BTreeSet<String>> {
         let mut from = BufReader::new(from);
-        if from.fill_buf()?.first() != MAGIC.first() {
+        // No JSON text begins with the first letter of `MAGIC`.
+        let is_json = from.fill_buf()?.first() != MAGIC.first();
+        if is_json {
             (json.read)(from, self)?;
-            return Ok(self.names.unknown(self.state, removed));
+            return Ok(self.names.unknown_paths(self.state, removed));
         }
+
         let mut magic = [0; MAGIC.len()];
         from.read_exact(&mut magic)?;
         let depth = from.read_u32::<LE>()?;
         if magic != *MAGIC || depth > MAX_DEPTH {
             return Err(io::Error::other("the state was saved in another format, or by a later release"));
-        } else if depth <= JSON_DEPTH {
-            read::read(&mut from, depth, self).map_err(io::Error::other)?;
-            return Ok(self.names.unknown(self.state, removed));
         }
+        if depth <= JSON_DEPTH {
+            read::read(&mut from, depth, self).map_err(io::Error::other)?;
+            return Ok(self.names.unknown_paths(self.state, removed));
+        }
+
+        // A deep state is read on a thread with a larger stack. `from` cannot move to that thread, so buffer
+        // the bytes.
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes)?;
-        with_stack(depth, || {
+        let mut unknown = BTreeSet::new();
+        with_stack(depth, &mut || {
             read::read(&bytes[..], depth, self)?;
-            Ok(self.names.unknown(self.state, removed))
-        })
+            unknown = self.names.unknown_paths(self.state, removed);
+            Ok(())
+        })?;
+        Ok(unknown)
     }
 }
 
@@ -99,7 +113,7 @@ pub fn replace<T: Serialize + DeserializeOwned + Send + Sync>(
     kept: &[Kept<T>],
     removed: &[&str],
 ) -> io::Result<()> {
-    let mut loader = Loader { state, is_in_place: false, replaced: None, names: Names::new() };
+    let mut loader = Loader { state, is_in_place: false, factory_object: None, names: Names::new() };
     let unknown = Vec::from_iter(loader.load(from, json, removed)?);
     if !unknown.is_empty() {
         return Err(io::Error::other(format!(
@@ -112,13 +126,14 @@ pub fn replace<T: Serialize + DeserializeOwned + Send + Sync>(
     if kept.is_empty() {
         return Ok(());
     }
+
     // Swap the kept fields in. If that changes the digest, one of them was a saved field.
-    let mut of_factory = loader.replaced.expect("the load has succeeded");
-    let as_saved = survey(state)?.hash;
+    let mut factory_object = loader.factory_object.expect("the load has succeeded");
+    let digest_as_saved = survey(state)?.hash;
     for (_, swap) in kept {
-        swap(state, &mut of_factory);
+        swap(state, &mut factory_object);
     }
-    if survey(state)?.hash != as_saved {
+    if survey(state)?.hash != digest_as_saved {
         let names = Vec::from_iter(kept.iter().map(|(name, _)| *name)).join(", ");
         return Err(io::Error::other(format!(
             "`keep: [{names}]` would overwrite a saved value: list only fields that have `#[serde(skip)]`"
@@ -130,6 +145,6 @@ pub fn replace<T: Serialize + DeserializeOwned + Send + Sync>(
 /// Reads a value again after `error`, and adds the field at which it fails.
 pub fn locate<'de, T: serde::Deserialize<'de>>(from: impl Deserializer<'de>, error: io::Error) -> io::Error {
     let mut names = Names::new();
-    drop(T::deserialize(watched(from, &mut names)));
+    drop(T::deserialize(Watched::value(from, &mut names)));
     names.locate(error)
 }

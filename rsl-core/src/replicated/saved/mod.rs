@@ -3,10 +3,19 @@
 //! A state is saved as JSON whenever JSON restores it exactly, so that release 1.1.0 can load it. Any other
 //! state is saved as CBOR. The macro passes in the `serde_json` functions; the module [`json`](super::json)
 //! explains why.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `macros`, `frozen` | Define `serde_state!`, and its deprecated predecessor `json_state!`. |
+//! | `digest`, `hashes`, `std_types` | Hash a state, and find the format that it needs. |
+//! | `write`, `read` | Encode and decode CBOR. |
+//! | `load`, `watched`, `names` | Load a state, and find the saved values for which it has no field. |
+//! | `copy` | Saves a state into memory, as a snapshot. |
 
 mod copy;
 mod digest;
 mod frozen;
+mod hashes;
 mod load;
 mod macros;
 mod names;
@@ -25,7 +34,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::copy::copy;
-use self::digest::{Form, Survey};
+use self::digest::{Format, Survey};
 pub use self::frozen::load;
 pub use self::load::{Kept, Loader, locate, replace};
 use super::StoreResult;
@@ -41,10 +50,11 @@ const MAGIC: &[u8; 8] = b"RSLCBOR1";
 const MAX_DEPTH: u32 = 4096;
 /// The greatest nesting depth that `serde_json` reads. An ordinary stack is enough for this depth.
 const JSON_DEPTH: u32 = 127;
+/// The bytes of stack that are provided for each level of a deeper state.
 const STACK_PER_LEVEL: usize = 32 << 10;
 /// The size of the largest initial state that is checked at startup. The limit is needed because the check
 /// holds three copies of the state in memory.
-const MAX_CHECKED: usize = 1 << 20;
+const MAX_CHECKED_BYTES: usize = 1 << 20;
 
 /// The `serde_json` functions that read and write one type.
 #[derive(Debug)]
@@ -101,8 +111,11 @@ impl From<io::Error> for Error {
     }
 }
 
-/// Runs `body` on a thread whose stack is large enough for `depth` levels of recursion.
-fn with_stack<R: Send>(depth: u32, body: impl FnOnce() -> Result<R, Error> + Send) -> io::Result<R> {
+/// Runs `body` once, on a thread whose stack is large enough for `depth` levels of recursion.
+///
+/// This function is not generic, so that a program compiles the code for threads once, and not for each type
+/// of state. A `body` that has a result stores it in a variable of the caller.
+fn with_stack(depth: u32, body: &mut (dyn FnMut() -> Result<(), Error> + Send)) -> io::Result<()> {
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("rsl deep state".to_owned());
         let worker = builder.stack_size(depth as usize * STACK_PER_LEVEL).spawn_scoped(scope, body)?;
@@ -112,10 +125,14 @@ fn with_stack<R: Send>(depth: u32, body: impl FnOnce() -> Result<R, Error> + Sen
 
 /// Finds a state's digest, format and depth. A deep state needs a second pass on a larger stack.
 fn survey(state: &(impl Serialize + Sync)) -> io::Result<Survey> {
-    match Survey::of(state, JSON_DEPTH).map_err(io::Error::other)? {
-        shallow if shallow.too_deep.is_none() => Ok(shallow),
-        _ => with_stack(MAX_DEPTH, || Survey::of(state, MAX_DEPTH)),
+    let mut survey = Survey::of(state, JSON_DEPTH).map_err(io::Error::other)?;
+    if survey.too_deep_field.is_some() {
+        with_stack(MAX_DEPTH, &mut || {
+            survey = Survey::of(state, MAX_DEPTH)?;
+            Ok(())
+        })?;
     }
+    Ok(survey)
 }
 
 /// The digest of a state. It leaves out values that are nested too deeply to be saved.
@@ -136,22 +153,23 @@ pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>
 
 /// Writes a state, and returns its digest.
 fn save_with_digest<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>) -> io::Result<u64> {
-    let Survey { hash, form, depth, too_deep } = survey(state)?;
-    if let Some(field) = too_deep {
+    let Survey { hash, format, depth, too_deep_field } = survey(state)?;
+    if let Some(field) = too_deep_field {
         return Err(io::Error::other(format!(
             "the field `{field}` is nested more than {MAX_DEPTH} levels deep: keep its nodes in a map, and let them name each other by key"
         )));
     }
 
     let mut into = BufWriter::new(into);
-    let is_json_exact = || match form {
-        Form::Json => true,
-        Form::JsonIfVerified => survives_json(state, json),
-        Form::Binary => false,
+    let is_json_exact = || match format {
+        Format::Json => true,
+        Format::JsonIfVerified => survives_json(state, json),
+        Format::Cbor => false,
     };
     if depth <= JSON_DEPTH && is_json_exact() {
         (json.write)(&mut into, state)?;
-        return into.flush().map(|()| hash);
+        into.flush()?;
+        return Ok(hash);
     }
 
     into.write_all(MAGIC)?;
@@ -162,12 +180,14 @@ fn save_with_digest<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: 
         // A deep state is serialized on a thread with a larger stack. `into` cannot move to that thread, so
         // buffer the bytes.
         let mut bytes = Vec::new();
-        with_stack(depth, || write::write(state, &mut bytes))?;
+        with_stack(depth, &mut || write::write(state, &mut bytes))?;
         into.write_all(&bytes)?;
     }
-    into.flush().map(|()| hash)
+    into.flush()?;
+    Ok(hash)
 }
 
+/// Whether the JSON of `state` can be parsed again.
 fn survives_json<T>(state: &T, json: &Json<T>) -> bool {
     let mut bytes = Vec::new();
     let written = (json.write)(&mut BufWriter::new(&mut bytes), state);
@@ -177,28 +197,39 @@ fn survives_json<T>(state: &T, json: &Json<T>) -> bool {
 /// Tests with the initial state whether checkpoints of this type can be loaded at all. Returns the reason if
 /// they cannot.
 pub fn flaw<T: Serialize + DeserializeOwned + Sync>(initial: &T, json: &Json<T>) -> Option<String> {
-    let mut bytes = vec![0; MAX_CHECKED];
-    let mut advice = "repair its `Serialize`";
-    let mut check = || {
-        let mut unused = &mut bytes[..];
-        let saved = save(initial, &mut unused, json);
-        let length = MAX_CHECKED - unused.len();
-        // A state that is too large, or is saved as CBOR, is not checked.
-        if length == MAX_CHECKED || bytes.starts_with(MAGIC) {
-            return Ok(());
-        }
-        saved?;
-        advice = "let `Deserialize` read all that `Serialize` writes, and give a field that is not written `#[serde(default)]`";
-        let loaded = (json.parse)(&bytes[..length])?;
-        if survey(&loaded)?.hash == survey(initial)?.hash {
-            Ok(())
-        } else {
-            Err(io::Error::other("it comes back as another value"))
-        }
+    let describe = |why: io::Error, advice: &str| {
+        format!(
+            "the library cannot save and load the initial {}: {why}. No checkpoint will work, so {advice} (see docs/SERVICES.md#types-in-rust)",
+            std::any::type_name::<T>()
+        )
     };
-    let why = check().err()?;
-    Some(format!(
-        "the library cannot save and load the initial {}: {why}. No checkpoint will work, so {advice} (see docs/SERVICES.md#types-in-rust)",
-        std::any::type_name::<T>()
-    ))
+
+    let mut bytes = vec![0; MAX_CHECKED_BYTES];
+    let mut unused = &mut bytes[..];
+    let saved = save(initial, &mut unused, json);
+    let length = MAX_CHECKED_BYTES - unused.len();
+
+    // Only a small state in JSON is checked. A large one fills the buffer, so its failed save is no flaw.
+    let is_too_large = length == MAX_CHECKED_BYTES;
+    let is_cbor = bytes.starts_with(MAGIC);
+    if is_too_large || is_cbor {
+        return None;
+    }
+    if let Err(why) = saved {
+        return Some(describe(why, "repair its `Serialize`"));
+    }
+    if let Err(why) = check_loads_unchanged(initial, &bytes[..length], json) {
+        let advice = "let `Deserialize` read all that `Serialize` writes, and give a field that is not written `#[serde(default)]`";
+        return Some(describe(why, advice));
+    }
+    None
+}
+
+/// Checks that the JSON `saved` loads as a state with the digest of `original`.
+fn check_loads_unchanged<T: Serialize + Sync>(original: &T, saved: &[u8], json: &Json<T>) -> io::Result<()> {
+    let loaded = (json.parse)(saved)?;
+    if survey(&loaded)?.hash != survey(original)?.hash {
+        return Err(io::Error::other("it comes back as another value"));
+    }
+    Ok(())
 }

@@ -1,11 +1,14 @@
-//! Finds the values of a checkpoint for which the state has no field [V7-60].
+//! Finds the saved values that a load has dropped, because the state's type has no field for them [V7-60].
 //!
-//! A plain struct tells its deserializer which values it ignores. With `tag`, `untagged` or `flatten`,
-//! `serde` first copies all values into a buffer, and tells nobody which of them it uses.
+//! A plain struct tells its deserializer which values it *ignores*. But for a type with `tag`, `untagged` or
+//! `flatten`, `serde` first copies all values into a *buffer*, and tells nobody which of them it uses. So the
+//! dropped values are found by counting names:
 //!
-//! So the load counts each name that it reads, and the loaded state is then serialized again to count the
-//! names that it writes. If the checkpoint has `accounts.credit` three times and the loaded state never, that
-//! value was lost. Only names that were ignored or buffered are reported.
+//! 1. During the load, [`watched`](super::watched) reports each name that is read. [`Names`] counts them in a
+//!    tree of *places*. A place is a path such as `accounts.credit`, and stands for the `credit` of all
+//!    accounts.
+//! 2. The loaded state is serialized again, and [`NameSubtractor`] subtracts each name that it writes.
+//! 3. A place whose count is still positive has lost a value. It is reported if it was ignored or buffered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,7 +36,7 @@ struct Place {
     /// The place of all its other parts: the items of a list, and the keys and values of a map.
     items: Option<PlaceId>,
     /// How often the checkpoint has this name here, minus how often the loaded state has it.
-    surplus: i64,
+    unmatched_count: i64,
     /// The type that was loaded has said that it ignores this value.
     is_ignored: bool,
     /// `serde` has buffered this value, or a part of it.
@@ -53,7 +56,7 @@ impl Names {
         Names { places: vec![Place::default()], current: ROOT }
     }
 
-    fn add(&mut self, parent: PlaceId, name: Option<&str>) -> PlaceId {
+    fn add_place(&mut self, parent: PlaceId, name: Option<&str>) -> PlaceId {
         self.places.push(Place { parent, name: name.map(Box::from), ..Place::default() });
         self.places.len() - 1
     }
@@ -62,7 +65,10 @@ impl Names {
     /// [`enter_field`](Self::enter_field) follows because its key turns out to be a name.
     #[inline]
     pub(super) fn enter_item(&mut self, parent: PlaceId) {
-        let items = self.places[parent].items.unwrap_or_else(|| self.add(parent, None));
+        let items = match self.places[parent].items {
+            Some(items) => items,
+            None => self.add_place(parent, None),
+        };
         self.places[parent].items = Some(items);
         self.current = items;
     }
@@ -73,10 +79,10 @@ impl Names {
         if let Some(known) = self.places[parent].fields.get(name) {
             self.current = *known;
         } else {
-            self.current = self.add(parent, Some(name));
+            self.current = self.add_place(parent, Some(name));
             self.places[parent].fields.insert(name.into(), self.current);
         }
-        self.places[self.current].surplus += 1;
+        self.places[self.current].unmatched_count += 1;
     }
 
     /// Marks the current place and all its ancestors as buffered.
@@ -89,9 +95,9 @@ impl Names {
         }
     }
 
-    /// Takes back the last name. A variant without content is saved as a text, and not as a key.
+    /// Undoes the count of the last [`enter_field`](Self::enter_field).
     pub(super) fn uncount_name(&mut self) {
-        self.places[self.current].surplus -= 1;
+        self.places[self.current].unmatched_count -= 1;
     }
 
     pub(super) fn mark_ignored(&mut self) {
@@ -118,36 +124,45 @@ impl Names {
     }
 
     /// The paths of the values that `loaded` has no field for, except those that end in one of `removed`.
-    pub(super) fn unknown(&mut self, loaded: &impl Serialize, removed: &[&str]) -> BTreeSet<String> {
-        let mut unknown = BTreeSet::new();
-        if !self.places.iter().any(|place| place.is_ignored || place.is_buffered) {
-            return unknown;
+    pub(super) fn unknown_paths(&mut self, loaded: &impl Serialize, removed: &[&str]) -> BTreeSet<String> {
+        let may_have_dropped = self.places.iter().any(|place| place.is_ignored || place.is_buffered);
+        if !may_have_dropped {
+            return BTreeSet::new();
         }
-        // If `Serialize` fails, the names that it has not reached remain unknown.
-        let _ = write_to(loaded, NameSubtractor { places: &mut self.places, open: Vec::new() });
+        // If `Serialize` fails, the names that it has not reached remain unmatched, and are reported.
+        let _ = write_to(loaded, NameSubtractor { places: &mut self.places, open_compounds: Vec::new() });
+        self.dropped_paths(removed)
+    }
 
-        // A place is missing if the loaded state lacks its name, or the name of an ancestor.
+    /// Selects the places to report, after the names of the loaded state have been subtracted.
+    fn dropped_paths(&self, removed: &[&str]) -> BTreeSet<String> {
+        let mut paths = BTreeSet::new();
+        // For each place, whether the loaded state lacks its name or the name of an ancestor. The loop visits
+        // a parent before its children.
         let mut is_missing = vec![false; self.places.len()];
         for (id, place) in self.places.iter().enumerate() {
-            let lacks_name = place.surplus > 0;
-            is_missing[id] = lacks_name || is_missing[place.parent];
-            if !lacks_name {
+            let is_parent_missing = is_missing[place.parent];
+            let is_unmatched = place.unmatched_count > 0;
+            is_missing[id] = is_unmatched || is_parent_missing;
+            if !is_unmatched {
                 continue;
             }
 
-            // A name that is neither ignored nor buffered was read into a field, for example as an alias. The
-            // parts of a buffered value are missing with it, so only the outermost name is reported.
-            let is_outermost_buffered = place.is_buffered && !is_missing[place.parent];
+            // The parts of a buffered value are missing with it, so only the outermost name is reported.
+            let is_outermost_buffered = place.is_buffered && !is_parent_missing;
+            // A name that is neither ignored nor buffered was read into a field, for example as an alias.
             let is_dropped = place.is_ignored || is_outermost_buffered;
-            if is_dropped && unknown.len() < MAX_REPORTED {
-                let path = self.path(id);
-                let is_meant_to_go = removed.iter().any(|name| ends_with_field(&path, name));
-                if !is_meant_to_go {
-                    unknown.insert(path);
-                }
+            if !is_dropped || paths.len() >= MAX_REPORTED {
+                continue;
+            }
+
+            let path = self.path(id);
+            let is_removed_on_purpose = removed.iter().any(|name| ends_with_field(&path, name));
+            if !is_removed_on_purpose {
+                paths.insert(path);
             }
         }
-        unknown
+        paths
     }
 }
 
@@ -156,56 +171,62 @@ fn ends_with_field(path: &str, name: &str) -> bool {
     path.strip_suffix(name).is_some_and(|prefix| prefix.is_empty() || prefix.ends_with('.'))
 }
 
-/// Receives the loaded state as a stream of CBOR items, and subtracts each name in it from the `surplus` of
-/// its place.
+/// Receives the loaded state as a stream of CBOR items, and decrements the `unmatched_count` of each name
+/// in it.
+///
+/// The stream has the shape of JSON, in which a struct and a map look alike. So the value under a key may
+/// belong to two places: the field of that name, and the items of a map. The subtractor follows all such
+/// *candidates* at once.
 struct NameSubtractor<'a> {
     places: &'a mut [Place],
     /// The lists and maps that have begun and not ended, the innermost last.
-    open: Vec<Compound>,
+    open_compounds: Vec<Compound>,
 }
 
 /// A list or a map that is being written.
 struct Compound {
-    /// The places that it may stand for. There can be several, because the stream does not say whether a key
-    /// is the name of a field or the key of an ordinary map.
-    places: Vec<PlaceId>,
+    /// The places that it may stand for.
+    candidates: Vec<PlaceId>,
     is_map: bool,
-    /// Between a key and its value, the places of that value.
-    value_places: Option<Vec<PlaceId>>,
+    /// Between a key and its value, the candidates for that value.
+    value_candidates: Option<Vec<PlaceId>>,
 }
 
 impl Compound {
     const fn expects_key(&self) -> bool {
-        self.is_map && self.value_places.is_none()
+        self.is_map && self.value_candidates.is_none()
     }
 }
 
 impl NameSubtractor<'_> {
-    /// Advances over the next key, value or list item, and returns its places. If it is a key, `key_text` is
-    /// its form in JSON, and is subtracted from the fields of that name.
-    fn advance(&mut self, key_text: Option<&str>) -> Vec<PlaceId> {
-        let Some(outer) = self.open.last_mut() else { return vec![ROOT] };
-        // After a key comes its value.
-        if let Some(places) = outer.value_places.take() {
-            return places;
+    /// Advances over the next key, value or list item, and returns its candidates. `text` is its form as a
+    /// key in JSON, if it has one, and is used only if it is a key.
+    fn advance(&mut self, text: Option<&str>) -> Vec<PlaceId> {
+        // The state itself.
+        let Some(parent) = self.open_compounds.last_mut() else { return vec![ROOT] };
+
+        // The value after a key.
+        if let Some(candidates) = parent.value_candidates.take() {
+            return candidates;
         }
 
-        let item_places = Vec::from_iter(outer.places.iter().filter_map(|place| self.places[*place].items));
-        if !outer.is_map {
+        // An item of a list.
+        let item_places = Vec::from_iter(parent.candidates.iter().filter_map(|id| self.places[*id].items));
+        if !parent.is_map {
             return item_places;
         }
 
-        // This is a key. Its value belongs to the items, and to any field of that name.
-        let mut value_places = item_places.clone();
-        for place in &outer.places {
-            if let Some(name) = key_text
-                && let Some(&field) = self.places[*place].fields.get(name)
-            {
-                self.places[field].surplus -= 1;
-                value_places.push(field);
+        // A key. It matches the fields of that name, and its value belongs to those fields or to the items.
+        let mut value_candidates = item_places.clone();
+        if let Some(name) = text {
+            for id in &parent.candidates {
+                if let Some(&field) = self.places[*id].fields.get(name) {
+                    self.places[field].unmatched_count -= 1;
+                    value_candidates.push(field);
+                }
             }
         }
-        outer.value_places = Some(value_places);
+        parent.value_candidates = Some(value_candidates);
         item_places
     }
 }
@@ -229,15 +250,15 @@ impl Sink for NameSubtractor<'_> {
             Header::Tag(_) => {}
             // The innermost list or map ends.
             Header::Break => {
-                self.open.pop();
+                self.open_compounds.pop();
             }
             Header::Array(_) | Header::Map(_) => {
-                let places = self.advance(None);
+                let candidates = self.advance(None);
                 let is_map = matches!(header, Header::Map(_));
-                self.open.push(Compound { places, is_map, value_places: None });
+                self.open_compounds.push(Compound { candidates, is_map, value_candidates: None });
             }
             scalar => {
-                let is_key = self.open.last().is_some_and(Compound::expects_key);
+                let is_key = self.open_compounds.last().is_some_and(Compound::expects_key);
                 let key_text = if is_key { key_in_json(scalar) } else { None };
                 self.advance(key_text.as_deref());
             }
@@ -250,7 +271,7 @@ impl Sink for NameSubtractor<'_> {
         Ok(())
     }
 
-    fn wide(&mut self, _: u128) -> io::Result<()> {
+    fn wide_integer(&mut self, _: u128) -> io::Result<()> {
         self.advance(None);
         Ok(())
     }

@@ -1,4 +1,7 @@
 //! Reads the CBOR that [`write`](super::write) has written.
+//!
+//! `Reader` is a `serde` deserializer. In CBOR, each item begins with a *header* that gives its kind, and its
+//! value or length. The lists and maps of a saved state have no length, and end with the header `Break`.
 
 use std::any::type_name;
 use std::io::Read;
@@ -13,7 +16,7 @@ use super::{Error, Loader};
 
 /// The name prefix of the private types that `serde_json` serializes as a struct but deserializes as a
 /// newtype.
-pub(super) const OF_SERDE_JSON: &str = "$serde_json::private::";
+pub(super) const SERDE_JSON_PRIVATE_PREFIX: &str = "$serde_json::private::";
 
 /// Reads a state. `depth` is its nesting depth.
 pub(super) fn read<T: Serialize + DeserializeOwned + Send>(
@@ -54,7 +57,7 @@ impl<R: Read> Reader<R> {
         Reader { from, peeked: None, bytes: Vec::new(), levels_left: depth + 1, empties_lists: false }
     }
 
-    fn pull(&mut self) -> Result<Header, Error> {
+    fn next_header(&mut self) -> Result<Header, Error> {
         if let Some(header) = self.peeked.take() {
             return Ok(header);
         }
@@ -67,7 +70,7 @@ impl<R: Read> Reader<R> {
 
     /// Consumes the next header if it equals `wanted`, and returns whether it did.
     fn consume_if(&mut self, wanted: Header) -> Result<bool, Error> {
-        let header = self.pull()?;
+        let header = self.next_header()?;
         let is_wanted = header == wanted;
         if !is_wanted {
             self.peeked = Some(header);
@@ -76,22 +79,24 @@ impl<R: Read> Reader<R> {
     }
 
     /// Reads `length` bytes. The buffer grows as bytes arrive, so that a wrong length reserves no memory.
-    fn content(&mut self, length: usize) -> Result<&[u8], Error> {
+    fn read_bytes(&mut self, length: usize) -> Result<&[u8], Error> {
         self.bytes.clear();
         let read = (&mut self.from).take(length as u64).read_to_end(&mut self.bytes)?;
         if read == length { Ok(&self.bytes) } else { Err(damaged()) }
     }
 
     fn text(&mut self, length: usize) -> Result<&str, Error> {
-        str::from_utf8(self.content(length)?).map_err(|_| damaged())
+        str::from_utf8(self.read_bytes(length)?).map_err(|_| damaged())
     }
 
     /// Reads a number of more than 64 bits, after its tag.
     fn wide_integer(&mut self) -> Result<u128, Error> {
-        let Header::Bytes(Some(length)) = self.pull()? else { return Err(damaged()) };
-        self.content(length)?.try_into().map(u128::from_be_bytes).map_err(|_| damaged())
+        let Header::Bytes(Some(length)) = self.next_header()? else { return Err(damaged()) };
+        self.read_bytes(length)?.try_into().map(u128::from_be_bytes).map_err(|_| damaged())
     }
 
+    /// Runs `read` one level deeper. Nesting beyond the saved depth is an error, because the stack was sized
+    /// for that depth.
     fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         self.levels_left = self.levels_left.checked_sub(1).ok_or_else(damaged)?;
         let value = read(self)?;
@@ -156,7 +161,7 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.pull()? {
+        match self.next_header()? {
             Header::Positive(number) => visitor.visit_u64(number),
             // CBOR stores a negative number with its bits inverted.
             Header::Negative(bits) => match i64::try_from(bits) {
@@ -195,6 +200,7 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
         } else if self.consume_if(Header::Tag(SOME))? {
             self.nested(|reader| visitor.visit_some(reader))
         } else {
+            // A `Some` has a tag only if its content is `null`.
             visitor.visit_some(self)
         }
     }
@@ -204,7 +210,7 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        if name.starts_with(OF_SERDE_JSON) {
+        if name.starts_with(SERDE_JSON_PRIVATE_PREFIX) {
             self.deserialize_any(visitor)
         } else {
             visitor.visit_newtype_struct(self)
@@ -217,9 +223,11 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        match self.pull()? {
+        match self.next_header()? {
+            // A variant without content is saved as its name, and any other as a map with one entry.
             Header::Text(Some(length)) => visitor.visit_enum(StrDeserializer::new(self.text(length)?)),
             Header::Map(None) => self.compound(|parts| visitor.visit_enum(MapAccessDeserializer::new(parts))),
+            // This is no variant, so let the visitor report the wrong type.
             other => {
                 self.peeked = Some(other);
                 self.deserialize_any(visitor)

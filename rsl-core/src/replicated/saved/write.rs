@@ -22,12 +22,12 @@ pub(super) fn write_to(state: &impl Serialize, sink: impl Sink) -> Result<(), Er
     state.serialize(&mut Writer { sink, enclosing_somes: 0 })
 }
 
-/// Takes the items of CBOR.
+/// Takes the items of CBOR. The `Encoder` turns them into bytes, and `names` looks for field names in them.
 pub(super) trait Sink {
     fn header(&mut self, header: Header) -> io::Result<()>;
     fn string(&mut self, text: &str) -> io::Result<()>;
     /// Takes a number of more than 64 bits, after its tag.
-    fn wide(&mut self, bits: u128) -> io::Result<()>;
+    fn wide_integer(&mut self, bits: u128) -> io::Result<()>;
 }
 
 impl<W: Write> Sink for Encoder<W> {
@@ -39,7 +39,7 @@ impl<W: Write> Sink for Encoder<W> {
         self.text(text, None)
     }
 
-    fn wide(&mut self, bits: u128) -> io::Result<()> {
+    fn wide_integer(&mut self, bits: u128) -> io::Result<()> {
         self.bytes(&bits.to_be_bytes(), None)
     }
 }
@@ -50,12 +50,16 @@ struct Writer<W: Sink> {
     enclosing_somes: usize,
 }
 
-/// A list or a map that is being written. `ends` is the number of end markers to write: two inside an enum
-/// variant, otherwise one.
+/// A list or a map that is being written.
 struct CompoundWriter<'a, W: Sink> {
     writer: &'a mut Writer<W>,
-    ends: usize,
+    /// Whether it is the content of an enum's variant. A map around it then has to end too.
+    is_in_variant: bool,
 }
+
+/// The headers of a list and a map of unstated length, which `Header::Break` ends.
+const LIST: Header = Header::Array(None);
+const MAP: Header = Header::Map(None);
 
 impl<W: Sink> Writer<W> {
     fn put(&mut self, header: Header) -> Result<(), Error> {
@@ -68,29 +72,45 @@ impl<W: Sink> Writer<W> {
         Ok(self.sink.string(text)?)
     }
 
-    fn integer(&mut self, is_negative: bool, bits: u128) -> Result<(), Error> {
-        if let Ok(bits) = u64::try_from(bits) {
-            return self.put(if is_negative { Header::Negative(bits) } else { Header::Positive(bits) });
+    fn unsigned(&mut self, number: u128) -> Result<(), Error> {
+        if let Ok(number) = u64::try_from(number) {
+            return self.put(Header::Positive(number));
         }
-        self.put(Header::Tag(if is_negative { tag::BIGNEG } else { tag::BIGPOS }))?;
-        Ok(self.sink.wide(bits)?)
+        self.put(Header::Tag(tag::BIGPOS))?;
+        Ok(self.sink.wide_integer(number)?)
     }
 
-    fn begin(&mut self, variant: Option<&str>, header: Header) -> Result<CompoundWriter<'_, W>, Error> {
-        if let Some(variant) = variant {
-            self.put(Header::Map(None))?;
-            self.text(variant)?;
+    fn signed(&mut self, number: i128) -> Result<(), Error> {
+        if number >= 0 {
+            return self.unsigned(number.cast_unsigned());
         }
+        // CBOR stores a negative number with its bits inverted.
+        let bits = (!number).cast_unsigned();
+        if let Ok(bits) = u64::try_from(bits) {
+            return self.put(Header::Negative(bits));
+        }
+        self.put(Header::Tag(tag::BIGNEG))?;
+        Ok(self.sink.wide_integer(bits)?)
+    }
+
+    fn begin(&mut self, header: Header) -> Result<CompoundWriter<'_, W>, Error> {
         self.put(header)?;
-        Ok(CompoundWriter { writer: self, ends: 1 + usize::from(variant.is_some()) })
+        Ok(CompoundWriter { writer: self, is_in_variant: false })
+    }
+
+    /// As in JSON, a variant with content is a map with one entry, whose key is the variant's name.
+    fn begin_variant(&mut self, variant: &str, header: Header) -> Result<CompoundWriter<'_, W>, Error> {
+        self.put(MAP)?;
+        self.text(variant)?;
+        self.put(header)?;
+        Ok(CompoundWriter { writer: self, is_in_variant: true })
     }
 }
 
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
         fn $method(self, number: $type) -> Result<(), Error> {
-            let number = i128::from(number);
-            self.integer(number < 0, (if number < 0 { !number } else { number }).cast_unsigned())
+            self.signed(i128::from(number))
         }
     )*};
 }
@@ -110,7 +130,7 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
 
     fn serialize_u128(self, number: u128) -> Result<(), Error> {
-        self.integer(false, number)
+        self.unsigned(number)
     }
 
     fn serialize_bool(self, is_true: bool) -> Result<(), Error> {
@@ -181,15 +201,15 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<CompoundWriter<'a, W>, Error> {
-        self.begin(None, Header::Array(None))
+        self.begin(LIST)
     }
 
     fn serialize_tuple(self, _: usize) -> Result<CompoundWriter<'a, W>, Error> {
-        self.begin(None, Header::Array(None))
+        self.begin(LIST)
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<CompoundWriter<'a, W>, Error> {
-        self.begin(None, Header::Array(None))
+        self.begin(LIST)
     }
 
     fn serialize_tuple_variant(
@@ -199,15 +219,15 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
         variant: &'static str,
         _: usize,
     ) -> Result<CompoundWriter<'a, W>, Error> {
-        self.begin(Some(variant), Header::Array(None))
+        self.begin_variant(variant, LIST)
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<CompoundWriter<'a, W>, Error> {
-        self.begin(None, Header::Map(None))
+        self.begin(MAP)
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<CompoundWriter<'a, W>, Error> {
-        self.begin(None, Header::Map(None))
+        self.begin(MAP)
     }
 
     fn serialize_struct_variant(
@@ -217,10 +237,12 @@ impl<'a, W: Sink> ser::Serializer for &'a mut Writer<W> {
         variant: &'static str,
         _: usize,
     ) -> Result<CompoundWriter<'a, W>, Error> {
-        self.begin(Some(variant), Header::Map(None))
+        self.begin_variant(variant, MAP)
     }
 }
 
+/// Implements serde's traits for compound values. Each listed method writes its value. A method that is
+/// listed with `name` writes the name of the field first.
 macro_rules! impl_compound {
     ($($trait:ident: $($method:ident($($name:ident)?)),+;)*) => {$(
         impl<W: Sink> ser::$trait for CompoundWriter<'_, W> {
@@ -233,7 +255,11 @@ macro_rules! impl_compound {
             })+
 
             fn end(self) -> Result<(), Error> {
-                (0..self.ends).try_for_each(|_| self.writer.put(Header::Break))
+                self.writer.put(Header::Break)?;
+                if self.is_in_variant {
+                    self.writer.put(Header::Break)?;
+                }
+                Ok(())
             }
         }
     )*};
