@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+
 use super::calls::with_deadline;
 use super::handle::answer_of;
 use super::machine::cookie_of;
 use super::{Replicable, Replicated, RequestId, WriteError};
 use crate::node::replicated::{Failure, Kind, Next};
-use crate::replica::{Refused, timer};
+use crate::replica::{Cookie, Refused, timer};
 
 /// The extra time that a write waits after its timeout. In this time, the replica can still report that no
 /// leader has accepted the write.
@@ -65,15 +67,9 @@ impl<A: Replicable> Replicated<A> {
 
         loop {
             let call = machine.calls.begin_until(until + REFUSAL_TIMEOUT);
-            // Submit only to a running replica. One that is restoring its state would hold the request until
-            // the restore ends, so the call could not report `NotTaken` at its timeout.
-            let submitted = match self.inner.replica.shared() {
-                run if run.is_running() && !machine.is_closing() => {
-                    run.forward_until(request.clone(), cookie_of(call.number()), until)
-                }
-                _ => Err(Refused::ShuttingDown),
-            };
+            let submitted = self.submit_for_forwarding(&request, cookie_of(call.number()), until);
 
+            // Return a final result. Otherwise classify the failure, so that `retries` can judge it.
             let (failure, error) = match submitted {
                 Ok(()) => {
                     let result = match call.answer_or_timeout().await {
@@ -108,5 +104,15 @@ impl<A: Replicable> Replicated<A> {
                 Next::FailAsUnknown => return Err(WriteError::Unknown(self.leader())),
             }
         }
+    }
+
+    /// Submits only to a running replica. One that is restoring its state would hold the request until the
+    /// restore ends, so the call could not report `NotTaken` at its timeout.
+    fn submit_for_forwarding(&self, request: &Bytes, cookie: Cookie, until: Instant) -> Result<(), Refused> {
+        let shared = self.inner.replica.shared();
+        if !shared.is_running() || self.inner.machine.is_closing() {
+            return Err(Refused::ShuttingDown);
+        }
+        shared.forward_until(request.clone(), cookie, until)
     }
 }

@@ -87,7 +87,8 @@ impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), and when the file cannot be written.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), WriteError> {
         let path = path.into();
-        if self.inner.replica.shared().stored.is_on() {
+        let is_on_disk = self.inner.replica.shared().stored.is_on();
+        if is_on_disk {
             return self.back_up_store(path).await.map_err(WriteError::Backup);
         }
         let checkpoint = self.checkpoint().await?;
@@ -132,7 +133,8 @@ fn watch_checkpoint(replica: &Replica, decree: Decree, caller_gone: &mpsc::Recei
                     .to_owned(),
             );
         }
-        if status.copy_at.is_none() {
+        let has_engine_forgotten = status.copy_at.is_none();
+        if has_engine_forgotten {
             replica.want_checkpoint(decree);
         }
     }

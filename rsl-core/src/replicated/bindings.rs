@@ -116,7 +116,7 @@ pub async fn next<A: Replicable>(
 /// The position from which a [subscription](Replicated::subscribe) can continue this stream.
 #[must_use]
 pub fn named_position<A: Replicable>(stream: &Stream<A>) -> Position {
-    stream.named_position()
+    stream.position_with_set_hash()
 }
 
 /// Whether the member is cut off from its set. If so, a stream that has run out of commands fails with

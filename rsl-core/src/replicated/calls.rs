@@ -1,4 +1,8 @@
-//! Calls that wait for the answer to a request.
+//! Connects async callers with the thread that produces their answers.
+//!
+//! A caller begins a *call*, which is an entry in a table, and attaches the call's number to its request. It
+//! then awaits an [`AnswerFuture`]. Whoever finishes the request passes the number and the answer to
+//! [`Calls::end`], which wakes the caller. A timer *sweeps* the table for calls whose deadline has passed.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,7 +30,10 @@ enum Deadline {
 #[derive(Debug)]
 enum Call<T> {
     /// The waker is `None` until the caller first polls.
-    Waiting(Option<Waker>, Deadline),
+    Waiting {
+        waker: Option<Waker>,
+        deadline: Deadline,
+    },
     Answered(T),
     /// The caller has stopped waiting for the answer, but the request is still being processed.
     Abandoned,
@@ -35,7 +42,9 @@ enum Call<T> {
 /// The pending calls of a replica, by call number. A number is reused only after its request has ended, so an
 /// answer never reaches the wrong call.
 #[derive(Debug)]
-pub(super) struct Calls<T>(Mutex<Table<T>>);
+pub(super) struct Calls<T> {
+    table: Mutex<Table<T>>,
+}
 
 #[derive(Debug)]
 struct Table<T> {
@@ -48,20 +57,21 @@ struct Table<T> {
 
 impl<T> Default for Calls<T> {
     fn default() -> Calls<T> {
-        Calls(Mutex::new(Table { calls: Slab::new(), timer: None, last_call_was_concurrent: false }))
+        let table = Table { calls: Slab::new(), timer: None, last_call_was_concurrent: false };
+        Calls { table: Mutex::new(table) }
     }
 }
 
 impl<T: Send + 'static> Calls<T> {
     /// Like [`begin`](Self::begin), with a deadline for [`AnswerFuture::answer_or_timeout`].
     pub(super) fn begin_until(self: &Arc<Self>, until: Instant) -> AnswerFuture<'_, T> {
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         let is_earliest_deadline = table.timer.as_ref().is_none_or(|timer| until < timer.at());
         if is_earliest_deadline {
             table.timer = Some(self.sweep_at(until));
         }
 
-        let number = table.calls.insert(Call::Waiting(None, Deadline::Until(until)));
+        let number = table.calls.insert(Call::Waiting { waker: None, deadline: Deadline::Until(until) });
         let is_alone = table.calls.len() == 1 && !table.last_call_was_concurrent;
         table.last_call_was_concurrent = table.calls.len() > 1;
         AnswerFuture { number, calls: self, is_alone, has_ended: false }
@@ -78,25 +88,27 @@ impl<T: Send + 'static> Calls<T> {
 
     /// Wakes the callers whose deadline has passed.
     fn sweep(self: &Arc<Self>) {
-        let mut table = self.0.lock();
+        let mut table = self.table.lock();
         let now = Instant::now();
-        let mut callers = Vec::new();
-        let mut next: Option<Instant> = None;
+        let mut wakers = Vec::new();
+        let mut next_deadline: Option<Instant> = None;
         for (_, call) in &mut table.calls {
-            let Call::Waiting(caller, deadline) = call else { continue };
+            let Call::Waiting { waker, deadline } = call else { continue };
             match *deadline {
                 Deadline::Until(until) if until <= now => {
                     *deadline = Deadline::Passed;
-                    callers.extend(caller.take());
+                    wakers.extend(waker.take());
                 }
-                Deadline::Until(until) => next = Some(next.map_or(until, |next| next.min(until))),
+                Deadline::Until(until) => {
+                    next_deadline = Some(next_deadline.map_or(until, |next| next.min(until)))
+                }
                 Deadline::None | Deadline::Passed => {}
             }
         }
-        table.timer = next.map(|next| self.sweep_at(next.max(now + MIN_SWEEP_INTERVAL)));
+        table.timer = next_deadline.map(|next| self.sweep_at(next.max(now + MIN_SWEEP_INTERVAL)));
         drop(table);
-        for caller in callers {
-            caller.wake();
+        for waker in wakers {
+            waker.wake();
         }
     }
 }
@@ -104,14 +116,14 @@ impl<T: Send + 'static> Calls<T> {
 impl<T> Calls<T> {
     /// Begins a call. The caller attaches the number of the call to its request.
     pub(super) fn begin(&self) -> AnswerFuture<'_, T> {
-        let number = self.0.lock().calls.insert(Call::Waiting(None, Deadline::None));
+        let number = self.table.lock().calls.insert(Call::Waiting { waker: None, deadline: Deadline::None });
         AnswerFuture { number, calls: self, is_alone: false, has_ended: false }
     }
 
     pub(super) fn begin_many(&self, count: usize) -> Vec<AnswerFuture<'_, T>> {
-        let calls = &mut self.0.lock().calls;
+        let calls = &mut self.table.lock().calls;
         let begin = |_| AnswerFuture {
-            number: calls.insert(Call::Waiting(None, Deadline::None)),
+            number: calls.insert(Call::Waiting { waker: None, deadline: Deadline::None }),
             calls: self,
             is_alone: false,
             has_ended: false,
@@ -122,14 +134,16 @@ impl<T> Calls<T> {
     /// Ends calls with these answers, and wakes their callers.
     pub(super) fn end(&self, answers: impl IntoIterator<Item = (usize, T)>) {
         let answers = answers.into_iter();
-        let mut callers = Vec::with_capacity(answers.size_hint().0);
-        let mut table = self.0.lock();
+        let mut wakers = Vec::with_capacity(answers.size_hint().0);
+        let mut table = self.table.lock();
         let calls = &mut table.calls;
         for (number, answer) in answers {
             match calls.get_mut(number) {
-                Some(call @ Call::Waiting(..)) => {
-                    if let Call::Waiting(Some(caller), _) = std::mem::replace(call, Call::Answered(answer)) {
-                        callers.push(caller);
+                Some(call @ Call::Waiting { .. }) => {
+                    if let Call::Waiting { waker: Some(waker), .. } =
+                        std::mem::replace(call, Call::Answered(answer))
+                    {
+                        wakers.push(waker);
                     }
                 }
                 Some(Call::Abandoned) => drop(calls.remove(number)),
@@ -137,25 +151,25 @@ impl<T> Calls<T> {
             }
         }
         drop(table);
-        for caller in callers {
-            caller.wake();
+        for waker in wakers {
+            waker.wake();
         }
     }
 
     /// Completes each pending call with the result of `answer`.
     pub(super) fn end_all(&self, answer: impl Fn() -> T) {
-        let pending: Vec<usize> = self.0.lock().calls.iter().map(|(number, _)| number).collect();
+        let pending: Vec<usize> = self.table.lock().calls.iter().map(|(number, _)| number).collect();
         self.end(pending.into_iter().map(|number| (number, answer())));
     }
 
     /// Whether any caller is still waiting for an answer.
     pub(super) fn has_waiting_callers(&self) -> bool {
-        self.0.lock().calls.iter().any(|(_, call)| matches!(call, Call::Waiting(..)))
+        self.table.lock().calls.iter().any(|(_, call)| matches!(call, Call::Waiting { .. }))
     }
 
     #[cfg(test)]
     fn len(&self) -> usize {
-        self.0.lock().calls.len()
+        self.table.lock().calls.len()
     }
 }
 
@@ -165,6 +179,7 @@ pub(super) struct AnswerFuture<'a, T> {
     calls: &'a Calls<T>,
     number: usize,
     is_alone: bool,
+    /// Whether the call has left the table, so that its number may belong to another call.
     has_ended: bool,
 }
 
@@ -181,25 +196,25 @@ impl<T> AnswerFuture<'_, T> {
 
     /// Removes a call whose request was not submitted, because nothing else would end that call.
     pub(super) fn withdraw(mut self) {
-        self.calls.0.lock().calls.remove(self.number);
+        self.calls.table.lock().calls.remove(self.number);
         self.has_ended = true;
     }
 
     /// Waits for the answer. Returns `None` if the call times out first, in which case its request continues.
     pub(super) async fn answer_or_timeout(mut self) -> Option<T> {
-        std::future::poll_fn(|context| self.poll_in_time(context)).await
+        std::future::poll_fn(|context| self.poll_answer_or_timeout(context)).await
     }
 
-    fn poll_in_time(&mut self, context: &Context<'_>) -> Poll<Option<T>> {
+    fn poll_answer_or_timeout(&mut self, context: &Context<'_>) -> Poll<Option<T>> {
         assert!(!self.has_ended, "a call has one answer");
-        let calls = &mut self.calls.0.lock().calls;
-        if let Call::Waiting(caller, deadline) = &mut calls[self.number] {
+        let calls = &mut self.calls.table.lock().calls;
+        if let Call::Waiting { waker, deadline } = &mut calls[self.number] {
             if *deadline == Deadline::Passed {
                 return Poll::Ready(None);
             }
-            match caller {
-                Some(caller) => caller.clone_from(context.waker()),
-                None => *caller = Some(context.waker().clone()),
+            match waker {
+                Some(waker) => waker.clone_from(context.waker()),
+                None => *waker = Some(context.waker().clone()),
             }
             return Poll::Pending;
         }
@@ -214,20 +229,8 @@ impl<T> Future for AnswerFuture<'_, T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        self.poll_in_time(context).map(|answer| answer.expect("this call has no time limit"))
+        self.poll_answer_or_timeout(context).map(|answer| answer.expect("this call has no time limit"))
     }
-}
-
-/// Awaits `future`. Returns `None` if the deadline `until` passes first.
-pub(super) async fn with_deadline<T>(until: Instant, future: impl Future<Output = T>) -> Option<T> {
-    let (on_timeout, mut timed_out) = oneshot::channel::<()>();
-    let _timer = Timer::start(until, move || drop(on_timeout));
-    let mut future = std::pin::pin!(future);
-    let either = |context: &mut Context<'_>| match future.as_mut().poll(context) {
-        Poll::Ready(result) => Poll::Ready(Some(result)),
-        Poll::Pending => Pin::new(&mut timed_out).poll(context).map(|_| None),
-    };
-    std::future::poll_fn(either).await
 }
 
 impl<T> Drop for AnswerFuture<'_, T> {
@@ -235,12 +238,26 @@ impl<T> Drop for AnswerFuture<'_, T> {
         if self.has_ended {
             return;
         }
-        let calls = &mut self.calls.0.lock().calls;
+        let calls = &mut self.calls.table.lock().calls;
         match &mut calls[self.number] {
-            call @ Call::Waiting(..) => *call = Call::Abandoned,
+            // The request is still on its way, so its number must stay reserved.
+            call @ Call::Waiting { .. } => *call = Call::Abandoned,
             _ => drop(calls.remove(self.number)),
         }
     }
+}
+
+/// Awaits `future`. Returns `None` if the deadline `until` passes first.
+pub(super) async fn with_deadline<T>(until: Instant, future: impl Future<Output = T>) -> Option<T> {
+    let (on_timeout, mut timed_out) = oneshot::channel::<()>();
+    // The timer closes the channel, which completes `timed_out`.
+    let _timer = Timer::start(until, move || drop(on_timeout));
+    let mut future = std::pin::pin!(future);
+    let either = |context: &mut Context<'_>| match future.as_mut().poll(context) {
+        Poll::Ready(result) => Poll::Ready(Some(result)),
+        Poll::Pending => Pin::new(&mut timed_out).poll(context).map(|_| None),
+    };
+    std::future::poll_fn(either).await
 }
 
 #[cfg(test)]

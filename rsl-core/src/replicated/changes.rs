@@ -1,5 +1,9 @@
 //! Changes of the members. Each call only hands the requested change (a `Wish`) to the node, and watches its
 //! progress.
+//!
+//! The set stores a wish, and pursues it step by step. The node reports each `WishState`, with the `Obstacle`
+//! that the next step waits for. A wish is *offered* until the set has stored it, and then *recorded*.
+//! This file only decides when a caller stops waiting.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -95,7 +99,7 @@ impl<A: Replicable> Replicated<A> {
     /// Returns whether member `id` becomes the leader within ten seconds.
     pub async fn transfer_leadership_to(&self, id: MemberId) -> bool {
         let member = self.clone();
-        let transfer = move || {
+        let run_transfer = move || {
             let replica = &member.inner.replica;
             let begun = Instant::now();
             let mut transfer = LeaderTransfer::new(id);
@@ -106,14 +110,13 @@ impl<A: Replicable> Replicated<A> {
                 match transfer.step(begun.elapsed(), leader, shown_leader) {
                     TransferStep::Done => return true,
                     TransferStep::TimedOut => return false,
-                    // The replica has ended.
-                    _ if !replica.shared().accepts_reads() => return false,
+                    _ if has_ended(replica) => return false,
                     TransferStep::HandOver(successor) => replica.hand_over_to(successor),
                     TransferStep::Wait => std::thread::sleep(TRANSFER_POLL_INTERVAL),
                 }
             }
         };
-        run_blocking(transfer).await.unwrap_or(false)
+        run_blocking(run_transfer).await.unwrap_or(false)
     }
 
     /// Requests a change of the members, and waits for it. `given_members` supplies the client addresses to
@@ -155,6 +158,7 @@ impl<A: Replicable> Replicated<A> {
         loop {
             let catching_up = match states.recv().await {
                 Some(WishState::Done) => return Ok(()),
+                // The primary runs an earlier release, which does not take wishes.
                 Some(WishState::Refused(Obstacle::EarlierPrimary(_))) => {
                     return Err(WriteError::NotLeader(self.leader()).into());
                 }
@@ -164,33 +168,51 @@ impl<A: Replicable> Replicated<A> {
                     WishState::Offered(Obstacle::CatchUp(catching_up))
                     | WishState::Recorded(Obstacle::CatchUp(catching_up)),
                 ) => catching_up,
-                // The set has had no primary for too long, or the replica has stopped.
+                // `forward_states` sends any other obstacle only if the set has had no primary for too long.
+                // The channel closes if the replica stops.
                 Some(WishState::Offered(_) | WishState::Recorded(_)) | None => {
                     return Err(WriteError::Unknown(self.leader()).into());
                 }
             };
 
-            for Member { node, .. } in self.members() {
-                if !catching_up.contains(&node.id) {
-                    continue;
-                }
-                let replica = self.inner.replica.clone();
-                let id = node.id;
-                let port = node.effective_learn_port();
-                let answers = run_blocking(move || replica.is_answering(&node)).await.unwrap_or(false);
-                if answers {
-                    silent_since.remove(&id);
-                    continue;
-                }
-                let silent_for = silent_since.entry(id).or_insert_with(Instant::now).elapsed();
-                if silent_for >= silence_limit {
-                    return Err(refused(format_args!(
-                        "member {id} does not answer at its learn port {port}: start it, or state other members"
-                    )));
-                }
-            }
+            self.check_still_answering(&catching_up, &mut silent_since, silence_limit).await?;
         }
     }
+
+    /// Asks each member in `catching_up` for its status. Fails if one has been silent for `silence_limit`.
+    /// `silent_since` carries the start of each member's silence from one call to the next.
+    async fn check_still_answering(
+        &self,
+        catching_up: &[MemberId],
+        silent_since: &mut BTreeMap<MemberId, Instant>,
+        silence_limit: Duration,
+    ) -> Result<(), ChangeError> {
+        for Member { node, .. } in self.members() {
+            if !catching_up.contains(&node.id) {
+                continue;
+            }
+            let replica = self.inner.replica.clone();
+            let id = node.id;
+            let port = node.effective_learn_port();
+            let is_answering = run_blocking(move || replica.is_answering(&node)).await.unwrap_or(false);
+            if is_answering {
+                silent_since.remove(&id);
+                continue;
+            }
+            let silent_for = silent_since.entry(id).or_insert_with(Instant::now).elapsed();
+            if silent_for >= silence_limit {
+                return Err(refused(format_args!(
+                    "member {id} does not answer at its learn port {port}: start it, or state other members"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the replica has stopped for good. One that restarts in place still accepts reads.
+fn has_ended(replica: &Replica) -> bool {
+    !replica.shared().accepts_reads()
 }
 
 fn refused(why: impl std::fmt::Display) -> ChangeError {
@@ -211,6 +233,7 @@ fn submit_wish(
         // One slot is for a report of the progress, and one for the final state.
         let (sender, states) = mpsc::channel(2);
         let given_members = given_members.to_vec();
+        // The cookie of a member list stores the client addresses.
         let cookie =
             Box::new(move |members: &MemberSet| with_client_addresses(members, &given_members).cookie);
         let wish = Wish {
@@ -228,8 +251,7 @@ fn submit_wish(
             ChangeRefused::Newcomers(absent) => absent.iter().all(|(_, why)| *why == Absence::Silent),
             _ => false,
         };
-        let may_retry =
-            are_newcomers_silent && begun.elapsed() < STEP_TIMEOUT && replica.shared().accepts_reads();
+        let may_retry = are_newcomers_silent && begun.elapsed() < STEP_TIMEOUT && !has_ended(replica);
         if !may_retry {
             return Err(refusal);
         }
@@ -268,10 +290,12 @@ fn forward_states(
         let is_report_due = matches!(obstacle, Some(Obstacle::CatchUp(_))) && since.elapsed() >= period;
         // The last slot of the channel is reserved for the final state.
         if is_final || (is_report_due && sender.capacity() > 1) {
+            // The next report needs another full `period`.
             unsent = None;
             // A failed send is ignored, because the caller may have stopped waiting.
             let _ = sender.try_send(state.clone());
         }
+
         !is_final && !sender.is_closed()
     }
 }

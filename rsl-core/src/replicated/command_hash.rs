@@ -1,5 +1,9 @@
-//! Hashes a command through its `Serialize` implementation. The hash ignores the order of the items in
-//! collections [V7-60].
+//! Hashes a command through its `Serialize` implementation, so that `json.rs` can check whether a command
+//! survives its encoding as JSON [V7-60].
+//!
+//! Commands need not implement `PartialEq`, so they are compared by their hashes. The hash ignores the order
+//! of the items in collections, because a decoded `HashSet` has another order. A *key* is the name of a field
+//! or the key of a map. A *scalar* is a number, a string or a boolean.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -13,12 +17,12 @@ pub(super) struct CommandHash {
     pub(super) hash: u64,
     /// Whether the value looks like a default. That is true for zero, an empty value, `None`, a variant
     /// without data, and any value that consists only of these.
-    is_blank: bool,
+    looks_default: bool,
     /// JSON writes the value as `null`.
     is_null: bool,
     /// Whether JSON would lose a part of the value, by writing it as a `null` that decodes to a different
     /// value.
-    pub(super) is_lost: bool,
+    pub(super) is_lossy_in_json: bool,
 }
 
 /// The serializer that hashes a value. Each variant hashes for a different purpose.
@@ -28,12 +32,20 @@ pub(super) enum CommandHasher<'a> {
     /// collections such as `HashSet` is ignored.
     Whole,
     /// Like `Whole`, and also collects the hashed names of the fields that appear to have default values.
-    CollectingBlanks(&'a RefCell<HashSet<u64>>),
+    CollectingDefaults(&'a RefCell<HashSet<u64>>),
     /// Like `Whole`, but ignores the value of each field whose hashed name is in this set.
-    Without(&'a HashSet<u64>),
-    /// For each scalar other than `null`, collects the hash of its key and the hash of its value. The
-    /// variant's second field is the hash of the nearest enclosing key.
-    Scalars(&'a RefCell<Vec<(u64, u64)>>, u64),
+    Ignoring(&'a HashSet<u64>),
+    /// Collects each scalar in `found`.
+    CollectingScalars { found: &'a RefCell<Vec<Scalar>>, enclosing_key: u64 },
+}
+
+/// A number, string or boolean in a command.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Scalar {
+    /// The hash of the nearest enclosing key.
+    pub(super) key: u64,
+    /// The hash of the scalar itself.
+    pub(super) value: u64,
 }
 
 #[derive(Debug)]
@@ -53,7 +65,7 @@ impl ser::Error for Error {
     }
 }
 
-/// Combines two hashes. The digest of a state also uses this function and [`key`], so neither may change.
+/// Combines two hashes. The digest of a state also uses this function, so it must not change.
 #[inline]
 pub(super) fn mix(one: u64, other: u64) -> u64 {
     let sum =
@@ -63,7 +75,7 @@ pub(super) fn mix(one: u64, other: u64) -> u64 {
 }
 
 /// Hashes a scalar. `kind` is a letter for its type, so that equal bytes of different types hash differently.
-fn hash(kind: u8, bytes: &[u8]) -> u64 {
+fn scalar_hash(kind: u8, bytes: &[u8]) -> u64 {
     bytes.chunks(8).fold(mix(kind.into(), bytes.len() as u64), |sum, chunk| {
         let mut word = [0; 8];
         word[..chunk.len()].copy_from_slice(chunk);
@@ -72,8 +84,8 @@ fn hash(kind: u8, bytes: &[u8]) -> u64 {
 }
 
 /// The hash of a key, which equals the hash of a string with the same text.
-pub(super) fn key(name: &str) -> u64 {
-    hash(b's', name.as_bytes())
+pub(super) fn key_hash(name: &str) -> u64 {
+    scalar_hash(b's', name.as_bytes())
 }
 
 /// The constants that are mixed into a hash, so that a wrapped value does not hash like the value itself.
@@ -81,20 +93,26 @@ const UNORDERED_ELEMENT_TAG: u64 = 1;
 const SOME_TAG: u64 = 2;
 const UNIT_VARIANT_TAG: u64 = 3;
 
-const NULL: CommandHash = CommandHash { hash: 0, is_blank: true, is_null: true, is_lost: false };
+const NO_VARIANT: &str = "";
+
+const NULL: CommandHash =
+    CommandHash { hash: 0, looks_default: true, is_null: true, is_lossy_in_json: false };
 
 impl<'a> CommandHasher<'a> {
-    fn scalar(self, hash: u64, is_blank: bool) -> Result<CommandHash, Error> {
-        if let CommandHasher::Scalars(all, key) = self {
-            all.borrow_mut().push((key, hash));
+    fn scalar(self, hash: u64, looks_default: bool) -> Result<CommandHash, Error> {
+        if let CommandHasher::CollectingScalars { found, enclosing_key } = self {
+            found.borrow_mut().push(Scalar { key: enclosing_key, value: hash });
         }
-        Ok(CommandHash { hash, is_blank, ..CommandHash::default() })
+        Ok(CommandHash { hash, looks_default, ..CommandHash::default() })
     }
 
-    /// Begins a compound value. `variant` is empty unless the value is a variant of an enum.
+    /// Begins a compound value. `variant` is `NO_VARIANT` unless the value is a variant of an enum.
     fn begin_compound(self, variant: &str, order: Order) -> Result<CompoundHasher<'a>, Error> {
-        let hashed =
-            CommandHash { hash: key(variant), is_blank: variant.is_empty(), ..CommandHash::default() };
+        let hashed = CommandHash {
+            hash: key_hash(variant),
+            looks_default: variant == NO_VARIANT,
+            ..CommandHash::default()
+        };
         Ok(CompoundHasher { hasher: self, hashed, order, pending_key: 0 })
     }
 }
@@ -124,21 +142,23 @@ impl CompoundHasher<'_> {
             Order::Significant => mix(hashed.hash, element.hash),
             Order::Ignored => hashed.hash.wrapping_add(mix(UNORDERED_ELEMENT_TAG, element.hash)),
         };
-        hashed.is_blank &= element.is_blank;
-        hashed.is_lost |= element.is_lost;
+        hashed.looks_default &= element.looks_default;
+        hashed.is_lossy_in_json |= element.is_lossy_in_json;
     }
 
-    /// Adds an element of a list or a tuple. A value that has such an element is never blank.
+    /// Adds an element of a list or a tuple. A value that has such an element never looks like a default.
     fn add_item(&mut self, item: &(impl Serialize + ?Sized)) -> Result<(), Error> {
         let item = item.serialize(self.hasher)?;
-        self.combine(CommandHash { is_blank: false, ..item });
+        self.combine(CommandHash { looks_default: false, ..item });
         Ok(())
     }
 
     /// Hashes the value of a field or a map entry, without adding it.
     fn hash_value(&self, key: u64, value: &(impl Serialize + ?Sized)) -> Result<CommandHash, Error> {
         let hasher = match self.hasher {
-            CommandHasher::Scalars(all, _) => CommandHasher::Scalars(all, key),
+            CommandHasher::CollectingScalars { found, .. } => {
+                CommandHasher::CollectingScalars { found, enclosing_key: key }
+            }
             other => other,
         };
         value.serialize(hasher)
@@ -146,12 +166,12 @@ impl CompoundHasher<'_> {
 
     /// Adds a field or a map entry.
     fn add_entry(&mut self, key: u64, value: CommandHash) {
-        if let CommandHasher::CollectingBlanks(keys) = self.hasher
-            && value.is_blank
+        if let CommandHasher::CollectingDefaults(keys) = self.hasher
+            && value.looks_default
         {
             keys.borrow_mut().insert(key);
         }
-        let is_left_out = matches!(self.hasher, CommandHasher::Without(keys) if keys.contains(&key));
+        let is_left_out = matches!(self.hasher, CommandHasher::Ignoring(keys) if keys.contains(&key));
         let value_hash = if is_left_out { 0 } else { value.hash };
         self.combine(CommandHash { hash: mix(key, value_hash), ..value });
     }
@@ -160,7 +180,7 @@ impl CompoundHasher<'_> {
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
         fn $method(self, number: $type) -> Result<CommandHash, Error> {
-            self.scalar(hash(b'i', &i128::from(number).to_le_bytes()), number == 0)
+            self.scalar(scalar_hash(b'i', &i128::from(number).to_le_bytes()), number == 0)
         }
     )*};
 }
@@ -180,11 +200,11 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
 
     fn serialize_u128(self, number: u128) -> Result<CommandHash, Error> {
-        self.scalar(hash(b'i', &number.to_le_bytes()), number == 0)
+        self.scalar(scalar_hash(b'i', &number.to_le_bytes()), number == 0)
     }
 
     fn serialize_bool(self, is_true: bool) -> Result<CommandHash, Error> {
-        self.scalar(hash(b'b', &[is_true.into()]), !is_true)
+        self.scalar(scalar_hash(b'b', &[is_true.into()]), !is_true)
     }
 
     fn serialize_f32(self, number: f32) -> Result<CommandHash, Error> {
@@ -194,10 +214,10 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     fn serialize_f64(self, number: f64) -> Result<CommandHash, Error> {
         // Hash all NaNs alike, because their bit patterns differ between processors.
         let bits = if number.is_nan() { u64::MAX } else { number.to_bits() };
-        let hashed = self.scalar(hash(b'f', &bits.to_le_bytes()), bits == 0)?;
+        let hashed = self.scalar(scalar_hash(b'f', &bits.to_le_bytes()), bits == 0)?;
         // JSON writes NaN and the infinities as `null`, which does not decode to the same number.
         let is_null = !number.is_finite();
-        Ok(CommandHash { is_null, is_lost: is_null, ..hashed })
+        Ok(CommandHash { is_null, is_lossy_in_json: is_null, ..hashed })
     }
 
     fn serialize_char(self, letter: char) -> Result<CommandHash, Error> {
@@ -205,11 +225,11 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     }
 
     fn serialize_str(self, text: &str) -> Result<CommandHash, Error> {
-        self.scalar(key(text), text.is_empty())
+        self.scalar(key_hash(text), text.is_empty())
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Result<CommandHash, Error> {
-        self.scalar(hash(b'x', bytes), bytes.is_empty())
+        self.scalar(scalar_hash(b'x', bytes), bytes.is_empty())
     }
 
     fn serialize_none(self) -> Result<CommandHash, Error> {
@@ -219,11 +239,11 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<CommandHash, Error> {
         let value = value.serialize(self)?;
         // JSON writes `Some(null)` as `null`, which decodes to `None`.
-        let is_lost = value.is_lost || value.is_null;
+        let is_lossy_in_json = value.is_lossy_in_json || value.is_null;
         Ok(CommandHash {
             hash: mix(SOME_TAG, value.hash),
             is_null: value.is_null,
-            is_lost,
+            is_lossy_in_json,
             ..CommandHash::default()
         })
     }
@@ -243,8 +263,8 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         variant: &'static str,
     ) -> Result<CommandHash, Error> {
         Ok(CommandHash {
-            hash: mix(UNIT_VARIANT_TAG, key(variant)),
-            is_blank: true,
+            hash: mix(UNIT_VARIANT_TAG, key_hash(variant)),
+            looks_default: true,
             ..CommandHash::default()
         })
     }
@@ -271,15 +291,15 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
 
     fn serialize_seq(self, _: Option<usize>) -> Result<CompoundHasher<'a>, Error> {
         // Serde presents a `HashSet` as a sequence too, so the order cannot count for any sequence.
-        self.begin_compound("", Order::Ignored)
+        self.begin_compound(NO_VARIANT, Order::Ignored)
     }
 
     fn serialize_tuple(self, _: usize) -> Result<CompoundHasher<'a>, Error> {
-        self.begin_compound("", Order::Significant)
+        self.begin_compound(NO_VARIANT, Order::Significant)
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<CompoundHasher<'a>, Error> {
-        self.begin_compound("", Order::Significant)
+        self.begin_compound(NO_VARIANT, Order::Significant)
     }
 
     fn serialize_tuple_variant(
@@ -293,11 +313,11 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<CompoundHasher<'a>, Error> {
-        self.begin_compound("", Order::Ignored)
+        self.begin_compound(NO_VARIANT, Order::Ignored)
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<CompoundHasher<'a>, Error> {
-        self.begin_compound("", Order::Ignored)
+        self.begin_compound(NO_VARIANT, Order::Ignored)
     }
 
     fn serialize_struct_variant(
@@ -311,48 +331,65 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     }
 }
 
-/// Implements serde's traits for compound values. The first rule adds what all of them have in common, and
-/// the other two supply the methods for lists and for structs.
-macro_rules! impl_compound {
-    ($($trait:ident { $($methods:tt)* })*) => {$(
+/// Implements one of serde's traits for lists and tuples, whose `$method` takes the next item.
+macro_rules! impl_list {
+    ($trait:ident::$method:ident) => {
         impl ser::$trait for CompoundHasher<'_> {
             type Ok = CommandHash;
             type Error = Error;
 
-            $($methods)*
+            fn $method<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
+                self.add_item(item)
+            }
 
             fn end(self) -> Result<CommandHash, Error> {
                 Ok(self.hashed)
             }
         }
-    )*};
-    (lists: $($trait:ident::$method:ident),*) => {
-        impl_compound!($($trait {
-            fn $method<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
-                self.add_item(item)
-            }
-        })*);
     };
-    (structs: $($trait:ident),*) => {
-        impl_compound!($($trait {
-            fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), Error> {
-                let value = self.hash_value(key(name), value)?;
-                self.add_entry(key(name), value);
+}
+
+impl_list!(SerializeSeq::serialize_element);
+impl_list!(SerializeTuple::serialize_element);
+impl_list!(SerializeTupleStruct::serialize_field);
+impl_list!(SerializeTupleVariant::serialize_field);
+
+/// Implements one of serde's traits for values with named fields.
+macro_rules! impl_struct {
+    ($trait:ident) => {
+        impl ser::$trait for CompoundHasher<'_> {
+            type Ok = CommandHash;
+            type Error = Error;
+
+            fn serialize_field<T: Serialize + ?Sized>(
+                &mut self,
+                name: &'static str,
+                value: &T,
+            ) -> Result<(), Error> {
+                let value = self.hash_value(key_hash(name), value)?;
+                self.add_entry(key_hash(name), value);
                 Ok(())
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
-                self.add_entry(key(name), NULL);
+                self.add_entry(key_hash(name), NULL);
                 Ok(())
             }
-        })*);
+
+            fn end(self) -> Result<CommandHash, Error> {
+                Ok(self.hashed)
+            }
+        }
     };
 }
 
-impl_compound!(lists: SerializeSeq::serialize_element, SerializeTuple::serialize_element);
-impl_compound!(lists: SerializeTupleStruct::serialize_field, SerializeTupleVariant::serialize_field);
-impl_compound!(structs: SerializeStruct, SerializeStructVariant);
-impl_compound!(SerializeMap {
+impl_struct!(SerializeStruct);
+impl_struct!(SerializeStructVariant);
+
+impl ser::SerializeMap for CompoundHasher<'_> {
+    type Ok = CommandHash;
+    type Error = Error;
+
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
         self.pending_key = key.serialize(CommandHasher::Whole)?.hash;
         Ok(())
@@ -361,8 +398,12 @@ impl_compound!(SerializeMap {
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
         let value = self.hash_value(self.pending_key, value)?;
         self.add_entry(self.pending_key, value);
-        // Unlike a struct, a map is blank only if it is empty.
-        self.hashed.is_blank = false;
+        // Unlike a struct, a map looks like a default only if it is empty.
+        self.hashed.looks_default = false;
         Ok(())
     }
-});
+
+    fn end(self) -> Result<CommandHash, Error> {
+        Ok(self.hashed)
+    }
+}

@@ -3,6 +3,10 @@
 //! Only a consistent read shows that a member is current: a heartbeat may come from a deposed leader, or have
 //! waited in the socket of a frozen process. So a member makes such a read at intervals, and local reads and
 //! streams use the result.
+//!
+//! A successful read is a *confirmation*. It is void once the state is loaded again, so it names its *run*,
+//! which is the number of loads so far (`Progress::run`). A caller that needs a very recent state leaves a
+//! *demand*, which shortens the interval. A member without a recent confirmation is *cut off*.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -98,7 +102,10 @@ impl Freshness {
     pub(super) fn confirm(&self, run: u64, begun: Instant) {
         let tracker = &mut *self.tracker.lock();
         tracker.confirmed = tracker.confirmed.max(Some(Confirmation { run, begun }));
-        if tracker.reader.as_ref().is_some_and(|reader| !tracker.is_overdue(reader)) {
+        // A read that has taken too long does not show that the member is current now.
+        if let Some(reader) = &tracker.reader
+            && !tracker.is_overdue(reader)
+        {
             self.is_cut_off.store(false, Ordering::SeqCst);
         }
     }
@@ -112,14 +119,10 @@ impl Freshness {
         let recent = tracker.confirmed.filter(|confirmed| now.duration_since(confirmed.begun) <= age);
 
         let old_interval = tracker.demanded_interval();
-        let replaces =
-            |demand: Demand| age <= demand.max_age || now.duration_since(demand.asked_at) > DEMAND_LIFETIME;
-        if tracker.demand.is_none_or(replaces) {
-            tracker.demand = Some(Demand { max_age: age, asked_at: now });
-        }
+        tracker.note_demand(age, now);
         // The next read was scheduled with a much longer interval, so read now.
         if tracker.demanded_interval() * 2 <= old_interval {
-            self.schedule(&mut tracker, now);
+            self.schedule_tick(&mut tracker, now);
         }
         recent.map(|confirmed| confirmed.run)
     }
@@ -130,12 +133,13 @@ impl Freshness {
         self.is_cut_off.load(Ordering::SeqCst)
     }
 
-    fn schedule(self: &Arc<Self>, tracker: &mut Tracker, at: Instant) {
+    fn schedule_tick(self: &Arc<Self>, tracker: &mut Tracker, at: Instant) {
         let this = Arc::clone(self);
         let is_running = tracker.reader.is_some();
         tracker.timer = if is_running { Some(Timer::start(at, move || this.tick())) } else { None };
     }
 
+    /// Runs at each interval: updates `is_cut_off`, schedules the next tick, and begins a read.
     fn tick(self: &Arc<Self>) {
         let mut tracker = self.tracker.lock();
         if tracker.demand.is_some_and(|demand| demand.asked_at.elapsed() > DEMAND_LIFETIME) {
@@ -150,20 +154,21 @@ impl Freshness {
         let interval = tracker.interval(&reader);
         let is_cut_off = tracker.is_overdue(&reader);
         self.is_cut_off.store(is_cut_off, Ordering::SeqCst);
-        self.schedule(&mut tracker, Instant::now() + interval);
+        self.schedule_tick(&mut tracker, Instant::now() + interval);
         drop(tracker);
         if is_cut_off {
             // Wake the watchers without a change, so that streams can report their timeout.
             reader.progress.send_modify(|_| ());
         }
-        self.read(&reader, interval);
+        self.begin_read(&reader, interval);
     }
 
     /// Begins a consistent read, unless a lease makes it needless, or too many are pending.
-    fn read(self: &Arc<Self>, reader: &Arc<Reader>, interval: Duration) {
+    fn begin_read(self: &Arc<Self>, reader: &Arc<Reader>, interval: Duration) {
         let run = reader.progress.borrow().run;
         let begun = Instant::now();
-        if reader.replica.is_current() {
+        let has_lease = reader.replica.is_current();
+        if has_lease {
             return self.confirm(run, begun);
         }
         // The reader holds one reference itself.
@@ -182,7 +187,7 @@ impl Freshness {
                 // A read only proves that the state was current when the read began. So after a slow read,
                 // for example during an outage, start the next read immediately.
                 if begun.elapsed() > 2 * interval {
-                    this.schedule(&mut this.tracker.lock(), Instant::now());
+                    this.schedule_tick(&mut this.tracker.lock(), Instant::now());
                 }
             }
         });
@@ -190,11 +195,24 @@ impl Freshness {
 }
 
 impl Tracker {
+    /// Records a caller's `max_age`, unless a stricter demand is still in force.
+    fn note_demand(&mut self, max_age: Duration, now: Instant) {
+        if let Some(known) = self.demand {
+            let is_stricter = known.max_age < max_age;
+            let has_expired = now.duration_since(known.asked_at) > DEMAND_LIFETIME;
+            if is_stricter && !has_expired {
+                return;
+            }
+        }
+        self.demand = Some(Demand { max_age, asked_at: now });
+    }
+
     fn demanded_interval(&self) -> Duration {
         self.demand
             .map_or(INTERVAL, |demand| (demand.max_age / READS_PER_AGE).clamp(SHORTEST_INTERVAL, INTERVAL))
     }
 
+    /// The interval in use. Several reads must fit into the read timeout too, or the member seems cut off.
     fn interval(&self, reader: &Reader) -> Duration {
         self.demanded_interval().min(reader.read_timeout / READS_PER_AGE).max(SHORTEST_INTERVAL)
     }

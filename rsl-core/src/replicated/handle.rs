@@ -184,6 +184,7 @@ impl<A: Replicable> Replicated<A> {
             };
 
             let term = machine.core.term();
+            // `submit` runs at most once, because the loop ends after it. So it can take the request.
             let submit = || self.submit(std::mem::take(&mut request), cookie_with_slot);
             match machine.core.submit_numbered(id_and_fingerprint, replica.is_primary_as_told(), submit) {
                 Submission::NotLeader => return Err(self.refusal(Refused::NotPrimary)),
@@ -261,6 +262,7 @@ impl<A: Replicable> Replicated<A> {
     pub fn members(&self) -> Vec<Member> {
         let mut known = self.inner.members.lock();
         let (_, present) = self.inner.replica.configuration();
+        // The list is empty during a restart in place.
         if !present.nodes.is_empty() {
             *known = present;
         }

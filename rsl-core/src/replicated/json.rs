@@ -1,6 +1,10 @@
 //! The checks of [`json_codec!`](crate::json_codec), which ensure that a command survives encoding and
 //! decoding [V7-53] [V7-60].
 //!
+//! There are two checks. Before a write, [`seal`] refuses a command that would decode as another value, and
+//! may mark its bytes with a *seal*. When a member applies a sealed command, [`check_whole`] fails if this
+//! build drops one of its fields, because the member would then reach another state than the others.
+//!
 //! This module does not use `serde_json` directly, because that crate's implementations of comparison and sum
 //! traits would change type inference in every program that uses this library. The macros pass in the
 //! functions that they need from that crate.
@@ -13,7 +17,7 @@ use std::mem::discriminant;
 use serde::Serialize;
 
 use super::Codec;
-use super::command_hash::{CommandHasher, key as key_hash};
+use super::command_hash::{CommandHasher, Scalar, key_hash};
 
 /// The suffix that marks a command from which no field may be dropped in decoding. JSON treats the suffix as
 /// white space.
@@ -23,9 +27,6 @@ const NO_SEAL: &[u8] = b"";
 /// The text to insert after the colon of a key. It gives that key a value that is invalid for every Rust
 /// type, and ends in a dummy key that takes the original value.
 const INVALID_VALUE_AND_DUMMY_KEY: &[u8] = br#"[[{}],0],"\u0000":"#;
-
-/// A number, string or boolean in a command: the hash of its nearest key, and the hash of its value.
-type Scalar = (u64, u64);
 
 /// A function that parses arbitrary JSON into a `Value`.
 pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
@@ -40,7 +41,7 @@ pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -
     let decoded = C::decode(bytes)?;
     let hash_with = |value: &C, hasher: CommandHasher<'_>| value.serialize(hasher).map_err(io::Error::other);
     let original = hash_with(command, CommandHasher::Whole)?;
-    let loses_part_to_null = original.is_lost;
+    let loses_part_to_null = original.is_lossy_in_json;
     // Two variants of an untagged enum can serialize alike, so their hashes would not tell them apart.
     if discriminant(command) != discriminant(&decoded) {
         return Err(round_trip_error(loses_part_to_null));
@@ -51,11 +52,12 @@ pub fn seal<C: Codec + Serialize>(command: &C, bytes: &[u8], wants_seal: bool) -
 
     // The type may skip some fields on purpose, which then decode as defaults. Compare again without them.
     let default_fields = RefCell::default();
-    hash_with(&decoded, CommandHasher::CollectingBlanks(&default_fields))?;
+    hash_with(&decoded, CommandHasher::CollectingDefaults(&default_fields))?;
+    // A value that JSON has turned into `null` would look like a skipped field.
     if loses_part_to_null {
         return Err(round_trip_error(loses_part_to_null));
     }
-    let without_defaults = CommandHasher::Without(&default_fields.borrow());
+    let without_defaults = CommandHasher::Ignoring(&default_fields.borrow());
     if hash_with(command, without_defaults)?.hash != hash_with(&decoded, without_defaults)?.hash {
         return Err(round_trip_error(loses_part_to_null));
     }
@@ -100,7 +102,7 @@ pub fn check_whole<C: Codec, Value: Serialize>(
     // A field also appears to be lost if the type deserializes it but never serializes it. To detect this
     // case, give the field an invalid value, and decode again. Decoding fails only if the type reads the
     // field.
-    let kept_keys: HashSet<u64> = kept.iter().map(|(key, _)| *key).collect();
+    let kept_keys: HashSet<u64> = kept.iter().map(|scalar| scalar.key).collect();
     let mut with_invalid_values = Vec::new();
     let mut first_lost_name = None;
     for (piece, name) in split_after_colons(bytes) {
@@ -130,7 +132,9 @@ pub fn check_whole<C: Codec, Value: Serialize>(
 fn scalars<Value: Serialize>(json: &[u8], parse: Parse<Value>) -> Option<Vec<Scalar>> {
     let found = RefCell::default();
     let no_enclosing_key = 0;
-    parse(json)?.serialize(CommandHasher::Scalars(&found, no_enclosing_key)).ok()?;
+    parse(json)?
+        .serialize(CommandHasher::CollectingScalars { found: &found, enclosing_key: no_enclosing_key })
+        .ok()?;
     Some(found.into_inner())
 }
 
@@ -148,7 +152,7 @@ fn lost_keys(logged: &[Scalar], kept: &[Scalar]) -> HashSet<u64> {
 
     let mut new_keys = HashSet::new();
     let mut new_values = HashSet::new();
-    for (&(key, value), &gain) in &gains {
+    for (&Scalar { key, value }, &gain) in &gains {
         if gain > 0 {
             new_keys.insert(key);
             new_values.insert(value);
@@ -156,7 +160,7 @@ fn lost_keys(logged: &[Scalar], kept: &[Scalar]) -> HashSet<u64> {
     }
 
     let mut lost = HashSet::new();
-    for ((key, value), gain) in gains {
+    for (Scalar { key, value }, gain) in gains {
         let has_only_changed = new_keys.contains(&key) || new_values.contains(&value);
         if gain < 0 && !has_only_changed {
             lost.insert(key);

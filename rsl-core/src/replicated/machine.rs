@@ -1,4 +1,10 @@
 //! Connects the application's `Core` to the replica's executor, and to the callers that wait for answers.
+//!
+//! [`Machine`] receives the replica's callbacks: load, execute, save, and the changes of role. It passes them
+//! to the `Core`, which holds the state, and publishes the outcome as [`Progress`].
+//!
+//! A waiting write is a *call* with a number. That number travels with the request as its *cookie*, and leads
+//! the answer back to the caller. A *numbered* request is one of `write_once`.
 
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
@@ -63,7 +69,7 @@ pub(super) struct Machine<A: Replicable> {
     /// the execution thread completes them.
     answer_sender: Option<mpsc::UnboundedSender<Answers<A::Answer>>>,
     pub(super) progress: watch::Sender<Progress>,
-    /// A copy of [`Progress::run`], which every read needs, and gets here without a lock.
+    /// How often the state has been loaded. It copies [`Progress::run`], so that a read needs no lock.
     pub(super) run: AtomicU64,
     pub(super) watchers: Watchers,
     /// Notifies watchers whenever this member's view of who is the leader may have changed.
@@ -106,10 +112,12 @@ impl<A: Replicable> Machine<A> {
         }
     }
 
+    /// Lets a task on `runtime` complete the calls, if there is a runtime.
     pub(super) fn completing_calls_on(self, runtime: Option<&Handle>) -> Machine<A> {
         Machine { answer_sender: runtime.map(|runtime| spawn_answer_task(&self.calls, runtime)), ..self }
     }
 
+    /// Stores the handle of the replica, and returns this machine as that replica's application.
     pub(super) fn attach(self: &Arc<Self>, replica: &Replica) -> Arc<dyn ReplicaHost> {
         let _ = self.replica.set(replica.clone());
         Arc::clone(self) as _
@@ -150,6 +158,7 @@ impl<A: Replicable> Machine<A> {
             .await
             .ok()?
             .clone();
+        // Without such a checkpoint, the wait has ended because the term has.
         if is_new_enough(&newest) { newest.map(|(_, path)| path) } else { None }
     }
 
@@ -210,8 +219,12 @@ impl<A: Replicable> Machine<A> {
         } else {
             self.end_term();
         }
-        // A new primary counts as the leader only after its recovery, so this never sets the flag.
-        self.change_progress(|progress| progress.is_leader &= is_primary);
+        // A new primary counts as the leader only after `notify_primary_recovered`.
+        self.change_progress(|progress| {
+            if !is_primary {
+                progress.is_leader = false;
+            }
+        });
         self.leader_may_have_changed();
     }
 
@@ -274,9 +287,11 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for WaitingCalls<'_, A> {
             Done::Skipped => {
                 Err(WriteError::Invalid(io::Error::other("an operator has had it skipped")).into())
             }
+            // Such a request has no command and no caller, so this outcome is dropped below.
             Done::Alarm => Err(WriteError::Stopped.into()),
         };
-        if let Some(call) = machine.end_request((self.cookies)()) {
+        let cookie = (self.cookies)();
+        if let Some(call) = machine.end_request(cookie) {
             self.held.push((call, outcome));
         }
     }
@@ -333,8 +348,10 @@ pub(super) const fn cookie_with_slot(call: usize) -> Cookie {
     Cookie(cookie_of(call).0 | HAS_SLOT)
 }
 
+/// The inverse of `cookie_of` and `cookie_with_slot`. Returns `None` for cookie 0.
 fn call_of(cookie: Cookie) -> Option<usize> {
-    usize::try_from((cookie.0 & !HAS_SLOT).checked_sub(1)?).ok()
+    let call = (cookie.0 & !HAS_SLOT).checked_sub(1)?;
+    usize::try_from(call).ok()
 }
 
 impl<A: Replicable> node::Host for Machine<A> {
@@ -345,8 +362,9 @@ impl<A: Replicable> node::Host for Machine<A> {
             let decree = reader.header().executed;
             (reader as &mut dyn Read, decree)
         });
-        let _closed = self.turnstile.close();
+        let _wakes_reads_on_drop = self.turnstile.close();
         let loaded = self.core.load(saved, run, self);
+        // A shutdown abandons a running load, and the resulting error is no fault.
         if let Err(error) = &loaded
             && !self.service().is_abandoned()
         {
@@ -356,11 +374,11 @@ impl<A: Replicable> node::Host for Machine<A> {
             }
         }
 
+        let executed = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
+        // A state on disk or a copied state may be ahead of the last decree that the replica has executed.
+        let applied = executed.max(self.core.state().decree());
         // Publish `run`, which counts how often the state has been loaded. Reads that the restart interrupted
         // wait for this count to change, and then retry.
-        let applied = self.replica.get().map(Replica::current_sequence_number).unwrap_or_default();
-        // A state on disk or a copied state may be ahead of the last decree that the replica has executed.
-        let applied = applied.max(self.core.state().decree());
         self.change_progress(|progress| {
             progress.run = run;
             self.run.store(run, Ordering::SeqCst);
@@ -370,9 +388,10 @@ impl<A: Replicable> node::Host for Machine<A> {
         loaded.is_ok()
     }
 
+    /// The result would ask for a checkpoint. It is always false, because `hold` requests checkpoints itself.
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
         let mut waiting = WaitingCalls { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
-        let _closed = self.turnstile.close();
+        let _wakes_reads_on_drop = self.turnstile.close();
         let Err(failure) = self.core.execute(vote, self, &mut waiting) else { return false };
 
         // Propagate the application's panic, except during startup. Startup runs on the caller's thread, so
@@ -389,7 +408,7 @@ impl<A: Replicable> node::Host for Machine<A> {
     }
 
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
-        let _closed = self.turnstile.close();
+        let _wakes_reads_on_drop = self.turnstile.close();
         self.core.stored_position(self)
     }
 
@@ -399,6 +418,7 @@ impl<A: Replicable> node::Host for Machine<A> {
 
     fn proof(&self) -> Option<Proof> {
         let proof = self.core.proof();
+        // The proof has called the application's factory, which may have changed the live state.
         if let Err(error) = self.core.check_intact() {
             self.fail(&error);
         }

@@ -1,4 +1,8 @@
 //! Consistent reads. Reads that begin at about the same time share one query to the replica.
+//!
+//! A read that is alone asks the replica directly. Concurrent reads go to a helper task, the [`Batcher`].
+//! It collects them into a [`Group`], and sends one query for all. If the group is dropped without an answer,
+//! for example because the tokio runtime ends, each of its reads asks directly after all.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};

@@ -11,6 +11,8 @@ use crate::node::replicated::{Kind, Time, UNREADABLE_COMMAND};
 
 /// Requests are built in shared buffers of this size, so that most of them need no allocation of their own.
 const BUFFER_LEN: usize = 64 << 10;
+/// A buffer with less free space than this is replaced.
+const MIN_FREE_LEN: usize = BUFFER_LEN / 64;
 
 thread_local! {
     static BUFFER: Cell<BytesMut> = Cell::default();
@@ -78,7 +80,7 @@ pub(super) fn encode<C: Codec>(
     // Take the buffer out of `BUFFER`, because the user's codec may panic or submit another command. Use
     // `try_with`, because a destructor may submit a command after `BUFFER` has been destroyed.
     let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
-    if buffer.capacity() < BUFFER_LEN / 64 {
+    if buffer.capacity() < MIN_FREE_LEN {
         buffer = BytesMut::with_capacity(BUFFER_LEN);
     }
 
@@ -89,6 +91,7 @@ pub(super) fn encode<C: Codec>(
     buffer.extend_from_slice(seal);
 
     let request = buffer.split().freeze();
+    // A large request has enlarged the buffer, and keeping the buffer would keep all that memory.
     if request.len() <= BUFFER_LEN {
         let _ = BUFFER.try_with(|kept| kept.set(buffer));
     }

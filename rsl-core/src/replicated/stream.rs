@@ -1,4 +1,7 @@
-//! The stream of applied commands.
+//! The stream of applied commands, through which a service follows the changes of its state.
+//!
+//! A member keeps its most recent decrees in memory. A [`Stream`] is a position in that buffer. It decodes a
+//! few commands ahead, and waits for the member's progress when it reaches the end.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -54,7 +57,7 @@ pub struct Stream<A: Replicable> {
     progress: watch::Receiver<Progress>,
     /// The position of the next command to decode. Commands that are decoded but not yet returned are
     /// buffered in `ready`.
-    next: Position,
+    next_to_decode: Position,
     /// The hash of a set's identity, if the stream's starting position contained one. It is cleared once it
     /// is known to match this member's set.
     set_hash: Option<SetHash>,
@@ -65,7 +68,7 @@ pub struct Stream<A: Replicable> {
 
 impl<A: Replicable> std::fmt::Debug for Stream<A> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Stream").field("next", &self.next).finish_non_exhaustive()
+        f.debug_struct("Stream").field("next", &self.next_to_decode).finish_non_exhaustive()
     }
 }
 
@@ -90,12 +93,13 @@ impl<A: Replicable> Stream<A> {
             if let Some(applied) = self.ready.pop_front() {
                 return Ok(applied);
             }
+            // Read this before the search, so that the commands from before the end are still delivered.
             let has_ended = self.progress.borrow_and_update().has_ended;
             // Prefer the log entry that the stream already holds. The member may have evicted that entry from
             // its buffer of recent commands.
             let found = match &self.current_entry {
-                Some(entry) if self.next < entry.next_position() => Ok(Some(Arc::clone(entry))),
-                Some(_) | None => self.replicated.inner.machine.core.recent().find(self.next),
+                Some(entry) if self.next_to_decode < entry.next_position() => Ok(Some(Arc::clone(entry))),
+                Some(_) | None => self.replicated.inner.machine.core.recent().find(self.next_to_decode),
             };
             match found.map_err(|oldest| StreamError::FellBehind { oldest })? {
                 Some(entry) => self.decode_ahead(entry),
@@ -119,7 +123,7 @@ impl<A: Replicable> Stream<A> {
         if self.replicated.inner.replica.shared().progress.is_refuted() {
             // This member has diverged, so its answers cannot be trusted. `FellBehind` makes the subscriber
             // read the state again once the member is repaired.
-            return Err(StreamError::FellBehind { oldest: self.next });
+            return Err(StreamError::FellBehind { oldest: self.next_to_decode });
         }
         let answer = self.current_entry.as_ref().and_then(|entry| entry.answer(applied.position.index));
         Ok((applied, answer.map(<[u8]>::to_vec)))
@@ -129,12 +133,12 @@ impl<A: Replicable> Stream<A> {
     /// empty decrees, so that it does not become too old while the set is idle.
     #[must_use]
     pub fn position(&self) -> Position {
-        self.ready.front().map_or(self.next, |applied| applied.position)
+        self.ready.front().map_or(self.next_to_decode, |applied| applied.position)
     }
 
     /// Like [`position`](Self::position), but with the set's identity encoded in the position, as for a
     /// subscription.
-    pub(super) fn named_position(&self) -> Position {
+    pub(super) fn position_with_set_hash(&self) -> Position {
         let position = self.position();
         if let Some(given) = self.set_hash {
             return given.encode_into(position);
@@ -150,18 +154,18 @@ impl<A: Replicable> Stream<A> {
         own.encode_into(position)
     }
 
-    /// Decodes commands of this log entry into `ready`, beginning at the position `next`.
+    /// Decodes commands of this log entry into `ready`, beginning at `next_to_decode`.
     fn decode_ahead(&mut self, entry: Arc<AppliedDecree>) {
         let time = entry.time().system();
-        let mut next = entry.next_position();
-        for (position, command) in entry.commands(self.next) {
+        let mut first_undecoded = entry.next_position();
+        for (position, command) in entry.commands(self.next_to_decode) {
             if self.ready.len() == DECODED_AHEAD {
-                next = position;
+                first_undecoded = position;
                 break;
             }
             self.ready.push_back(Applied { position, time, command: command.map(decode) });
         }
-        self.next = next;
+        self.next_to_decode = first_undecoded;
         self.current_entry = Some(entry);
     }
 }
@@ -172,11 +176,11 @@ impl<A: Replicable> Replicated<A> {
     /// newest commands](super::Settings::stream_memory), and none from before it loaded its state.
     #[must_use]
     pub fn stream(&self, from: Position) -> Stream<A> {
-        let (next, set_hash) = SetHash::split(from);
+        let (next_to_decode, set_hash) = SetHash::split(from);
         Stream {
             replicated: self.clone(),
             progress: self.progress(),
-            next,
+            next_to_decode,
             set_hash,
             ready: VecDeque::new(),
             current_entry: None,

@@ -46,16 +46,18 @@ impl<A: Replicable> Replicated<A> {
     /// wait.
     fn try_encode(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let core = &self.inner.machine.core;
-        let needs = A::version_for(command);
-        let (kind, time) = if core.admits_as_it_is(needs, kind) {
+        let needed_version = A::version_for(command);
+        // Admission may add a timestamp and change the kind. Most commands need neither, and take no lock.
+        let (kind, time) = if core.admits_as_it_is(needed_version, kind) {
             (kind, None)
         } else {
             let shared = self.inner.replica.shared();
-            match core.admit((needs, kind), &shared.service, || (wall_time(), shared.clock.now())) {
+            match core.admit((needed_version, kind), &shared.service, || (wall_time(), shared.clock.now())) {
                 Ok(admitted) => admitted,
                 Err(why) => return Ok(Err(why)),
             }
         };
+        // A service without versions relies on the seal to stop a build that would drop a field [V7-53].
         let wants_seal = !core.has_versions();
         encode(kind, time, command, self.inner.budget.longest_command, wants_seal)
             .map(Ok)
@@ -90,9 +92,9 @@ impl<A: Replicable> Replicated<A> {
         &self,
         kind: Kind,
         command: &A::Command,
-        until: Option<Instant>,
+        mut until: Option<Instant>,
     ) -> Result<Bytes, WriteError> {
-        let mut deadline = until;
+        let waits_only_as_leader = until.is_none();
         let mut pause = FIRST_RETRY_PAUSE;
         loop {
             let why = match self.try_encode(kind, command)? {
@@ -101,11 +103,11 @@ impl<A: Replicable> Replicated<A> {
             };
 
             let now = Instant::now();
-            let deadline = *deadline.get_or_insert(now + WAIT_AT_LEADER);
+            let deadline = *until.get_or_insert(now + WAIT_AT_LEADER);
             if self.is_ending() {
                 return Err(WriteError::Stopped);
             }
-            if until.is_none() && !self.inner.replica.is_primary() {
+            if waits_only_as_leader && !self.inner.replica.is_primary() {
                 return Err(self.refusal(Refused::NotPrimary));
             }
             let cannot_become_ready =

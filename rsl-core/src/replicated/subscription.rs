@@ -37,6 +37,7 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
     /// timeout](super::Settings::read_timeout). In that case, call again or continue at another member. The
     /// call also fails when the replica has ended.
     pub async fn next(&mut self) -> Result<Update<State, A::Command, A::Answer>, ReadError> {
+        // A position that the set has not reached is not one of its own, so begin again with the state.
         if let Some(from) = self.stream.as_ref().map(Stream::position)
             && !self.member.has_reached(from).await?
         {
@@ -52,6 +53,8 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
                 Err(StreamError::TimedOut) => return Err(ReadError::TimedOut),
             }
         }
+
+        // There is no usable stream.
         let (state, stream) = self.member.follow(&mut self.read).await?;
         self.stream = Some(stream);
         Ok(Update::State(state))
@@ -62,7 +65,7 @@ impl<A: Replicable, State, Read: FnMut(&A) -> State> Subscription<A, Read> {
     /// of the set.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
-        self.stream.as_ref().map(Stream::named_position)
+        self.stream.as_ref().map(Stream::position_with_set_hash)
     }
 }
 

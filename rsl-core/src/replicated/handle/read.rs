@@ -1,4 +1,8 @@
 //! The calls that read the state: consistent reads, and local reads that may be stale.
+//!
+//! A consistent read first confirms that the state is current, and then takes the state's lock. A restart in
+//! place between the two steps loads another state, which voids the confirmation. So each read compares the
+//! *run*, which is the number of loads so far, before and after.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -31,17 +35,20 @@ impl<A: Replicable> Replicated<A> {
         &self,
         read: impl FnOnce(&State<A>) -> R,
     ) -> Result<R, ReadError> {
+        // The deadline is computed only if the read has to wait.
         let mut until = None;
-        loop {
-            let run = self.catch_up(&mut until).await?;
+        'confirm: loop {
+            let confirmed_run = self.catch_up(&mut until).await?;
             let Machine { core, turnstile, .. } = &*self.inner.machine;
             // While a woken read holds its ticket, the execution thread leaves the lock to it.
             let mut ticket = None;
             loop {
                 let mut wake_up = None;
+                // This block ends the lock's guard before the `await` below.
                 {
                     let mut state = core.state_within(Duration::ZERO);
                     if state.is_none() {
+                        // A short block of this thread is cheaper than an async wake-up.
                         state = core.state_within(turnstile.max_blocking_time());
                     }
                     if state.is_none() {
@@ -52,13 +59,16 @@ impl<A: Replicable> Replicated<A> {
                     match state {
                         // The replica has restarted in place since the read was confirmed, so this state may
                         // be stale. Start the read again.
-                        Some(state) if state.run() != run => break,
+                        Some(state) if state.run() != confirmed_run => continue 'confirm,
+                        // A failed batch has left the state half changed, and the replica stops.
                         Some(state) if state.is_torn() => return Err(ReadError::Stopped),
                         Some(state) => return Ok(read(&state)),
+                        // The lock is still taken, so do not hold up the execution thread.
                         None => drop(ticket.take()),
                     }
                 }
 
+                // Wait until the turnstile wakes this read, with a new ticket.
                 let until = *until.get_or_insert_with(|| self.inner.reads.deadline());
                 if let Some(wake_up) = wake_up {
                     ticket = Box::pin(with_deadline(until, wake_up)).await.ok_or(ReadError::TimedOut)?.ok();
@@ -122,7 +132,8 @@ impl<A: Replicable> Replicated<A> {
         let Inner { machine, reads, .. } = &*self.inner;
         loop {
             let run = machine.run.load(Ordering::SeqCst);
-            if self.inner.replica.is_current() {
+            let has_lease = self.inner.replica.is_current();
+            if has_lease {
                 // Yield now and then. Otherwise a caller that reads in a loop would starve other tasks.
                 tokio::task::coop::consume_budget().await;
                 return Ok(run);
@@ -130,6 +141,7 @@ impl<A: Replicable> Replicated<A> {
             let until = *until.get_or_insert_with(|| reads.deadline());
             match reads.until_current(until).await {
                 Ok(()) => return Ok(run),
+                // The replica may only be restarting in place.
                 Err(Refused::ShuttingDown) => {}
                 Err(_) => return Err(ReadError::TimedOut),
             }

@@ -1,5 +1,9 @@
 //! Checks that a reopened store has lost nothing that was synced, and that its state matches the log position
 //! in its `Notes` (the library's metadata).
+//!
+//! A *crash* is simulated by copying the store's files while the application runs, and by opening such a copy
+//! later. Each check disturbs a *subject*, which is one copy of the application, and then compares it with
+//! the undisturbed [`Recording`].
 
 use std::fmt::Debug;
 use std::io::{self, Read};
@@ -74,6 +78,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             if self.position(&subject) == Some(position) {
                 return Ok(subject);
             }
+            // The notes name another position. The state shows whether it was lost with them.
             Err(match self.compare(&subject, position) {
                 Ok(()) => Flaw::NotesNotStored("the state is there, but its notes are not".to_owned()),
                 Err(why) => Flaw::SyncNotDurable(why),

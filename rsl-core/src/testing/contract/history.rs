@@ -143,9 +143,12 @@ pub(in crate::testing) fn record_history<A: Replicable>(
 ) -> Result<Vec<u8>, Flaw> {
     let mut bytes = MAGIC.to_vec();
     if let Some(saved) = &origin.saved {
-        Step { checkpoint: &saved.bytes, ..Step::first(&origin.start()?) }.write(false, &mut bytes);
+        let has_views = false;
+        Step { checkpoint: &saved.bytes, ..Step::first(&origin.start()?) }.write(has_views, &mut bytes);
     }
-    finish(bytes, origin, commands, None, true)
+    let view = None;
+    let has_checkpoints = true;
+    append_steps(bytes, origin, commands, view, has_checkpoints)
 }
 
 /// Records commands and views in a new set that has this version.
@@ -160,15 +163,16 @@ pub(in crate::testing) fn record_views<A: Replicable>(
     call_on_thread(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails)?;
     origin.saved = Some(Saved { bytes: subject.save()?, decree: vote.decree(), time: Time::default() });
     let mut bytes = MAGIC_WITH_VIEWS.to_vec();
-    Step { vote: Some(vote), ..Step::first(&subject) }.write(true, &mut bytes);
+    let has_views = true;
+    Step { vote: Some(vote), ..Step::first(&subject) }.write(has_views, &mut bytes);
     // Record no checkpoints if this build is newer than the set's version. During an upgrade, the earlier
     // build never loads what the new one has saved.
     let has_checkpoints = subject.core.read(A::own_version) == version;
-    finish(bytes, &origin, commands, Some(view), has_checkpoints)
+    append_steps(bytes, &origin, commands, Some(view), has_checkpoints)
 }
 
 /// Appends the steps of the commands, and the checksum.
-fn finish<A: Replicable>(
+fn append_steps<A: Replicable>(
     mut bytes: Vec<u8>,
     origin: &Origin<A>,
     commands: &[A::Command],

@@ -39,7 +39,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
             self.loaded(&subject.save()?, position, Flaw::LoadDiffers)
         })?;
         // A state on disk is always saved through a snapshot, so the check above has covered snapshots.
-        if self.origin.note.is_some() {
+        let is_on_disk = self.origin.note.is_some();
+        if is_on_disk {
             return Ok(());
         }
         self.replay_with_restores(Flaw::LoadDiffers, "a restart from a snapshot", |subject, position| {
@@ -112,7 +113,8 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         let mut postponed = Vec::new();
         self.replay_with_disturbance(flaw, event, |subject, position| {
             let subject = restore(subject, position)?;
-            if let Some(alarm) = self.steps[..position].last().and_then(|step| step.pending_alarm())
+            let recorded_alarm = self.steps[..position].last().and_then(|step| step.pending_alarm());
+            if let Some(alarm) = recorded_alarm
                 && subject.core.alarm().is_none_or(|restored| restored > alarm)
             {
                 postponed.push((position, alarm));
@@ -144,6 +146,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         };
         // Allow a margin, because the application may round times, or act only after a deadline has passed.
         let margin = (lost.0 - step.time.0 - 1).min(2 * SECOND);
+        // Stop short of the restored alarm, at which the state may rightly change.
         let soon_after = (lost.0 + margin).min(restored_alarm.map_or(u64::MAX, |restored| restored.0 - 1));
         let changes_earlier = view_at(position + 1, lost.0 - 1)? != step.view;
         if changes_earlier {

@@ -1,5 +1,10 @@
 //! Records the results of applying batches without any disturbance, and compares later repetitions with those
 //! results.
+//!
+//! This is the base of the checks of `TestSet::shake`. A *subject* is one copy of the application under test,
+//! and the *origin* creates subjects that all have the same initial state. The *view* is the test's function
+//! that turns a state into a comparable value. A *disturbance* is an event such as a restart or a load, which
+//! must not change any result.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant, SystemTime};
@@ -95,13 +100,18 @@ pub(super) fn first_answer_difference<T: Codec>(expected: &Answers, found: &Answ
         (0..64).any(|_| recode() != first)
     };
     let show = |bytes: &[u8]| format!("`{}`", String::from_utf8_lossy(bytes).escape_debug());
-    (1..).zip(expected.iter().zip(found)).find_map(|(number, (expected, found))| {
-        let expected = expected.as_ref()?;
-        let found = found.as_ref()?;
-        (expected != found && !has_varying_encoding(expected)).then(|| {
-            format!("command {number} is answered with {} instead of {}", show(found), show(expected))
-        })
-    })
+    for (number, (expected, found)) in (1..).zip(expected.iter().zip(found)) {
+        // An answer that cannot be encoded is not compared.
+        let (Some(expected), Some(found)) = (expected, found) else { continue };
+        if expected != found && !has_varying_encoding(expected) {
+            return Some(format!(
+                "command {number} is answered with {} instead of {}",
+                show(found),
+                show(expected)
+            ));
+        }
+    }
+    None
 }
 
 impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
@@ -117,6 +127,7 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
             let Some(last) = steps.last() else {
                 return Time::reaching(SystemTime::now()).max(origin.time());
             };
+            // The gap starts at 1,000 µs, and doubles twice in every three batches.
             let usual = Time(last.time.0 + (1000 << (2 * steps.len() / 3)));
             match last.pending_alarm() {
                 Some(alarm) if is_empty => alarm,
@@ -128,7 +139,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
     /// Records the same batches again, with timestamps shifted so that the first batch has the time `start`.
     pub(super) fn record_again(&self, start: Time) -> Result<Self, Flaw> {
         Recording::record(self.origin, self.commands, self.view, &|steps, _| {
-            Time(start.0 + (self.steps[steps.len()].time.0 - self.steps[0].time.0))
+            let since_first_batch = self.steps[steps.len()].time.0 - self.steps[0].time.0;
+            Time(start.0 + since_first_batch)
         })
     }
 
@@ -176,6 +188,7 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
 
     /// Compares the state of `subject` with the recorded state at `position`.
     pub(super) fn compare(&self, subject: &Subject<A>, position: usize) -> Result<(), String> {
+        // Nothing is recorded for the state before the first batch.
         let Some(Step { view: expected, digest, .. }) = self.steps[..position].last() else { return Ok(()) };
         let found = catching_panic(|| subject.core.read(self.view))?;
         if found != *expected {
@@ -199,7 +212,8 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
             }
             if let Some(other) = first_answer_difference::<A::Answer>(answers, &answered) {
                 return Err(format!("in batch {batch} {other}"));
-            } else if subject.digest() != *digest {
+            }
+            if subject.digest() != *digest {
                 return Err(format!("batch {batch} leads to {OTHER_DIGEST}"));
             }
         }
