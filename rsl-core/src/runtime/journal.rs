@@ -1,4 +1,9 @@
 //! An open journal. It makes the pending entries of all logs that use it durable with one write and one sync.
+//!
+//! Each log still writes its own file, but does not sync it. A *commit* appends a copy of the new records of
+//! all waiting logs to the journal, and syncs only that. When a journal file is full, the journal *rotates*
+//! to the next one. A worker then *releases* the full file for reuse, by syncing the logs that have records
+//! in it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,6 +41,7 @@ pub(crate) struct OpenJournal {
     directory: PathBuf,
     /// A lower bound on the number of the current journal file.
     number: AtomicU64,
+    /// The journal files that earlier processes have left. A replica that did not stop cleanly needs them.
     earlier: Mutex<EarlierRuns>,
     queue: Mutex<Queue>,
     /// The journal's files, or `None` after a failure. The lock is held during a commit.
@@ -90,7 +96,7 @@ impl OpenJournal {
             // is dropped.
             let commit = move || {
                 let Some(journal) = this.upgrade() else { return true };
-                while journal.commit_waiting() {}
+                journal.commit_until_idle();
                 false
             };
             OpenJournal {
@@ -137,7 +143,7 @@ impl OpenJournal {
     /// journal does it before this call returns.
     pub(crate) fn submit(&self, key: JournalKey, log: Arc<dyn Journaled>) {
         self.queue.lock().waiting.push((key, log));
-        self.commit();
+        self.request_commit();
     }
 
     /// Unregisters a replica that has stopped and has synced its logs.
@@ -146,11 +152,11 @@ impl OpenJournal {
         queue.logs.remove(&key);
         queue.stopped.push(key);
         drop(queue);
-        self.commit();
+        self.request_commit();
     }
 
     /// Has the waiting records committed: by the writer if there is one, and otherwise on this thread.
-    fn commit(&self) {
+    fn request_commit(&self) {
         match &self.writer {
             Some(writer) => drop(writer.task.wake()),
             None => drop(self.commit_waiting()),
@@ -162,9 +168,13 @@ impl OpenJournal {
     pub(super) fn close(self: Arc<Self>) {
         let Some(writer) = &self.writer else { return };
         let workers = Arc::clone(&writer.workers);
-        if let Err(error) = workers.run(Box::new(move || while self.commit_waiting() {})) {
+        if let Err(error) = workers.run(Box::new(move || self.commit_until_idle())) {
             tracing::warn!(%error, "cannot create a thread to close a journal");
         }
+    }
+
+    fn commit_until_idle(&self) {
+        while self.commit_waiting() {}
     }
 
     /// Commits the waiting records, and tells their logs the result. Returns whether there was anything to

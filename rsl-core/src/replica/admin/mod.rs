@@ -1,4 +1,8 @@
 //! Answers the requests of `rsl member`, `rsl backup` and the other commands for a running set.
+//!
+//! A *query* changes nothing, and anyone may send it. A *command* needs an operator's permission, and is
+//! recorded in the audit log. The members can be changed in two ways. A *wish* is a goal that the set stores
+//! and pursues in several steps. A *change* is a single step that this primary proposes at once.
 
 mod audit;
 mod keep_alive;
@@ -133,10 +137,11 @@ impl Administration {
             Request::Wanted => return send(&self.wanted(), into),
             Request::WrittenBytes => return send(&Answer::WrittenBytes(self.files.written_bytes()), into),
             Request::Findings => return send(&self.findings(), into),
-            _ if let Some(member) = Recipient::member(request) => {
-                return self.send_state(request, member, Some(&sender.name), into);
-            }
             _ => {}
+        }
+        // Another member asks for a copy of the state.
+        if let Some(member) = Recipient::member(request) {
+            return self.send_state(request, member, Some(&sender.name), into);
         }
         self.answer_command(&shared, request, sender, into)
     }
@@ -167,6 +172,7 @@ impl Administration {
                 self.change(edit, Check::Moved)
             }
             Request::Change { edit, .. } => self.change(edit, Check::Newcomers),
+            // Either the primary or the successor can begin a handover.
             Request::Transfer(member) if self.replica.is_primary() || *member == shared.node.id => {
                 self.replica.hand_over_to(*member);
                 Answer::Done
@@ -188,6 +194,7 @@ impl Administration {
             Request::UncheckedBackup(_) => {
                 return self.send_state(request, Recipient::UncheckedBackup, None, into);
             }
+            // A state on disk is sent itself. For a state in memory, the backup is the newest checkpoint.
             Request::Backup | Request::Copy { .. } if shared.stored.is_on() => {
                 return self.send_state(request, Recipient::Backup, None, into);
             }

@@ -1,5 +1,9 @@
 //! The methods that change the members. They first ask the proposed members for their status. [`Change`]
 //! implements the rules for a change.
+//!
+//! A *probe* is a member's answer to that question, or its silence. A new member with an empty directory may
+//! not vote at once, because it could be an old member that has lost its disk. An *introduction* is the
+//! primary's message that allows it to vote.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddrV4};
@@ -98,6 +102,7 @@ impl Replica {
         let mut change = Change::new(&shared, present, members, check)?;
         change.members = without_stand_ins(change.members);
         forms::warn_about(&change.members.nodes);
+        // At any other replica, `submit` refuses the change, so no member needs to be asked.
         if self.is_primary() {
             self.check_proposed_members(&mut change, &shared, check)?;
         }

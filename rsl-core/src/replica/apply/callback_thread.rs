@@ -1,5 +1,8 @@
 //! The callback thread. It asks the application for consensus decisions, tells it of role changes, and shuts
 //! the replica down.
+//!
+//! These calls may block, so the loop queues them as tasks for this thread. If replicas share threads, a
+//! *shared worker* runs the same code, but returns instead of waiting, and is called again after a signal.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SendError, Sender, TryRecvError};
@@ -116,7 +119,8 @@ impl CallbackThread {
     /// as no task is ready. Ending the replica consumes the `CallbackThread`, which leaves `slot` empty.
     pub(crate) fn run_tasks(slot: &mut Option<CallbackThread>, has_own_thread: bool) -> bool {
         while let Some(thread) = slot {
-            if !thread.deliver_notifications() {
+            let are_delivered = thread.deliver_notifications();
+            if !are_delivered {
                 return false;
             }
             let task = match thread.tasks.try_recv() {
@@ -124,30 +128,34 @@ impl CallbackThread {
                 Err(TryRecvError::Empty) => return false,
                 task => task.ok(),
             };
+            // The channel closes only if the replica has failed to start.
+            let Some(task) = task else { break };
             match task {
-                // The channel is closed, which means that the replica has failed to start.
-                None => break,
-                Some(CallbackTask::Ask { question, ask, from }) => thread.catching_panic(|| {
-                    let answer =
-                        ask_application(&thread.shared, thread.machine.state_machine(), &ask, from.as_ref());
-                    thread.shared.mailbox.event(Event::Answered { question, answer });
-                }),
-                Some(CallbackTask::Notify(last)) => thread.notify_through = last,
-                Some(CallbackTask::Resolve) => thread.catching_panic(|| {
-                    let _inside = thread.shared.callbacks.unlocked();
-                    thread
-                        .groups
-                        .resolver
-                        .resolve_pending(thread.machine.state_machine(), &thread.shared.mailbox);
-                }),
-                Some(CallbackTask::Start(copy)) => thread.catching_panic(|| copy.start_or_report()),
-                Some(CallbackTask::Finish { reason, last_status, unloader }) => {
+                CallbackTask::Ask { question, ask, from } => thread.ask(question, &ask, from.as_ref()),
+                CallbackTask::Notify(last) => thread.notify_through = last,
+                CallbackTask::Resolve => thread.resolve_members(),
+                CallbackTask::Start(copy) => thread.catching_panic(|| copy.start_or_report()),
+                CallbackTask::Finish { reason, last_status, unloader } => {
                     let Some(thread) = slot.take() else { break };
                     thread.end(reason, last_status, unloader, has_own_thread);
                 }
             }
         }
         true
+    }
+
+    fn ask(&self, question: QuestionId, ask: &Question, from: Option<&Node>) {
+        self.catching_panic(|| {
+            let answer = ask_application(&self.shared, self.machine.state_machine(), ask, from);
+            self.shared.mailbox.event(Event::Answered { question, answer });
+        });
+    }
+
+    fn resolve_members(&self) {
+        self.catching_panic(|| {
+            let _in_callback = self.shared.callbacks.unlocked();
+            self.groups.resolver.resolve_pending(self.machine.state_machine(), &self.shared.mailbox);
+        });
     }
 
     /// Calls the application and catches a panic, because this thread is still needed to end the replica.
@@ -231,7 +239,7 @@ impl CallbackThread {
         groups.readers.join();
         groups.resolver.stop();
         groups.resolver_thread.join();
-        let inside = shared.callbacks.unlocked();
+        let in_callback = shared.callbacks.unlocked();
         for cookie in shared.reads.drain() {
             machine.notify(Notification::Abort(cookie, Refused::ShuttingDown));
         }
@@ -240,6 +248,7 @@ impl CallbackThread {
         if may_restart && reload.wants(&reason) {
             // A restart in place does not call ShutDown, because no callback of this replica may follow
             // ShutDown [DEC-13].
+            // If the replica was still primary, the application is told of its demotion instead.
             if shared.request_queue.is_open() {
                 shared.request_queue.ended();
                 let is_primary = false;
@@ -250,7 +259,7 @@ impl CallbackThread {
         }
 
         machine.shut_down();
-        drop(inside);
+        drop(in_callback);
         shared.request_queue.ended();
         groups.internal.join_unless(disk_hangs);
         shared.end(reason, last_status);
@@ -266,7 +275,7 @@ fn ask_application(
     ask: &Question,
     from: Option<&Node>,
 ) -> Answer {
-    let _inside = shared.callbacks.unlocked();
+    let _in_callback = shared.callbacks.unlocked();
     match ask {
         Question::CanBecomePrimary => {
             let mut sink = CookieSink::with_limit(shared.request_queue.max_cookie_len());
@@ -317,7 +326,7 @@ mod tests {
         };
         let config = Config::builder("unused").build().unwrap();
         let shared = Arc::new(Shared::new(&Setup::new(config, ProtocolVersion::V6, node.clone())));
-        let (_executing, _inside) = shared.callbacks.exclusive();
+        let (_executing, _in_callback) = shared.callbacks.exclusive();
         let (sender, answers) = mpsc::channel();
         let for_thread = Arc::clone(&shared);
         std::thread::spawn(move || {

@@ -20,6 +20,7 @@ pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files:
     let begun = shared.clock.now();
     let mut order = shared.order.lock();
     let mut now = begun;
+    // `lend` gives this thread the next step, and keeps the execution thread from working until `take_back`.
     while now.since(begun) < MAX_TIME_ON_LOOP
         && let Some(step) = order.lend(shared)
     {
@@ -27,6 +28,7 @@ pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files:
         let started = now;
         let mut performed = Performed::Done;
         let perform = || performed = executor.perform(step, files, started);
+        // The application may wait for the loop here, because the standby thread can take it over.
         let panic = beside_loop(|| catch_panic("rsl execute", perform)).err();
 
         now = shared.clock.now();

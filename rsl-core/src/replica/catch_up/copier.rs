@@ -140,7 +140,7 @@ impl Copier {
     fn report(&self, copied: Option<Decree>, cookie: Cookie) {
         let Some(machine) = self.machine.state_machine() else { return };
         let path = copied.map(|decree| self.shared.name_of(&self.files.checkpoint_path(decree)));
-        let (_guard, _inside) = self.shared.callbacks.shared();
+        let (_guard, _in_callback) = self.shared.callbacks.shared();
         machine.state_copied(copied.unwrap_or(Decree::ZERO), path.as_deref(), cookie);
     }
 

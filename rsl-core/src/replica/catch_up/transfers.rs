@@ -213,12 +213,11 @@ impl Transfer<'_> {
 
     /// Passes the log records of a `FetchVotes` stream to the engine, and stops at the first error [XFER-22].
     fn fetch_votes(&self, request: &Message) -> FetchOutcome {
-        // Whether the source seems to have no records to send. One that cannot be reached does not.
-        let mut empty = true;
         let mut source = match self.open(request) {
             Ok(stream) => stream,
             Err(error) => {
                 self.log_failure("cannot learn votes", &error);
+                // A source that cannot be reached may still have records.
                 return FetchOutcome::VotesEnded { empty: false };
             }
         };
@@ -226,6 +225,7 @@ impl Transfer<'_> {
         let mut stream = RecordStream::new(&mut source, self.shared.transfer_limit());
         let mut records = Vec::new();
         let mut delivered_offset = 0;
+        let mut seems_source_empty = true;
         loop {
             match stream.next_record() {
                 Ok(Some(record)) => records.push(record),
@@ -235,12 +235,12 @@ impl Transfer<'_> {
                     // An I/O error does not show that the source's log is empty. A damaged first record,
                     // however, is treated as an empty log.
                     if matches!(error, StreamError::Io(_)) {
-                        empty = false;
+                        seems_source_empty = false;
                     }
                     break;
                 }
             }
-            empty = false;
+            seems_source_empty = false;
             if stream.offset() - delivered_offset >= CHUNK_LEN {
                 delivered_offset = stream.offset();
                 self.deliver(std::mem::take(&mut records));
@@ -253,7 +253,7 @@ impl Transfer<'_> {
         if source.has_timed_out() {
             self.report_timeout();
         }
-        FetchOutcome::VotesEnded { empty }
+        FetchOutcome::VotesEnded { empty: seems_source_empty }
     }
 
     /// Passes records to the engine, as soon as the log has room for more unwritten ones.

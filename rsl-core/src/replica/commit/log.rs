@@ -59,6 +59,7 @@ pub(crate) enum Duty {
     /// There is no work now. This is returned only to a `Task` on the shared worker threads, because such a
     /// task must not block.
     Nothing,
+    /// The replica is stopping, and no batch is left for this thread.
     End,
 }
 
@@ -68,7 +69,8 @@ struct State {
     queue: Vec<Batch>,
     /// When the current log write began, whichever thread performs it.
     writing_since: Option<Instant>,
-    /// Whether the current write runs on the loop's thread and therefore blocks the loop.
+    /// Whether the current write runs on the loop's thread and therefore blocks the loop. A takeover clears
+    /// this, so that the result goes to the new thread of the loop, through the mailbox.
     write_blocks_loop: bool,
     /// When the loop's thread began to execute decrees. The loop is blocked meanwhile.
     executing_since: Option<Instant>,
@@ -76,13 +78,13 @@ struct State {
     /// ends, the thread that runs the loop has no helper, and must write the log too.
     is_other_thread_executing: bool,
     /// The result of a write on the loop's thread, until `write_here` collects it.
-    result: Option<LoopWriteResult>,
+    loop_write_result: Option<LoopWriteResult>,
     /// A bit mask of the recent writes, in which a set bit means a slow write. The lowest bit is the newest
     /// write.
     slow_writes: u8,
     /// Whether the second thread wakes at intervals to check on the loop's thread. Otherwise it sleeps, and
     /// must be woken before the loop's thread does anything that may block.
-    is_watched: bool,
+    is_loop_watched: bool,
     /// How many times a log write or an execution of decrees has started. While this number stays the same,
     /// the loop is idle.
     start_count: u64,
@@ -190,20 +192,20 @@ impl Log {
         if should_caller_write && is_next_to_write {
             self.begin_write(&mut state, self.shared.clock.now());
             state.write_blocks_loop = true;
-            self.ensure_watched(&mut state);
+            self.ensure_loop_is_watched(&mut state);
             return true;
         }
 
         // Wake the second thread to do the write.
-        state.is_watched = true;
+        state.is_loop_watched = true;
         self.duty.notify_all();
         false
     }
 
     /// Wakes the second thread if it sleeps, so that it notices when the loop's thread blocks for too long.
-    fn ensure_watched(&self, state: &mut State) {
-        if !state.is_watched {
-            state.is_watched = true;
+    fn ensure_loop_is_watched(&self, state: &mut State) {
+        if !state.is_loop_watched {
+            state.is_loop_watched = true;
             self.duty.notify_all();
         }
     }
@@ -212,8 +214,8 @@ impl Log {
     /// other thread has taken over the loop.
     pub(crate) fn write_here(self: &Arc<Self>) -> Option<Result<Written, LogWriteError>> {
         self.write();
-        let finished =
-            self.state.lock().result.take_if(|finished| finished.thread == thread::current().id())?;
+        let is_own = |finished: &mut LoopWriteResult| finished.thread == thread::current().id();
+        let finished = self.state.lock().loop_write_result.take_if(is_own)?;
         Some(finished.result)
     }
 
@@ -228,7 +230,7 @@ impl Log {
         }
         state.executing_since = Some(self.shared.clock.now());
         state.start_count += 1;
-        self.ensure_watched(&mut state);
+        self.ensure_loop_is_watched(&mut state);
         true
     }
 
@@ -271,6 +273,7 @@ impl Log {
 
             let is_overdue =
                 |since: Option<Instant>| since.is_some_and(|since| now.since(since) >= TAKEOVER_DELAY);
+            // Each takeover leaves a mark by which the blocked thread finds out that it has lost the loop.
             if state.write_blocks_loop && is_overdue(state.writing_since) {
                 state.write_blocks_loop = false;
                 return Duty::RunTurns;
@@ -291,10 +294,10 @@ impl Log {
             last_start_count = state.start_count;
             if idle_checks > MAX_IDLE_CHECKS {
                 idle_checks = 0;
-                state.is_watched = false;
+                state.is_loop_watched = false;
                 self.duty.wait(&mut state);
             } else {
-                state.is_watched = true;
+                state.is_loop_watched = true;
                 self.duty.wait_until(&mut state, std::time::Instant::now() + TAKEOVER_DELAY);
             }
         }
@@ -305,22 +308,28 @@ impl Log {
     pub(crate) fn append_waiting(&self, flush: impl FnOnce(&mut LogWriter) -> Result<(), LogWriteError>) {
         let writer = &mut *self.writer.lock();
         let mut state = self.state.lock();
-        // The write has begun already, unless the device has a thread of its own.
-        let begun = state.writing_since.unwrap_or_else(|| self.shared.clock.now());
-        if state.writing_since.is_none() {
-            self.begin_write(&mut state, begun);
-        }
+        let write_begun = match state.writing_since {
+            Some(since) => since,
+            // The device has a thread of its own, so `submit` has not begun the write.
+            None => {
+                let now = self.shared.clock.now();
+                self.begin_write(&mut state, now);
+                now
+            }
+        };
         let batches = &mut writer.batches;
         std::mem::swap(&mut state.queue, batches);
         drop(state);
 
+        // Check the free space on the disk, and pass any finding to the engine.
         let len = batches.iter().map(Batch::bytes).sum();
         let span = self.shared.span.enter();
-        if let Some(event) = writer.space.before_append(&self.files, begun, len) {
+        if let Some(event) = writer.space.before_append(&self.files, write_begun, len) {
             self.shared.mailbox.event(event);
         }
         drop(span);
 
+        // The statistics need the lengths after the batches are gone.
         writer.vote_lens.clear();
         for (record, _) in batches.iter().flat_map(|batch| &batch.records) {
             if matches!(record, Record::Vote(_)) {
@@ -346,6 +355,7 @@ impl Log {
         // A device that has failed may report that without having appended anything.
         let has_appended = writer.appended.is_some();
         let appended = match (writer.appended.take(), durable) {
+            // If both have failed, the earlier error is the cause.
             (Some(Err(append_error)), _) => Err(append_error),
             (_, Err(device_error)) => Err(device_error),
             (appended, Ok(())) => appended.expect("a device appends before it tells"),
@@ -356,7 +366,7 @@ impl Log {
         }
         drop(writer);
 
-        let result = appended.map(|appended| self.finish(appended));
+        let result = appended.map(|write| self.finish_durable_write(write));
         let mut state = self.state.lock();
         if !has_appended {
             // A failed device takes no more batches, so drop them. Otherwise a stopping replica would wait
@@ -369,7 +379,7 @@ impl Log {
         // If the loop waits for this write, `write_here` returns the result. Otherwise the mailbox carries
         // it.
         if std::mem::take(&mut state.write_blocks_loop) {
-            state.result = Some(LoopWriteResult { thread: thread::current().id(), result });
+            state.loop_write_result = Some(LoopWriteResult { thread: thread::current().id(), result });
             return;
         }
         self.shared.mailbox.post(LoopMessage::Logged(result));
@@ -381,7 +391,7 @@ impl Log {
     }
 
     /// Updates the counters and completes the batches, after their records have become durable.
-    fn finish(&self, write: PendingWrite) -> Written {
+    fn finish_durable_write(&self, write: PendingWrite) -> Written {
         let took = self.shared.clock.now().since(write.started);
         let has_records = write.batches.through().is_some();
         if has_records {

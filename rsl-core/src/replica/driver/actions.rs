@@ -1,4 +1,7 @@
-//! Performs the actions of the node.
+//! Performs the actions that the node requests in a turn, such as sending a message or applying a decree.
+//!
+//! The loop must not block, so an action that touches the disk or the application is handed to another
+//! thread. Its result comes back through the mailbox.
 
 use std::mem;
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use crate::node::files::check_directory;
 use crate::node::{Action, Observation};
 use crate::replica::apply::CallbackTask;
 use crate::replica::shared::{Cookie, LoopMessage};
-use crate::types::Instant;
+use crate::types::{Configuration, Instant};
 use crate::wire::{Kind, Message};
 
 impl Driver {
@@ -41,26 +44,18 @@ impl Driver {
                     tracing::error!(%error, "cannot encode the announcement of this replica: its peers do not learn its identity");
                 }
             }
-            Action::Peers(ref configuration) => {
-                self.shared.resolved.lock().clear();
-                for node in self.members.inherited(configuration) {
-                    self.shared.mailbox.post(LoopMessage::Resolved(node));
-                }
-                self.members.enter(
-                    configuration.clone(),
-                    &mut self.net,
-                    self.shared.config.legacy_main_thread,
-                );
-            }
+            Action::Peers(ref configuration) => self.enter_configuration(configuration),
             Action::Send(to, ref message) => self.send(now, to, message),
             Action::Disconnect(connection) => self.net.disconnect(connection),
             Action::Redial(member) => self.net.redial(now, member, &mut self.events),
             Action::Flush => self.net.flush(now, &mut self.events),
             Action::Apply(ref mut work) => self.apply(now, mem::take(work)),
             Action::GiveBack(ref mut writes) => {
-                // Only the writes that cannot be aborted here wait for the callback thread.
+                // These forwarded writes have failed. Those that the application cannot abort on this thread
+                // stay in the list, and go to the callback thread.
                 writes.retain(|(write, fate)| {
-                    !self.machine.try_abort_on_loop((*fate).into(), Cookie(write.token.0))
+                    let is_aborted = self.machine.try_abort_on_loop((*fate).into(), Cookie(write.token.0));
+                    !is_aborted
                 });
                 let last_notification =
                     self.shared.execution.change(|order, _| order.give_back(mem::take(writes)));
@@ -73,6 +68,7 @@ impl Driver {
                 };
                 self.callback_task(CallbackTask::Ask { question, ask: ask.clone(), from });
             }
+            // With this setting, the callback thread makes the first look-ups of new peers.
             Action::Resolve if self.shared.config.legacy_main_thread => {
                 self.callback_task(CallbackTask::Resolve)
             }
@@ -101,33 +97,45 @@ impl Driver {
         }
     }
 
+    /// Switches the network and the resolver to the peers of a configuration.
+    fn enter_configuration(&mut self, configuration: &Configuration) {
+        self.shared.resolved.lock().clear();
+        // After a restart in place, the earlier addresses serve until the new look-ups have finished.
+        for node in self.members.inherited(configuration) {
+            self.shared.mailbox.post(LoopMessage::Resolved(node));
+        }
+        let resolves_in_callbacks = self.shared.config.legacy_main_thread;
+        self.members.enter(configuration.clone(), &mut self.net, resolves_in_callbacks);
+    }
+
     /// Queues work for the application, and arranges for a thread to do it.
     fn apply(&mut self, now: Instant, work: Vec<Apply>) {
-        let is_awaited = self.is_awaited(&work);
+        let is_awaited = !self.can_wait(&work);
         let last_notification = self.shared.order.lock().submit(&self.shared, now, work);
         if self.executes_on_loop && !self.has_ended {
-            self.has_unapplied = true;
+            self.has_unexecuted_decrees = true;
         } else if self.wake_ups.should_wake_for_work(now, is_awaited) {
             self.shared.execution.changed.notify_one();
         }
         self.notify(last_notification);
     }
 
-    /// False if `work` consists of decrees for which no caller at this member waits.
-    fn is_awaited(&self, work: &[Apply]) -> bool {
-        let has_no_caller =
-            |apply: &Apply| matches!(apply, Apply::Execute { tokens, change: None, .. } if tokens.is_empty());
+    /// Whether `work` may wait for a later wake-up of the execution thread. That is so only at a running
+    /// secondary, for plain decrees that no caller or watcher waits for.
+    fn can_wait(&self, work: &[Apply]) -> bool {
         let is_running_secondary = self.node.role() == Role::Secondary && !self.has_ended;
         if !is_running_secondary || work.is_empty() {
-            return true;
+            return false;
         }
-        let has_caller = !work.iter().all(has_no_caller);
-        has_caller || self.machine.is_watched()
+        let is_decree_without_caller =
+            |apply: &Apply| matches!(apply, Apply::Execute { tokens, change: None, .. } if tokens.is_empty());
+        work.iter().all(is_decree_without_caller) && !self.machine.is_watched()
     }
 
     fn observe(&self, observation: &Observation) {
         match *observation {
             Observation::Role(role) => {
+                // The counter leaves out planned elections, such as those of a handover.
                 if role == Role::Preparing && !self.node.engine().is_some_and(Engine::is_election_planned) {
                     self.shared.counters.election();
                 }
@@ -145,6 +153,7 @@ impl Driver {
     }
 
     fn send(&mut self, now: Instant, to: Destination, message: &Message) {
+        // The answer to a query on the learn port goes to the thread that serves that connection.
         if let Destination::Connection(connection) = to
             && let Some(asker) = self.callers.learn_queries.remove(&connection)
         {
@@ -155,6 +164,7 @@ impl Driver {
             }
             return;
         }
+
         // Tell the network layer to expect a message soon. A consistent read needs no disk access, so most of
         // its latency would otherwise come from this thread going to sleep and waking up.
         if matches!(message.kind(), Kind::ReadIndexQuery | Kind::ReadIndexResponse) {
@@ -180,6 +190,7 @@ impl Driver {
         }
     }
 
+    /// Checks the member directory on a separate thread. If there is no thread, the result is `None`.
     #[cold]
     fn check_directory(&self) {
         let files = Arc::clone(&self.files);

@@ -1,5 +1,8 @@
 //! Runs a replica's loop on an event loop that several replicas share. Log writes and callbacks also run on
 //! shared threads.
+//!
+//! The event loop polls the sockets, and calls [`Client::turn`] when this replica has work. Nothing here may
+//! block, because the other replicas would wait too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use crate::threads::event_loop::{Client, Turn};
 
 /// The maximum number of consecutive loop iterations for a busy replica. Running them back to back keeps its
 /// state in the processor's cache.
-const TURNS_IN_A_ROW: u32 = 2;
+const MAX_TURNS_IN_A_ROW: u32 = 2;
 
 /// A replica's loop.
 pub(super) struct HostedLoop {
@@ -36,13 +39,14 @@ impl HostedLoop {
     fn end_on_worker(&mut self, end: impl FnOnce(&LoopThreads) + Send + 'static) {
         let Some(threads) = self.threads.take() else { return };
         let membership = self.membership.take();
-        let endings = Arc::clone(&threads.log.shared.runtime.resources.endings);
+        let workers = Arc::clone(&threads.log.shared.runtime.resources.endings);
         let body = move || {
             threads.log.shared.span.in_scope(|| end(&threads));
+            // Release the directory before the group counts this loop as ended.
             drop(threads);
             drop(membership);
         };
-        if let Err(error) = endings.run(Box::new(body)) {
+        if let Err(error) = workers.run(Box::new(body)) {
             tracing::error!(%error, "cannot create a thread to end a replica");
         }
     }
@@ -67,7 +71,7 @@ impl Client for HostedLoop {
         let mut driver = threads.driver.lock();
         let mut turns = 0;
         let timeout = loop {
-            let wake_at = if driver.node.is_writing() { threads.log.check_for_hang() } else { None };
+            let next_hang_check = if driver.node.is_writing() { threads.log.check_for_hang() } else { None };
             let TurnOutcome { batch, is_urgent: _, stop } = driver.turn();
             if let Some(batch) = batch {
                 let may_block = false;
@@ -79,9 +83,11 @@ impl Client for HostedLoop {
                 self.end_on_worker(move |threads| threads.end(&reason));
                 return Turn::End;
             }
+
             turns += 1;
-            let timeout = driver.timeout(wake_at);
-            if timeout != Some(Duration::ZERO) || turns == TURNS_IN_A_ROW {
+            let timeout = driver.timeout(next_hang_check);
+            let has_more_work = timeout == Some(Duration::ZERO);
+            if !has_more_work || turns == MAX_TURNS_IN_A_ROW {
                 break timeout;
             }
         };

@@ -1,11 +1,16 @@
-//! The two threads of a replica's loop. One runs the loop's turns (iterations) and usually writes the log
-//! itself. The other one helps when the disk is slow or hangs.
+//! Runs a replica's loop on two threads, so that a slow disk or a slow application does not stall it.
+//!
+//! One thread runs the loop's *turns* (iterations), and usually writes the log itself. The other one *stands
+//! by*: it writes the log while the disk is slow, and takes over the turns if the first thread is blocked.
+//! The blocked thread stands by afterwards. [`Log`] tells each thread what to do.
+//!
+//! If replicas share threads, [`HostedLoop`] runs the turns, and the standby only writes the log.
 
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::{io, mem};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::hosted_loop::HostedLoop;
 use super::{Driver, TurnOutcome};
@@ -19,9 +24,8 @@ use crate::replica::shared::Shared;
 use crate::runtime::{CountGuard, Poller, Priority, ThreadGroup, pin};
 use crate::threads::event_loop::Place;
 
-/// The two threads of a loop. The thread that holds the driver's lock runs the loop, and releases the lock
-/// while it writes the log or executes decrees. If that work takes too long, the other thread takes the lock,
-/// and the two swap roles.
+/// What the two threads share. The thread that runs the turns holds the lock of `driver`. It releases the
+/// lock while it writes the log or executes decrees, so that the other thread can take over.
 pub(crate) struct LoopThreads {
     shared: Arc<Shared>,
     machine: Arc<dyn ReplicaHost>,
@@ -91,47 +95,46 @@ impl LoopThreads {
     /// Starts the loop. It runs on the shared event loop `event_loop` if that is given, and otherwise on two
     /// dedicated threads.
     pub(crate) fn start(self: &Arc<Self>, group: &ThreadGroup, event_loop: Option<Place>) -> io::Result<()> {
-        let runtime = &self.shared.runtime.resources;
-        // The panic handler holds only a weak reference. A strong reference could keep the directory locked
-        // after the threads have exited.
-        let panic_handler = |role| {
-            let threads = Arc::downgrade(self);
-            move |text| {
-                if let Some(threads) = threads.upgrade() {
-                    threads.panicked(role, text);
-                }
-            }
-        };
-
         if let Some(event_loop) = event_loop {
-            if !self.log.device_has_writer() {
-                let threads = Arc::clone(self);
-                // The task only writes the log. It returns whether it has ended for good.
-                let body = move || threads.stand_by() == StandbyEnd::Stopped;
-                let task = group.task(&runtime.logs, "rsl log", body, panic_handler(FirstRole::Standby));
-                self.log.duty.attach(vec![task]);
-            }
-            self.shared.mark_running();
-            event_loop.start(Box::new(HostedLoop::new(Arc::clone(self), group.register_thread())));
+            self.start_on_shared_threads(group, event_loop);
             return Ok(());
         }
-
-        let start = |name, role| {
-            let threads = Arc::clone(self);
-            group.spawn(
-                &*runtime.threads,
-                name,
-                Priority::Highest,
-                move || threads.run(role),
-                panic_handler(role),
-            )
-        };
-        start("rsl log", FirstRole::Standby)?;
+        self.spawn(group, "rsl log", FirstRole::Standby)?;
         self.shared.mark_running();
-        start("rsl loop", FirstRole::Loop)
+        self.spawn(group, "rsl loop", FirstRole::Loop)
     }
 
-    /// Ends the loop's second thread after the replica has failed to start.
+    fn start_on_shared_threads(self: &Arc<Self>, group: &ThreadGroup, event_loop: Place) {
+        // The event loop must not block, so a task on a worker writes the log, unless the device does.
+        if !self.log.device_has_writer() {
+            let threads = Arc::clone(self);
+            // A task returns whether it has ended for good.
+            let write_log = move || threads.stand_by() == StandbyEnd::Stopped;
+            let workers = &self.shared.runtime.resources.logs;
+            let task = group.task(workers, "rsl log", write_log, self.panic_handler(FirstRole::Standby));
+            self.log.duty.attach(vec![task]);
+        }
+        self.shared.mark_running();
+        event_loop.start(Box::new(HostedLoop::new(Arc::clone(self), group.register_thread())));
+    }
+
+    fn spawn(self: &Arc<Self>, group: &ThreadGroup, name: &str, role: FirstRole) -> io::Result<()> {
+        let threads = Arc::clone(self);
+        let spawner = &*self.shared.runtime.resources.threads;
+        group.spawn(spawner, name, Priority::Highest, move || threads.run(role), self.panic_handler(role))
+    }
+
+    fn panic_handler(self: &Arc<Self>, role: FirstRole) -> impl Fn(String) + Send + Sync + use<> {
+        // A strong reference could keep the directory locked after the threads have exited.
+        let threads = Arc::downgrade(self);
+        move |text| {
+            if let Some(threads) = threads.upgrade() {
+                threads.panicked(role, text);
+            }
+        }
+    }
+
+    /// Ends the standby thread after the replica has failed to start. It ends when the log is drained.
     pub(crate) fn end_after_failed_start(self: Arc<Self>) {
         self.log.drain();
     }
@@ -139,6 +142,7 @@ impl LoopThreads {
     /// The body of both threads, which alternate between running the turns and standing by.
     fn run(&self, role: FirstRole) {
         let _span = self.shared.span.enter();
+        // With the setting `polling`, the loop never sleeps, so it gets a processor of its own.
         if role == FirstRole::Loop
             && let Some(processors) = &self.shared.config.polling
         {
@@ -146,6 +150,7 @@ impl LoopThreads {
         }
         crate::threads::become_loop_thread();
 
+        // Unless the replica has stopped, `stand_by` returns because this thread must take over.
         if role == FirstRole::Standby && self.stand_by() == StandbyEnd::Stopped {
             return;
         }
@@ -185,46 +190,60 @@ impl LoopThreads {
                 return TurnsEnd::Stop(reason);
             }
 
-            // Execute the chosen decrees here, but only if the other thread is free to take over the loop.
-            if mem::take(&mut driver.has_unapplied) {
-                let may_execute_here = self.log.begin_execution();
-                if may_execute_here {
-                    drop(driver);
-                    execute_on_loop(&self.shared, &*self.machine, &self.log.files);
-                    let still_runs_loop = self.log.end_execution();
-                    if !still_runs_loop {
-                        return TurnsEnd::TakenOver;
-                    }
-                    driver = self.driver.lock();
-                } else {
-                    self.wake_execution_thread();
-                }
+            if mem::take(&mut driver.has_unexecuted_decrees) {
+                let Some(relocked) = self.execute_decrees(driver) else { return TurnsEnd::TakenOver };
+                driver = relocked;
             }
 
             let next_hang_check = if driver.node.is_writing() { self.log.check_for_hang() } else { None };
             let TurnOutcome { batch, is_urgent, stop } = driver.wait_and_turn(next_hang_check);
             // A stop waits for the next iteration, so that the last batch still reaches the log.
             driver.pending_stop = stop;
+
             let Some(batch) = batch else { continue };
             let may_block = !is_urgent;
-            let writes_here = self.log.submit(batch, may_block);
-            if !writes_here {
-                continue;
-            }
-
-            // This thread is about to block in a log write. A primary hands the queued decrees to the
-            // execution thread, so that clients need not wait for the write. A secondary applies them later,
-            // after it has acknowledged the write.
-            if driver.node.is_primary() && mem::take(&mut driver.has_unapplied) {
-                self.wake_execution_thread();
-            }
-            drop(driver);
-            let Some(result) = self.log.write_here() else { return TurnsEnd::TakenOver };
-            driver = self.driver.lock();
-            if let Some(reason) = driver.pass_to_node(NodeEvent::Written(result)) {
-                driver.pending_stop = Some(reason);
+            let must_write_here = self.log.submit(batch, may_block);
+            if must_write_here {
+                let Some(relocked) = self.write_log(driver) else { return TurnsEnd::TakenOver };
+                driver = relocked;
             }
         }
+    }
+
+    /// Executes the chosen decrees on this thread, with the driver unlocked. Returns the driver again, or
+    /// `None` if the other thread has taken over the turns meanwhile.
+    fn execute_decrees<'a>(&'a self, driver: MutexGuard<'a, Driver>) -> Option<MutexGuard<'a, Driver>> {
+        let is_standby_free = self.log.begin_execution();
+        if !is_standby_free {
+            // No thread could take over if the application blocked this one.
+            self.wake_execution_thread();
+            return Some(driver);
+        }
+
+        drop(driver);
+        execute_on_loop(&self.shared, &*self.machine, &self.log.files);
+        let still_runs_turns = self.log.end_execution();
+        if still_runs_turns { Some(self.driver.lock()) } else { None }
+    }
+
+    /// Writes the submitted batch on this thread, with the driver unlocked, and tells the node the result.
+    /// Returns the driver again, or `None` if the other thread has taken over the turns meanwhile.
+    fn write_log<'a>(&'a self, mut driver: MutexGuard<'a, Driver>) -> Option<MutexGuard<'a, Driver>> {
+        // This thread is about to block. A primary hands the queued decrees to the execution thread, so that
+        // clients need not wait for the write. A secondary executes them after it has acknowledged the write.
+        if driver.node.is_primary() && driver.has_unexecuted_decrees {
+            driver.has_unexecuted_decrees = false;
+            self.wake_execution_thread();
+        }
+
+        drop(driver);
+        let result = self.log.write_here()?;
+
+        let mut driver = self.driver.lock();
+        if let Some(reason) = driver.pass_to_node(NodeEvent::Written(result)) {
+            driver.pending_stop = Some(reason);
+        }
+        Some(driver)
     }
 
     fn wake_execution_thread(&self) {

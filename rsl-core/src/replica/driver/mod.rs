@@ -1,5 +1,10 @@
 //! The main loop of a replica. It drives the node, one turn (iteration) at a time, and connects it to the
 //! network, the log and the other threads.
+//!
+//! A turn hands the node the messages from the *mailbox*, to which other threads post, and the packets from
+//! the network. The node answers with *actions*, which `actions.rs` performs. Two actions remain for the
+//! caller, in a [`TurnOutcome`]: writing the log, and stopping. That caller is `loop_threads.rs` if the
+//! replica has threads of its own, and otherwise `hosted_loop.rs`.
 
 mod actions;
 mod callers;
@@ -38,6 +43,7 @@ const RETAINED_MAIL_CAPACITY: usize = 16;
 pub(crate) struct Driver {
     shared: Arc<Shared>,
     node: AnyNode,
+    /// The application.
     machine: Arc<dyn ReplicaHost>,
     net: PacketService,
     files: Arc<Files>,
@@ -48,8 +54,9 @@ pub(crate) struct Driver {
     callers: Callers,
     /// What this replica announces about itself in its status answers on the learn port.
     announcement: Option<Announcement>,
-    /// The actions that the node has requested, and the network events for the node's next iteration.
+    /// The actions that the node has requested.
     actions: Vec<Action>,
+    /// The network events for the node's next turn.
     events: Vec<NetEvent>,
     /// A buffer for the messages from other threads.
     mail: Vec<LoopMessage>,
@@ -57,9 +64,10 @@ pub(crate) struct Driver {
     /// Whether the loop's thread executes decrees itself.
     executes_on_loop: bool,
     /// Whether decrees are queued, and no thread has been woken to execute them.
-    has_unapplied: bool,
+    has_unexecuted_decrees: bool,
     /// Whether the application has paused the replica [PROTO-171].
     is_paused_by_application: bool,
+    /// Whether the node has ended. Only its last actions are performed then.
     has_ended: bool,
     /// The reason for a pending stop. The replica stops after its last batch has been submitted to the log.
     pending_stop: Option<StopReason>,
@@ -123,11 +131,12 @@ impl Driver {
             mail: Vec::new(),
             wake_ups: WakeUps::default(),
             executes_on_loop: false,
-            has_unapplied: false,
+            has_unexecuted_decrees: false,
             is_paused_by_application: false,
             has_ended: false,
             pending_stop: None,
         };
+        // Perform the actions that the node has requested while it was created.
         driver.perform(shared.clock.now());
         driver
     }
@@ -145,11 +154,19 @@ impl Driver {
         self.turn()
     }
 
-    /// Whether the loop must leave its messages unread, for either reason.
+    /// Whether the loop must leave its packets unread, because the application has paused it, or is being
+    /// told that this replica has become primary.
     fn is_paused(&self) -> bool {
-        let waits_for_promotion =
+        // The legacy library calls `NotifyStatus(true)` on its main thread, so nothing happens meanwhile.
+        let waits_for_callback =
             self.shared.config.legacy_main_thread && self.shared.is_promoting.load(Ordering::Relaxed);
-        self.is_paused_by_application || waits_for_promotion
+        self.is_paused_by_application || waits_for_callback
+    }
+
+    /// Whether the node gets a turn. It gets none during a pause, or while it waits for a write that must
+    /// precede further messages.
+    fn may_run_node(&self) -> bool {
+        !self.is_paused() && self.node.takes_messages()
     }
 
     /// Ends transfers and the engine. Returns the engine's last state.
@@ -165,7 +182,7 @@ impl Driver {
     /// Returns how long the loop may sleep: until its next deadline, or until `wake_at` if that is earlier.
     /// Returns `None` if there is no deadline.
     fn timeout(&self, wake_at: Option<Instant>) -> Option<Duration> {
-        if self.is_paused() || !self.node.takes_messages() {
+        if !self.may_run_node() {
             return Some(PAUSE_POLL_INTERVAL);
         }
         let deadline = [self.node.deadline(), self.net.deadline(), wake_at].into_iter().flatten().min();
@@ -175,6 +192,8 @@ impl Driver {
     /// Runs one iteration of the loop, which handles all pending events.
     fn turn(&mut self) -> TurnOutcome {
         let outcome = self.run_node();
+
+        // A postponed wake-up of the execution thread may wait further only if another turn is sure to come.
         let writes_log = outcome.batch.as_ref().is_some_and(|batch| batch.through.is_some());
         let may_postpone = writes_log && !self.shared.reads.are_waiting();
         if self.wake_ups.should_wake_after_turn(may_postpone) {
@@ -198,11 +217,12 @@ impl Driver {
             return TurnOutcome::stop(reason);
         }
         if self.is_paused_by_application {
+            // A legacy node still answers status queries then [PROTO-171].
             let now = self.shared.clock.now();
             self.node.paused_turn(now, &mut self.actions);
             return self.perform(now);
         }
-        if self.is_paused() || !self.node.takes_messages() {
+        if !self.may_run_node() {
             return TurnOutcome::default();
         }
 
@@ -210,7 +230,14 @@ impl Driver {
         let Driver { shared, net, members, events, .. } = self;
         let now = self.node.turn(&mut Sockets { shared, net, members, events }, &mut self.actions);
         let outcome = self.perform(now);
+        self.answer_waiting_callers();
+        outcome
+    }
 
+    /// Ends the requests of other threads that had to wait for a turn of the node.
+    fn answer_waiting_callers(&mut self) {
+        // The node has the introductions for new members only after a vote is committed. Until then, the
+        // callers stay in the list.
         if !self.callers.introductions.is_empty()
             && let Some(introductions) = self.node.introductions()
         {
@@ -223,7 +250,6 @@ impl Driver {
         if !self.callers.learn_queries.is_empty() && !self.node.holds_messages() {
             self.callers.learn_queries.clear();
         }
-        outcome
     }
 
     /// Passes an event to the node between two iterations of the loop. Returns the reason if the event stops
@@ -243,6 +269,7 @@ impl Driver {
     /// stop.
     fn handle_message(&mut self, message: LoopMessage) -> Option<StopReason> {
         match message {
+            // These messages become events of the node, which may answer any event with a stop.
             LoopMessage::Engine(event) => return self.pass_to_node(NodeEvent::Engine(event)),
             LoopMessage::Identity(written) => return self.pass_to_node(NodeEvent::IdentityStored(written)),
             LoopMessage::DirectoryChecked(check) => {
@@ -262,12 +289,20 @@ impl Driver {
                 })));
             }
             LoopMessage::Resolved(node) => return self.use_resolved_address(node),
-            // A failed send is ignored, because the caller may have stopped waiting.
+
+            LoopMessage::Stop(reason) => return Some(reason),
+            LoopMessage::Unload(unloader) => {
+                self.callers.unloader = Some(unloader);
+                return Some(StopReason::Unloaded);
+            }
+
+            // The other messages never stop the replica. Most are questions. A reply that cannot be sent is
+            // dropped, because the caller may have stopped waiting.
             LoopMessage::Status(asker) => drop(asker.send(self.node.status())),
             LoopMessage::Health(asker) => drop(asker.send(self.health())),
             LoopMessage::Metrics(asker) => {
                 self.shared.progress.answer_probe();
-                drop(asker.send(Box::new(self.reading())));
+                drop(asker.send(Box::new(self.collect_metrics())));
             }
             LoopMessage::Findings(asker) => {
                 drop(asker.send(Box::new(self.node.findings(self.shared.clock.now()))))
@@ -287,6 +322,7 @@ impl Driver {
             LoopMessage::Sources(asker) => drop(asker.send(self.node.state_sources(self.reachable_links()))),
             LoopMessage::CopyState { cookie, caller } => {
                 let copy = self.copier.prepare(cookie, self.node.checkpoint_sources(self.reachable_links()));
+                // The copy is started by the caller, or else by the callback thread.
                 match caller {
                     Some(caller) => drop(caller.send(Box::new(|| copy.start()))),
                     None => self.callback_task(CallbackTask::Start(copy)),
@@ -298,11 +334,6 @@ impl Driver {
                 }
                 self.is_paused_by_application = paused;
                 let _ = done.send(());
-            }
-            LoopMessage::Stop(reason) => return Some(reason),
-            LoopMessage::Unload(unloader) => {
-                self.callers.unloader = Some(unloader);
-                return Some(StopReason::Unloaded);
             }
         }
         None
@@ -319,6 +350,7 @@ impl Driver {
         let port = node.rsl_port;
         self.shared.resolved.lock().insert(member, node);
 
+        // The entry of the primary that the application sees must get the new address too.
         let mut primary = self.shared.current_primary.lock();
         if primary.as_ref().is_some_and(|primary| primary.id == member) {
             *primary = self.members.node(member);
@@ -337,7 +369,7 @@ impl Driver {
 
     /// Collects the metrics that only the loop knows.
     #[cold]
-    fn reading(&self) -> LoopReading {
+    fn collect_metrics(&self) -> LoopReading {
         let status = self.node.status();
         let now = self.shared.clock.now();
         let execution_lag = self.node.execution_lag(now);

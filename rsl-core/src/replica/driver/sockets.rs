@@ -19,8 +19,9 @@ pub(super) struct Sockets<'a> {
 }
 
 impl Sockets<'_> {
+    /// Reports the members whose slow packets make progress, and the connections that have closed.
     #[cold]
-    fn add_connection_news(&mut self, arrived: &mut Vec<NodeEvent>) {
+    fn add_connection_events(&mut self, arrived: &mut Vec<NodeEvent>) {
         arrived.extend(
             self.net.take_moving().into_iter().map(|member| NodeEvent::Engine(Event::Traffic(member))),
         );
@@ -33,6 +34,8 @@ impl Environment for Sockets<'_> {
     fn receive(&mut self, arrived: &mut Vec<NodeEvent>) {
         let now = self.now();
         self.net.turn(now, self.events);
+
+        // The list has one entry for each message that can carry an announcement, in the same order.
         let mut announcements = self.net.take_announcements().into_iter();
         for event in self.events.drain(..) {
             match event {
@@ -40,6 +43,7 @@ impl Environment for Sockets<'_> {
                     self.shared.counters.received();
                     let announcement =
                         if Announcement::fits(&message) { announcements.next().flatten() } else { None };
+                    // A test can cut this replica off from a member.
                     if self.shared.hears(message.header().member) {
                         arrived.push(NodeEvent::Packet(from, message, announcement.map(Box::new)));
                     }
@@ -51,7 +55,7 @@ impl Environment for Sockets<'_> {
             }
         }
         if self.net.has_connection_news() {
-            self.add_connection_news(arrived);
+            self.add_connection_events(arrived);
         }
         self.members.check_addresses(now, self.net);
     }

@@ -81,6 +81,7 @@ impl Members {
             self.resolver.pause();
         }
         self.resolver.set_peers(&peers);
+        // Both of these need the address of this replica's own name.
         if self.announces_address || self.chooses_source {
             self.resolver.recheck(self.own.clone());
         }
@@ -114,11 +115,9 @@ impl Members {
     /// Asks the resolver to look up an unreachable peer again.
     pub(crate) fn unreachable(&self, member: MemberId, net: &mut PacketService) {
         let Some(node) = net.node(member).cloned() else { return };
-        if net.take_answered(member) {
-            self.resolver.recheck(node)
-        } else {
-            self.resolver.report_unreachable(node)
-        }
+        // An address that has worked stays in use. Otherwise the resolver tries the peer's next address.
+        let has_address_worked = net.take_answered(member);
+        if has_address_worked { self.resolver.recheck(node) } else { self.resolver.report_unreachable(node) }
     }
 
     /// Logs the members that connect from an unexpected address, and asks the resolver to look up their host

@@ -312,7 +312,8 @@ impl Resolver {
         let mut state = self.state.lock();
         // Discard the result if the peer was removed or its configured entry has changed meanwhile. Otherwise
         // the look-up is finished, even if the address is the same as before [HARD-571].
-        if state.pending.get(&node.id).is_none_or(|pending| pending.node != *node) {
+        let is_still_wanted = state.pending.get(&node.id).is_some_and(|pending| pending.node == *node);
+        if !is_still_wanted {
             return;
         }
         state.pending.remove(&node.id);
@@ -452,6 +453,7 @@ impl Resolver {
                 continue;
             };
             if at <= now {
+                // Schedule the retry in advance. A successful look-up makes that entry stale.
                 timetable.pop_first();
                 timetable.insert((now + RETRY_INTERVAL, member));
                 pending.at = now + RETRY_INTERVAL;

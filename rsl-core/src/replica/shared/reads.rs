@@ -1,5 +1,9 @@
 //! Reads of the local state [PROTO-179..183]. Each read needs the state to have reached a certain decree. For
 //! a fast read, the caller supplies that decree. For a consistent read, the engine determines it.
+//!
+//! The engine's answer is the *read index*. A consistent read therefore waits twice: for its read index, and
+//! then for the execution of that decree. A fast read waits only for the execution. The reader threads run
+//! the reads that are ready, and abort as *stale* those whose deadline passes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -112,7 +116,7 @@ impl Queue {
     }
 
     /// Subtracts the size of a removed read from the queue's byte count.
-    fn release(&mut self, read: Read) -> Read {
+    fn release_space(&mut self, read: Read) -> Read {
         self.bytes -= charged_size(read.completion.payload_len());
         read
     }
@@ -147,7 +151,7 @@ pub(crate) struct FastReads {
     /// without taking the lock.
     lowest_awaited: AtomicU64,
     /// How many decrees a fast read may be ahead of the execution, and still wait.
-    threshold: u64,
+    max_distance: u64,
     /// The upper limit for `Queue::bytes`. As an exception, an empty queue accepts one read of up to
     /// `max_len` bytes.
     queue_limit: u64,
@@ -161,7 +165,7 @@ impl FastReads {
             queue: Mutex::default(),
             changed: Signal::default(),
             lowest_awaited: AtomicU64::new(u64::MAX),
-            threshold: config.fast_read_threshold().into(),
+            max_distance: config.fast_read_threshold().into(),
             queue_limit: queue_limit.as_bytes(),
             // A read may exceed the message size limit, as in the legacy library, because it is never sent
             // over the network.
@@ -191,7 +195,7 @@ impl FastReads {
         // The legacy library treats the distance as signed. So it accepts a read that is 2^63 or more decrees
         // ahead, and aborts that read at its deadline [HARD-562].
         let is_ahead = distance.cast_signed() > 0;
-        let cannot_wait = distance > self.threshold || timeout.is_zero() || self.progress.is_saving();
+        let cannot_wait = distance > self.max_distance || timeout.is_zero() || self.progress.is_saving();
         if (is_ahead && cannot_wait) || self.progress.lacks_state() {
             return Err(Refused::FastReadStale);
         }
@@ -298,22 +302,29 @@ impl FastReads {
     pub(crate) fn set_read_index(&self, ReadToken(last): ReadToken, decree: Decree) {
         let mut calls = Vec::new();
         let mut queue = self.queue.lock();
-        while let Some(first) = queue.awaiting_read_index.first_entry().filter(|first| *first.key() <= last) {
+        while let Some(first) = queue.awaiting_read_index.first_entry()
+            && *first.key() <= last
+        {
             let (number, mut read) = first.remove_entry();
             read.needed = decree;
+
+            // This kind of read only waits for the read index.
             if let ReadCompletion::Index(asker) = &read.completion {
                 // The asker may have stopped waiting.
                 let _ = asker.send(());
                 queue.deadlines.remove(&(read.deadline, number));
-                queue.release(read);
+                queue.release_space(read);
                 continue;
             }
+
             if !self.can_run(&read) {
                 // The read waits for the execution now. Its deadline must lead to its new place.
                 queue.deadlines.insert((read.deadline, number), decree);
                 queue.consistent.insert((decree, number), read);
                 continue;
             }
+
+            // The read can run. A function is called below, outside the lock. A callback needs a reader.
             queue.deadlines.remove(&(read.deadline, number));
             if let ReadCompletion::Call(call) = read.completion {
                 queue.bytes -= charged_size(0);
@@ -393,7 +404,8 @@ impl FastReads {
 
     /// Runs the loop of a reader thread, which calls `answer` for each read. `answer` gets `None` instead of
     /// the request if the read is stale. If `serialize` is set, reads never overlap with
-    /// execution [PROTO-182]. On a shared worker, this method returns false when no read is ready.
+    /// execution [PROTO-182]. Returns true when the queue is closed. On a shared worker, it returns false
+    /// when no read is ready.
     pub(crate) fn run(
         &self,
         lock: &CallbackLock,
@@ -406,26 +418,26 @@ impl FastReads {
                 Next::Nothing => return false,
                 Next::End => return true,
             };
-            let reached = self.can_run(&read);
+            let is_state_recent = self.can_run(&read);
             let (payload, cookie) = match read.completion {
                 ReadCompletion::Callback { payload, cookie } => (payload, cookie),
                 // It has expired without a read index. Dropping its channel tells the asker.
                 ReadCompletion::Index(_) => continue,
                 ReadCompletion::Call(call) => {
-                    call(if reached { Ok(()) } else { Err(Refused::FastReadStale) });
+                    call(if is_state_recent { Ok(()) } else { Err(Refused::FastReadStale) });
                     continue;
                 }
             };
 
-            let (_guard, _inside) = if serialize {
-                let (guard, inside) = lock.shared();
-                (Some(guard), inside)
+            let (_guard, _in_callback) = if serialize {
+                let (guard, in_callback) = lock.shared();
+                (Some(guard), in_callback)
             } else {
                 (None, lock.unlocked())
             };
             // The read is executed if the state has reached its decree by now, and is aborted as stale
             // otherwise [PROTO-180].
-            answer(if reached { Some(&payload) } else { None }, cookie);
+            answer(if is_state_recent { Some(&payload) } else { None }, cookie);
         }
     }
 
@@ -447,6 +459,7 @@ impl FastReads {
                 let read = queue.stop_waiting(entry);
                 queue.ready.push_back(read);
             }
+            // Update it again, without the reads that have just become ready.
             self.update_lowest_awaited(&queue);
 
             if let Some(read) = queue.ready.pop_front() {
@@ -454,14 +467,14 @@ impl FastReads {
                 if !queue.ready.is_empty() {
                     self.changed.notify_one();
                 }
-                return Next::Work(queue.release(read));
+                return Next::Work(queue.release_space(read));
             }
             if queue.closed {
                 return Next::End;
             }
             if let Some(read) = self.take_stale(&mut queue) {
                 self.update_lowest_awaited(&queue);
-                return Next::Work(queue.release(read));
+                return Next::Work(queue.release_space(read));
             }
 
             queue.wakes_at = queue.deadline();
@@ -469,6 +482,7 @@ impl FastReads {
                 Some(deadline) => self.changed.wait_until(&mut queue, deadline),
                 None => self.changed.wait(&mut queue),
             };
+            // A task on a shared worker cannot wait. It returns, and runs again after the next signal.
             if !has_waited {
                 return Next::Nothing;
             }

@@ -1,4 +1,8 @@
 //! The state that the threads of a replica share.
+//!
+//! A *run* lasts from one start of the replica to its next stop, and has one [`Shared`]. A replica can
+//! *restart in place*, also called a *reload*, for example to load a checkpoint that it has copied. Its
+//! handle then continues with a new run. An *unload* is the stop that the application asks for.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -353,6 +357,7 @@ impl Shared {
     /// When the replica no longer accepts reads.
     pub(crate) fn is_early_read(&self) -> Result<bool, Refused> {
         match *self.life.lock() {
+            // A read from a callback of the restore, such as `load_state`, is checked as usual.
             Life::Starting => return Ok(!self.callbacks.is_inside()),
             Life::Running => {}
             Life::Reloaded | Life::Ended { .. } => return Err(Refused::ShuttingDown),

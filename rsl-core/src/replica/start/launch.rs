@@ -117,7 +117,7 @@ struct CoreChoice {
 impl Launcher {
     /// Aborts all queued reads after the replica has failed to start.
     fn abort_reads(&self, shared: &Shared) {
-        let _inside = shared.callbacks.unlocked();
+        let _in_callback = shared.callbacks.unlocked();
         shared.mailbox.close();
         shared.reads.close();
         for cookie in shared.reads.drain() {
@@ -151,10 +151,11 @@ impl Reload for Launcher {
                 tracing::error!(%error, "in-place restart failed");
             }
             self.abort_reads(&next);
-            let _inside = next.callbacks.unlocked();
+            let _in_callback = next.callbacks.unlocked();
             self.machine.shut_down();
             next.end(StopReason::ReloadFailed(error.to_string()), None);
         } else if previous.is_unload_wanted() {
+            // An unload was requested during the restart, and may have reached only the previous run.
             next.stop(StopReason::Unloaded);
         }
     }
@@ -172,6 +173,7 @@ fn launch(launcher: &Launcher, shared: &Arc<Shared>) -> Result<(), StartError> {
 
     let place = || setup.runtime.resources.event_loops.place().map_err(StartError::Thread);
     let must_share = must_share_threads(&setup.config, &*device);
+    // With shared threads, the loop and the learn port each get a place on an event loop.
     let (home, loop_place, learn_place) = match setup.runtime.own_threads(must_share) {
         Some(own) => (LoopHome::Own(own), None, None),
         None => {

@@ -54,6 +54,7 @@ impl CallbackStarter<'_> {
         let panicked = move |text| shared.stop(StopReason::Panicked(text));
         match self.spawner {
             Some(spawner) => {
+                // A thread of its own waits for work, so `body` returns only when it has finished.
                 let body = move || assert!(body(), "a thread waits for its work");
                 group.spawn(spawner, name, priority, body, panicked).map(|()| Vec::new())
             }
@@ -66,7 +67,7 @@ impl CallbackStarter<'_> {
         let shared = Arc::clone(self.shared);
         let resolver = Arc::clone(&groups.resolver);
         let body = move || {
-            let _inside = shared.callbacks.unlocked();
+            let _in_callback = shared.callbacks.unlocked();
             resolver.run(machine.state_machine(), &shared.mailbox)
         };
         let tasks = self.start(&groups.resolver_thread, "rsl resolver", Priority::Normal, body)?;
@@ -97,13 +98,13 @@ impl CallbackStarter<'_> {
         files: Arc<Files>,
         polling: Option<Vec<usize>>,
     ) -> io::Result<()> {
-        let mut executor = ExecutionThread::new(Arc::clone(self.shared), Arc::clone(self.machine), files);
+        let mut execution = ExecutionThread::new(Arc::clone(self.shared), Arc::clone(self.machine), files);
         self.shared.execution.changed.set_polling(polling.is_some());
         let body = move || {
             if let Some(processors) = &polling {
                 pin(processors, Poller::Execution);
             }
-            executor.run()
+            execution.run()
         };
         let tasks = self.start(group, "rsl execute", Priority::Normal, body)?;
         attach(&self.shared.execution.changed, tasks);
