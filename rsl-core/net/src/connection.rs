@@ -1,4 +1,8 @@
 //! A packet connection: its stream, the received part of the next packet, and the readiness of the socket.
+//!
+//! The socket is non-blocking, and may carry TLS. A connection may also have a *lane*: a second, faster path
+//! to the same peer, over RDMA or over a *trunk*, which is a TCP connection that many replicas share. While
+//! the lane is open, packets take it. If it fails, the socket resends what the lane has not confirmed.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddrV4;
@@ -8,7 +12,7 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
 use super::NetSettings;
-use super::lane::{Attached, Failed};
+use super::lane::{Attached, ReceiveError};
 use super::queue::{Packet, SendQueue};
 use super::socket::{self, Quiet};
 use super::tls::{Mode, Session, Tls};
@@ -88,11 +92,10 @@ pub(super) struct Connection {
     is_packet_on_lane: bool,
     /// The packets that may have got lost on a lane that has failed.
     packets_to_resend: Vec<Packet>,
-    /// The earliest time at which another lane (a faster path, such as RDMA) may be offered or accepted on
-    /// this connection.
+    /// The earliest time at which another lane may be offered or accepted on this connection.
     pub(super) next_lane_attempt: Instant,
-    /// The address of the local end of a newly accepted lane (a faster path, such as RDMA). It is sent to the
-    /// peer with the next status response.
+    /// The address of the local end of a newly accepted lane. It is sent to the peer with the next status
+    /// response.
     pub(super) lane_answer: Option<LaneAddress>,
 }
 
@@ -170,8 +173,8 @@ impl Connection {
         writable && !queue.is_empty()
     }
 
-    /// Returns whether the next bytes of the queue go over the lane (a faster path, such as RDMA). A packet
-    /// is never split between the lane and the socket.
+    /// Returns whether the next bytes of the queue go over the lane. A packet is never split between the lane
+    /// and the socket.
     fn uses_lane(&self, queue: &SendQueue) -> bool {
         let is_packet_on_socket = queue.is_started() && !self.is_packet_on_lane;
         self.has_open_lane() && !is_packet_on_socket
@@ -196,7 +199,7 @@ impl Connection {
         }
     }
 
-    /// Closes the connection's lane (a faster path, such as RDMA). The connection continues over its socket.
+    /// Closes the connection's lane. The connection continues over its socket.
     pub(super) fn end_lane(&mut self, error: &io::Error) {
         self.stop_writing_to_lane(error);
         self.lane = None;
@@ -228,7 +231,22 @@ impl Connection {
         (socket.tcp_nodelay().unwrap(), socket.keepalive().unwrap(), socket.linger().unwrap())
     }
 
-    /// Continues to connect after an event. Returns `Ok(false)` if the connection is not complete yet.
+    /// Continues to connect, if the socket has had an event. Returns whether the connection is complete now.
+    pub(super) fn continue_connecting(&mut self) -> Result<bool, Closed> {
+        let has_event = self.readable || self.writable;
+        if !has_event {
+            return Ok(false);
+        }
+        let is_complete = self.finish_connecting()?;
+        if !is_complete {
+            // Wait for the socket's next event.
+            self.readable = false;
+            self.writable = false;
+        }
+        Ok(is_complete)
+    }
+
+    /// Checks the socket, and advances the TLS handshake. Returns whether the connection is complete.
     #[cold]
     pub(super) fn finish_connecting(&mut self) -> Result<bool, Closed> {
         if let Some(error) = self.socket.take_error()? {
@@ -302,8 +320,8 @@ impl Connection {
                 }
                 Ok(count + lane_count)
             }
-            Err(Failed::Connection(closed)) => Err(closed),
-            Err(Failed::Lane(error)) => {
+            Err(ReceiveError::Connection(closed)) => Err(closed),
+            Err(ReceiveError::Lane(error)) => {
                 self.end_lane(&error);
                 Ok(count)
             }
@@ -323,24 +341,11 @@ impl Connection {
                     total += count;
                     // A short read shows that nothing is left to read. This is not true with TLS, which may
                     // have buffered more bytes.
-                    let is_plain = self.tls.is_none();
-                    let is_drained = cfg!(unix) && is_plain && count < buffer.len();
+                    let is_drained = cfg!(unix) && self.tls.is_none() && count < buffer.len();
                     if is_drained && !self.ending {
                         self.readable = false;
                     }
-                    // The first bytes of a plain connection may show that it carries TLS or a trunk.
-                    let is_first_read = !self.has_received;
-                    self.has_received = true;
-                    if is_first_read && is_plain {
-                        refuse_client_hello(&buffer[..count]).map_err(Closed::Tls)?;
-                        if trunk::is_hello(&buffer[..count]) {
-                            return Err(Closed::Trunk(buffer[..count].to_vec()));
-                        }
-                    }
-                    self.decoder.feed(&buffer[..count]);
-                    while let Some(payload) = self.decoder.poll()? {
-                        deliver(&payload, self.tls.as_ref())?;
-                    }
+                    self.decode_received(&buffer[..count], deliver)?;
                 }
                 Err(Closed::Socket(error)) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.readable = false;
@@ -350,6 +355,29 @@ impl Connection {
             }
         }
         Ok(total)
+    }
+
+    /// Passes bytes from the socket to the decoder, and delivers the packets that they complete.
+    fn decode_received(
+        &mut self,
+        bytes: &[u8],
+        deliver: &mut impl FnMut(&Bytes, Option<&Session>) -> Result<(), Closed>,
+    ) -> Result<(), Closed> {
+        // The first bytes of a plain connection may show that it carries TLS or a trunk.
+        let is_first_read = !self.has_received;
+        self.has_received = true;
+        if is_first_read && self.tls.is_none() {
+            refuse_client_hello(bytes).map_err(Closed::Tls)?;
+            if trunk::is_hello(bytes) {
+                return Err(Closed::Trunk(bytes.to_vec()));
+            }
+        }
+
+        self.decoder.feed(bytes);
+        while let Some(payload) = self.decoder.poll()? {
+            deliver(&payload, self.tls.as_ref())?;
+        }
+        Ok(())
     }
 
     /// Returns whether data outside the send queue is still pending: buffered TLS bytes, or packets to resend
@@ -369,6 +397,7 @@ impl Connection {
                     self.is_packet_on_lane = queue.is_started();
                     return Ok(());
                 }
+                // The socket takes over below.
                 Err(error) => self.stop_writing_to_lane(&error),
             }
         }
@@ -417,7 +446,7 @@ impl Connection {
     /// Writes the start of the queue with one system call, and returns the number of bytes written.
     fn write_plain(&mut self, queue: &SendQueue) -> io::Result<usize> {
         // A single packet is the usual case, and needs no allocation.
-        let slices: &[_] = if queue.len() == 1 { &queue.first() } else { &queue.slices() };
+        let slices: &[_] = if queue.len() == 1 { &queue.first_packet_slices() } else { &queue.slices() };
         let offered: usize = slices.iter().map(|slice| slice.len()).sum();
         let count = Quiet(&mut self.socket).write_vectored(slices)?;
         // A short write shows that the socket is full.
@@ -438,7 +467,7 @@ fn encrypt(
 ) -> io::Result<usize> {
     let mut total = 0;
     while tls.is_ready() && !queue.is_empty() {
-        let count = tls.write(&queue.first())?;
+        let count = tls.write(&queue.first_packet_slices())?;
         if count == 0 {
             break;
         }
@@ -453,9 +482,10 @@ fn encrypt(
 /// header of a packet of 66 KB or more, and wait for the rest of that packet [TLS-31].
 pub(super) fn refuse_client_hello(bytes: &[u8]) -> io::Result<()> {
     // Match a TLS handshake record that holds exactly one ClientHello, by comparing the record's length with
-    // the message's length.
-    if let &[0x16, 0x03, 0..=4, high, low, 0x01, 0, first, second, ..] = bytes
-        && u16::from_be_bytes([high, low]).checked_sub(4) == Some(u16::from_be_bytes([first, second]))
+    // the message's length. The record is longer by the message's header, which has four bytes.
+    if let &[0x16, 0x03, 0..=4, record_high, record_low, 0x01, 0, hello_high, hello_low, ..] = bytes
+        && u16::from_be_bytes([record_high, record_low]).checked_sub(4)
+            == Some(u16::from_be_bytes([hello_high, hello_low]))
     {
         let reason = "the peer begins a TLS handshake, but TLS is off here";
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));

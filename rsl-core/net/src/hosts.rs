@@ -46,7 +46,7 @@ impl PacketService {
         let peer = &self.peers[index];
         let is_known_by_name = peer.node.ip.is_unspecified();
         let has_several = is_known_by_name && addresses.len() > 1;
-        let is_idle = !peer.connected && peer.unsent == 0;
+        let is_idle = !peer.connected && peer.outstanding == 0;
         let should_connect = has_several && is_idle;
         if should_connect && let Some(greeting) = &self.greeting {
             let message = greeting.message.clone();

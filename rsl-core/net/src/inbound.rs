@@ -117,23 +117,20 @@ impl PacketService {
             if !connection.is_readable() {
                 continue;
             }
-            if connection.is_handshaking() && self.peers.with_ip(*connection.remote.ip()).is_none() {
+            let is_handshake_of_non_member =
+                connection.is_handshaking() && self.peers.with_ip(*connection.remote.ip()).is_none();
+            if is_handshake_of_non_member {
                 if handshakes_left == 0 {
                     self.pending_work.is_unfinished = true;
                     continue;
                 }
                 handshakes_left -= 1;
             }
+
             inbound.last_active = now;
             let was_between_packets = connection.buffered() == 0;
-            match self.reception.read(
-                now,
-                connection,
-                self.tls_state.tls(),
-                &mut self.peers,
-                &mut self.stats,
-                events,
-            ) {
+            let tls = self.tls_state.tls();
+            match self.reception.read(now, connection, tls, &mut self.peers, &mut self.stats, events) {
                 Ok(arrived) => {
                     inbound.has_sent_packet |= arrived.has_packet;
                     inbound.is_member |= arrived.member.is_some();
@@ -179,6 +176,7 @@ impl PacketService {
                 Err(error) => return self.accept_failed(now, error),
             }
         }
+        // The budget is used up, and more connections may be waiting.
         self.pending_work.is_unfinished = true;
     }
 
@@ -192,6 +190,7 @@ impl PacketService {
         }
     }
 
+    /// Adds an accepted connection, if the limits allow it or another one can make room.
     #[cold]
     pub(super) fn admit(&mut self, now: Instant, socket: TcpStream, remote: SocketAddrV4) {
         if self.inbound.addresses.contains(&remote) {
@@ -199,6 +198,7 @@ impl PacketService {
             tracing::debug!(%remote, "connection refused: one from the same address and port is open");
             return;
         }
+
         let is_full = self.inbound.len() >= self.settings.max_inbound;
         let is_peer = |ip| self.is_peer(ip);
         let open = self.open_connections();
@@ -217,6 +217,7 @@ impl PacketService {
                 return;
             }
         }
+
         let token = self.poller.new_token();
         let registry = self.poller.registry();
         let connection = socket.set_nodelay(true).and_then(|()| {
@@ -296,6 +297,8 @@ impl PacketService {
             self.stats.malformed_packets += 1;
         }
         tracing::debug!(%remote, connection = token, %reason, "inbound connection closed");
+
+        // If the connection has turned out to be a trunk, its socket stays open, and moves to the trunks.
         if let Closed::Trunk(received) = reason {
             self.accept_trunk(inbound.connection, received);
         }

@@ -1,4 +1,9 @@
 //! Connections to peers: opening, reading, writing, timeouts and reconnecting.
+//!
+//! A replica sends its requests on *outbound* connections, which it opens itself, and reads the answers
+//! there. Each address has an [`Outbound`], whose queue of packets exists even while there is no connection.
+//! The first packet on a connection is the *greeting*, in which this replica announces itself. A service
+//! without a greeting imitates a legacy replica.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
@@ -41,6 +46,8 @@ impl Outbound {
     /// Sets when to connect again after `closed` has ended. The delay avoids reconnecting rapidly to a peer
     /// that refuses or closes connections [WIRE-26] [HARD-26].
     fn delay_next_attempt(&mut self, now: Instant, closed: &Connection, reason: &Closed) {
+        // After a failed attempt, pause from now. A connection that had opened is replaced at once, unless it
+        // has only just been opened.
         self.next_attempt = if closed.connecting {
             now + RECONNECT_PAUSE
         } else {
@@ -62,7 +69,7 @@ pub(super) struct Outbounds {
     /// The addresses of the connections that have a socket, by token.
     tokens: BTreeMap<usize, SocketAddrV4>,
     /// A buffer for the packets that one write has completed.
-    done: Vec<Packet>,
+    completed: Vec<Packet>,
     /// The members whose connection has closed since the last call of `take_reset`.
     pub(super) reset: BTreeSet<MemberId>,
 }
@@ -141,46 +148,36 @@ impl PacketService {
         for (&address, outbound) in self.outbound.iter_mut() {
             let Some(connection) = &mut outbound.connection else { continue };
             if connection.connecting {
-                if !connection.readable && !connection.writable {
-                    continue;
-                }
-                match connection.finish_connecting() {
+                match connection.continue_connecting() {
                     Ok(true) => {
                         self.stats.connected += 1;
                         tracing::info!(address = %real(address), "connected to a peer");
                         connected.push(address);
                     }
-                    Ok(false) => {
-                        // Not connected yet. Wait for the socket's next event.
-                        connection.readable = false;
-                        connection.writable = false;
-                        continue;
-                    }
+                    Ok(false) => continue,
                     Err(error) => {
                         broken.push((address, error));
                         continue;
                     }
                 }
             }
-            if connection.is_readable() {
-                match self.reception.read(
-                    now,
-                    connection,
-                    self.tls_state.tls(),
-                    &mut self.peers,
-                    &mut self.stats,
-                    events,
-                ) {
-                    Ok(arrived) => {
-                        if arrived.has_bytes {
-                            outbound.tls_pause = Duration::ZERO;
-                        }
-                        self.pending_work.is_unfinished |= connection.is_readable();
+
+            if !connection.is_readable() {
+                continue;
+            }
+            let tls = self.tls_state.tls();
+            match self.reception.read(now, connection, tls, &mut self.peers, &mut self.stats, events) {
+                Ok(arrived) => {
+                    if arrived.has_bytes {
+                        outbound.tls_pause = Duration::ZERO;
                     }
-                    Err(error) => broken.push((address, error)),
+                    // A connection stays readable if it has used up its budget for this turn.
+                    self.pending_work.is_unfinished |= connection.is_readable();
                 }
+                Err(error) => broken.push((address, error)),
             }
         }
+
         for (address, error) in broken {
             self.close_outbound(now, address, &error, events);
         }
@@ -301,12 +298,13 @@ impl PacketService {
         for packet in packets {
             self.stats.packets_aborted += 1;
             if let Some(peer) = self.peers.owner(packet.owner) {
-                peer.finished(now);
+                peer.release_packet(now);
             }
         }
         for index in self.peers.with_address(address) {
             self.outbound.reset.insert(self.peers[index].node.id);
         }
+        // Ask for another turn at once, after which the caller finds these members in `take_reset`.
         self.pending_work.is_unfinished = true;
     }
 
@@ -343,50 +341,58 @@ impl PacketService {
         for (_, inbound) in self.inbound.iter_mut() {
             self.stats.packets_timed_out += inbound.queue.expire(now) as u64;
         }
-        // One late packet ends an outbound connection with its whole queue. Only the late packets count as
-        // failures of the peer.
+        // One late packet ends an outbound connection with its whole queue.
         let has_timed_out =
             |_, outbound: &Outbound| outbound.queue.deadline().is_some_and(|deadline| deadline <= now);
         for address in self.outbound.addresses(has_timed_out) {
             let packets =
                 self.outbound.get_mut(address).map(|outbound| outbound.queue.clear()).unwrap_or_default();
             for packet in packets {
-                let peer = self.peers.owner(packet.owner);
-                let is_late = packet.deadline <= now;
-                if is_late {
-                    self.stats.packets_timed_out += 1;
-                } else {
-                    self.stats.packets_aborted += 1;
-                }
-                let Some(peer) = peer else { continue };
-                if !is_late {
-                    peer.finished(now);
-                } else if peer.timed_out(now) {
-                    tracing::warn!(peer = %peer.node.id, address = %real(address), "peer marked failed");
-                }
+                self.drop_after_timeout(now, address, &packet);
             }
             self.close_outbound(now, address, &Closed::Timeout, events);
         }
     }
 
+    /// Accounts for a packet of a connection that has timed out. Only a packet that is late itself counts as
+    /// a failure of the peer.
+    fn drop_after_timeout(&mut self, now: Instant, address: SocketAddrV4, packet: &Packet) {
+        let peer = self.peers.owner(packet.owner);
+        let is_late = packet.deadline <= now;
+        if !is_late {
+            self.stats.packets_aborted += 1;
+            if let Some(peer) = peer {
+                peer.release_packet(now);
+            }
+            return;
+        }
+
+        self.stats.packets_timed_out += 1;
+        let Some(peer) = peer else { return };
+        let has_become_failed = peer.timed_out(now);
+        if has_become_failed {
+            tracing::warn!(peer = %peer.node.id, address = %real(address), "peer marked failed");
+        }
+    }
+
     /// Writes all queues and opens the connections that are needed.
     pub(super) fn write(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        let mut done = std::mem::take(&mut self.outbound.done);
-        self.write_all_outbound(now, &mut done, events);
-        self.write_all_inbound(now, &mut done);
-        self.outbound.done = done;
+        let mut completed = std::mem::take(&mut self.outbound.completed);
+        self.write_all_outbound(now, &mut completed, events);
+        self.write_all_inbound(now, &mut completed);
+        self.outbound.completed = completed;
         self.update_deadline();
     }
 
-    /// Writes the requests to the peers. `done` is an empty buffer for the completed packets.
-    fn write_all_outbound(&mut self, now: Instant, done: &mut Vec<Packet>, events: &mut Vec<NetEvent>) {
+    /// Writes the requests to the peers. `completed` is an empty buffer for the sent packets.
+    fn write_all_outbound(&mut self, now: Instant, completed: &mut Vec<Packet>, events: &mut Vec<NetEvent>) {
         let mut broken = Vec::new();
         for index in 0..self.outbound.all.len() {
             let (address, ref outbound) = self.outbound.all[index];
             let has_work = !outbound.queue.is_empty()
                 || self.next_connect_time(address, outbound).is_some_and(|time| time <= now)
                 || outbound.connection.as_ref().is_some_and(Connection::has_unsent);
-            if has_work && let Err(error) = self.write_outbound(now, index, done) {
+            if has_work && let Err(error) = self.write_outbound(now, index, completed) {
                 broken.push((address, error));
             }
         }
@@ -394,26 +400,28 @@ impl PacketService {
             self.close_outbound(now, address, &error, events);
         }
 
-        self.stats.packets_sent += done.len() as u64;
-        for packet in done.iter() {
+        self.stats.packets_sent += completed.len() as u64;
+        for packet in completed.iter() {
             if let Some(peer) = self.peers.owner(packet.owner) {
                 peer.sent(now);
             }
         }
-        done.clear();
+        completed.clear();
     }
 
-    /// Writes the answers on the inbound connections. `done` is an empty buffer for the completed packets.
-    fn write_all_inbound(&mut self, now: Instant, done: &mut Vec<Packet>) {
+    /// Writes the answers on the inbound connections. `completed` is an empty buffer for the sent packets.
+    fn write_all_inbound(&mut self, now: Instant, completed: &mut Vec<Packet>) {
         let mut closed = Vec::new();
         for (&token, inbound) in self.inbound.iter_mut() {
             if inbound.queue.is_empty() && !inbound.connection.has_unsent() {
                 continue;
             }
-            match inbound.connection.transmit(&mut inbound.queue, done) {
+            match inbound.connection.transmit(&mut inbound.queue, completed) {
                 Ok(()) => {
                     self.pending_work.is_unfinished |= inbound.connection.is_writable(&inbound.queue);
-                    if inbound.queue.take_progress(now, self.settings.send_timeout) {
+                    let has_slow_packet_advanced =
+                        inbound.queue.take_progress(now, self.settings.send_timeout);
+                    if has_slow_packet_advanced {
                         self.reception.progressing.extend(inbound.connection.member);
                     }
                 }
@@ -421,21 +429,28 @@ impl PacketService {
             }
         }
 
-        self.stats.packets_sent += done.len() as u64;
-        done.clear();
+        self.stats.packets_sent += completed.len() as u64;
+        completed.clear();
         for (token, error) in closed {
             self.close_inbound(token, &error);
         }
     }
 
-    fn write_outbound(&mut self, now: Instant, index: usize, done: &mut Vec<Packet>) -> Result<(), Closed> {
+    /// Writes the queue at `index`, or opens its connection if there is none and the pause is over.
+    fn write_outbound(
+        &mut self,
+        now: Instant,
+        index: usize,
+        completed: &mut Vec<Packet>,
+    ) -> Result<(), Closed> {
         let (address, ref mut outbound) = self.outbound.all[index];
         match &mut outbound.connection {
             Some(connection) if connection.connecting => Ok(()),
             Some(connection) => {
-                connection.transmit(&mut outbound.queue, done)?;
+                connection.transmit(&mut outbound.queue, completed)?;
                 self.pending_work.is_unfinished |= connection.is_writable(&outbound.queue);
-                if outbound.queue.take_progress(now, self.settings.send_timeout) {
+                let has_slow_packet_advanced = outbound.queue.take_progress(now, self.settings.send_timeout);
+                if has_slow_packet_advanced {
                     let members = self.peers.with_address(address).map(|index| self.peers[index].node.id);
                     self.reception.progressing.extend(members);
                 }

@@ -60,7 +60,7 @@ pub(super) struct Peer {
     port: u16,
     learn_port: u16,
     /// The number of outstanding packets: submitted, but neither sent nor dropped yet.
-    pub(super) unsent: u32,
+    pub(super) outstanding: u32,
     pub(super) connected: bool,
     failures: u32,
     failed_at: Option<Instant>,
@@ -93,7 +93,7 @@ impl Peer {
             port: node.rsl_port,
             learn_port: node.effective_learn_port(),
             node,
-            unsent: 0,
+            outstanding: 0,
             connected: false,
             failures: 0,
             failed_at: None,
@@ -139,44 +139,45 @@ impl Peer {
     /// Whether a request may be sent to the peer at this time [WIRE-28] [PROTO-105] [PROTO-108].
     pub(super) fn may_send(&self, now: Instant, max_outstanding: u32) -> Result<SocketAddrV4, Skip> {
         let address = self.address().ok_or(Skip::Unresolved)?;
-        if self.unsent >= max_outstanding {
+        if self.outstanding >= max_outstanding {
             return Err(Skip::Busy);
         }
-        match (self.failed_at, self.last_attempt) {
-            (Some(_), Some(last)) if now.since(last) < BACK_OFF => Err(Skip::Failed),
-            _ => Ok(address),
+        let was_tried_recently = self.last_attempt.is_some_and(|last| now.since(last) < BACK_OFF);
+        if self.failed_at.is_some() && was_tried_recently {
+            return Err(Skip::Failed);
         }
+        Ok(address)
     }
 
     pub(super) fn submitted(&mut self, now: Instant) {
-        self.unsent += 1;
+        self.outstanding += 1;
         self.last_attempt = Some(now);
     }
 
     /// Records that a packet was written to the socket.
     pub(super) fn sent(&mut self, now: Instant) {
-        self.finished(now);
+        self.release_packet(now);
         self.connected = true;
         self.mark_healthy();
     }
 
     /// Records that a packet timed out. Returns whether this timeout caused the peer to be marked as failed.
     pub(super) fn timed_out(&mut self, now: Instant) -> bool {
-        self.finished(now);
+        self.release_packet(now);
         self.connected = false;
         self.failures = self.failures.saturating_add(1);
-        let fails = self.failures >= FAILURES_TO_FAIL && self.failed_at.is_none();
-        if fails {
+        let becomes_failed = self.failures >= FAILURES_TO_FAIL && self.failed_at.is_none();
+        if becomes_failed {
             self.failed_at = Some(now);
         }
-        fails
+        becomes_failed
     }
 
     /// Records that a packet is no longer outstanding, without counting a failure. For example, the packet
     /// was dropped because another packet timed out [WIRE-24].
-    pub(super) fn finished(&mut self, now: Instant) {
-        assert!(self.unsent > 0, "every packet finishes once");
-        self.unsent -= 1;
+    pub(super) fn release_packet(&mut self, now: Instant) {
+        assert!(self.outstanding > 0, "every packet finishes once");
+        self.outstanding -= 1;
         self.last_send = Some(now);
     }
 
@@ -187,12 +188,15 @@ impl Peer {
         self.failed_at = None;
     }
 
-    /// Returns whether to report the peer as unreachable. Reports are limited to one per second. The loss of
-    /// a connected peer that has answered (`has_answered`) is always reported, because that report can
-    /// trigger a fail-over.
+    /// Marks the peer as disconnected, and returns whether to report it as unreachable. Reports are limited
+    /// to one per second. The loss of a connected peer that has answered (`has_answered`) is always reported,
+    /// because that report can trigger a fail-over.
     pub(super) fn report_unreachable(&mut self, now: Instant, has_answered: bool) -> bool {
-        let was_alive = std::mem::take(&mut self.connected) && has_answered;
-        if !was_alive && self.last_report.is_some_and(|last| now.since(last) < REPORT_PAUSE) {
+        let was_alive = self.connected && has_answered;
+        self.connected = false;
+
+        let was_reported_recently = self.last_report.is_some_and(|last| now.since(last) < REPORT_PAUSE);
+        if was_reported_recently && !was_alive {
             return false;
         }
         self.last_report = Some(now);
@@ -203,7 +207,7 @@ impl Peer {
         PeerHealth {
             member: self.node.id,
             connected: self.connected,
-            outstanding: self.unsent,
+            outstanding: self.outstanding,
             consecutive_failures: self.failures,
             failed_at: self.failed_at,
             last_send: self.last_send,
@@ -243,9 +247,9 @@ mod tests {
         assert!(!peer.timed_out(at(1)));
         assert!(!peer.timed_out(at(2)));
         peer.sent(at(3));
-        assert_eq!((peer.connected, peer.failures, peer.unsent), (true, 0, 6));
+        assert_eq!((peer.connected, peer.failures, peer.outstanding), (true, 0, 6));
         assert!(!peer.timed_out(at(4)));
-        peer.finished(at(5));
+        peer.release_packet(at(5));
         assert!(!peer.timed_out(at(6)));
         assert_eq!(peer.health().consecutive_failures, 2);
         assert!(peer.timed_out(at(7)));
@@ -294,8 +298,8 @@ mod tests {
         assert!(peer.resolved(PeerKey(2), first, 20001));
         peer.submitted(at(0));
         assert!(!peer.resolved(PeerKey(3), first, 20001));
-        assert_eq!((peer.key, peer.unsent), (PeerKey(2), 1));
+        assert_eq!((peer.key, peer.outstanding), (PeerKey(2), 1));
         assert!(peer.resolved(PeerKey(4), SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 2), 20000), 20001));
-        assert_eq!((peer.key, peer.unsent, peer.last_send), (PeerKey(4), 0, None));
+        assert_eq!((peer.key, peer.outstanding, peer.last_send), (PeerKey(4), 0, None));
     }
 }

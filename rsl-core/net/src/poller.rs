@@ -1,4 +1,7 @@
 //! Waits for the sockets of one server: with a poll of its own, or as a client of a shared event loop.
+//!
+//! A thread normally sleeps while it waits. It can also *spin*, that is, poll without sleeping, which saves
+//! the time of a wake-up. It spins always if the service asks for that, and briefly if a message is expected.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +13,7 @@ use crate::threads::event_loop::Place;
 
 /// The number of poll tokens per connection. The even token is for its socket, and the next one is for its
 /// lane (a faster path, such as RDMA). The first two tokens are reserved for the waker and the listener.
-pub(crate) const TOKENS: usize = 2;
+pub(crate) const TOKENS_PER_CONNECTION: usize = 2;
 /// The token of the waker, if the server has a poll of its own.
 pub(crate) const WAKER: Token = Token(0);
 
@@ -86,7 +89,7 @@ impl Poller {
             registry,
             waker,
             first_token,
-            next_token: first_token + TOKENS,
+            next_token: first_token + TOKENS_PER_CONNECTION,
             spins: false,
             expects_message: false,
             may_spin_from: None,
@@ -106,8 +109,8 @@ impl Poller {
     }
 
     pub(crate) const fn new_token(&mut self) -> Token {
-        self.next_token += TOKENS;
-        Token(self.next_token - TOKENS)
+        self.next_token += TOKENS_PER_CONNECTION;
+        Token(self.next_token - TOKENS_PER_CONNECTION)
     }
 
     pub(crate) const fn set_spinning(&mut self, yes: bool) {
@@ -118,8 +121,8 @@ impl Poller {
         self.expects_message = true;
     }
 
-    /// Waits for events. The caller gives the returned buffer back with [`handled`](Self::handled). Returns
-    /// `None` if a shared event loop polls the sockets, or if a signal interrupts the wait.
+    /// Waits for events. The caller gives the returned buffer back with `return_buffer`. Returns `None` if a
+    /// shared event loop polls the sockets, or if a signal interrupts the wait.
     pub(crate) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<Option<Events>> {
         let Some(poll) = &mut self.poll else { return Ok(None) };
         let mut events = self.events.take().unwrap_or_else(|| Events::with_capacity(256));
@@ -139,7 +142,7 @@ impl Poller {
 
     /// Takes the event buffer back, and grows it if it was full. A buffer that is too small causes extra
     /// passes of the poll loop, and each pass visits all connections.
-    pub(crate) fn handled(&mut self, events: Events) {
+    pub(crate) fn return_buffer(&mut self, events: Events) {
         let is_full = events.iter().count() == events.capacity();
         self.events = Some(if is_full { Events::with_capacity(4 * events.capacity()) } else { events });
     }
@@ -168,6 +171,7 @@ fn poll_briefly(
     if may_spin_from.is_some_and(|from| from <= begun) {
         spin(poll, ready, Some(timeout.map_or(BRIEF_POLL, |timeout| timeout.min(BRIEF_POLL))))?;
         let spin_time = begun.elapsed();
+        // A brief spin takes this long only if the thread was preempted, so others need the processor.
         if spin_time > SHORT_WAIT {
             *may_spin_from = Some(begun + spin_time * (1 + SPIN_BACKOFF));
         }
@@ -178,8 +182,10 @@ fn poll_briefly(
     poll.poll(ready, timeout.map(|timeout| timeout.saturating_sub(begun.elapsed())))?;
     let now = Instant::now();
     // Unless a backoff is running, busy-poll next time only if this wait was short.
-    if may_spin_from.is_none_or(|from| from <= now) {
-        *may_spin_from = (now - begun < SHORT_WAIT).then_some(now);
+    let is_backing_off = may_spin_from.is_some_and(|from| from > now);
+    if !is_backing_off {
+        let was_short = now - begun < SHORT_WAIT;
+        *may_spin_from = if was_short { Some(now) } else { None };
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ pub(super) struct Packet {
     pub(super) owner: Option<PeerKey>,
     /// Whether this packet's timeout has been reported. A partly written packet stays queued after its
     /// timeout, until it is complete.
-    reported: bool,
+    is_timeout_reported: bool,
     /// The furthest offset in this packet that was written on any connection. Resending bytes below this
     /// offset does not count as progress.
     furthest_written: usize,
@@ -68,7 +68,7 @@ pub(super) struct Packet {
 
 impl Packet {
     pub(super) fn new(frame: Frame, deadline: Instant, owner: Option<PeerKey>) -> Packet {
-        Packet { frame, deadline, owner, reported: false, furthest_written: 0, begun_at: None }
+        Packet { frame, deadline, owner, is_timeout_reported: false, furthest_written: 0, begun_at: None }
     }
 
     /// The same packet, to be sent again. The copy has no owner, because the original already counts as sent.
@@ -138,6 +138,7 @@ impl SendQueue {
     /// The buffers for the next vectored write.
     pub(super) fn slices(&self) -> Vec<IoSlice<'_>> {
         let mut slices = Vec::with_capacity(MAX_SLICES.min(2 * self.packets.len()));
+        // Only the first packet has written bytes to skip.
         let mut skip = self.written;
         for packet in &self.packets {
             if slices.len() + 2 > MAX_SLICES {
@@ -163,8 +164,8 @@ impl SendQueue {
         self.len() < 2 * window.votes && self.bytes() < first as u64 + 2 * window.bytes
     }
 
-    /// The buffers of the first packet.
-    pub(super) fn first(&self) -> [IoSlice<'_>; 2] {
+    /// The unwritten parts of the first packet's header and message.
+    pub(super) fn first_packet_slices(&self) -> [IoSlice<'_>; 2] {
         let Some(packet) = self.packets.front() else { return [IoSlice::new(&[]), IoSlice::new(&[])] };
         let header = &packet.frame.header[..];
         let message = &packet.frame.message[..];
@@ -178,10 +179,12 @@ impl SendQueue {
         while let Some(first) = self.packets.front_mut() {
             let length = first.frame.len();
             if self.written < length {
+                // The packet stays incomplete. Bytes that an earlier connection has taken are no progress.
                 self.has_advanced |= self.written > first.furthest_written;
                 first.furthest_written = first.furthest_written.max(self.written);
                 return;
             }
+            // The packet is complete. That counts as progress only if it has needed several writes.
             self.has_advanced |= first.furthest_written > 0;
             self.written -= length;
             self.bytes -= length as u64;
@@ -223,7 +226,7 @@ impl SendQueue {
 
     /// When the next packet times out.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.packets.iter().find(|packet| !packet.reported).map(|packet| packet.deadline)
+        self.packets.iter().find(|packet| !packet.is_timeout_reported).map(|packet| packet.deadline)
     }
 
     /// Removes the packets that have timed out, and returns their number. A partly written packet is counted
@@ -236,11 +239,11 @@ impl SendQueue {
         self.packets.retain_mut(|packet| {
             let is_started = is_next_started;
             is_next_started = false;
-            if packet.deadline > now || packet.reported {
+            if packet.deadline > now || packet.is_timeout_reported {
                 return true;
             }
             expired += 1;
-            packet.reported = true;
+            packet.is_timeout_reported = true;
             if !is_started {
                 freed += packet.frame.len() as u64;
             }

@@ -59,7 +59,7 @@ impl PacketService {
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_pipelined: bool) {
         let settings = &self.settings;
         let peer = self.peers.get_mut(index);
-        let is_at_limit = peer.connected && peer.unsent >= settings.max_outstanding;
+        let is_at_limit = peer.connected && peer.outstanding >= settings.max_outstanding;
         let may_exceed_limit = is_pipelined
             && is_at_limit
             && peer.address().is_some_and(|address| self.outbound.queue(address).has_room_for_linked_vote());

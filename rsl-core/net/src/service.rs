@@ -1,4 +1,9 @@
 //! The packet service: one poll loop for the listener and all packet connections.
+//!
+//! Replicas exchange their consensus messages as *packets*. A replica sends requests on the *outbound*
+//! connections that it opens, and answers on the *inbound* connections that it accepts. This file has the
+//! service's state, its settings and its turn. `inbound.rs`, `outbound.rs`, `sending.rs` and `waiting.rs`
+//! have the steps of a turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -55,9 +60,9 @@ pub struct PacketService {
     pub(super) tls_state: TlsState,
     pub(super) lanes: Offers,
     pub(super) pending_work: PendingWork,
-    /// `ended` collects the connections that have closed. `turn` moves them to `reported_ends`, which
-    /// `take_ended` returns.
+    /// The connections that have closed since the end of the last `turn`.
     pub(super) ended: Vec<ConnectionId>,
+    /// What `take_ended` returns. Each `turn` replaces it with `ended`.
     reported_ends: Vec<ConnectionId>,
     pub(super) stats: NetStats,
 }
@@ -242,7 +247,7 @@ impl PacketService {
             learn_port: peer.learn_port(),
             member: peer.node.id,
             connected: peer.connected,
-            unsent: peer.unsent,
+            unsent: peer.outstanding,
             last_send: peer.last_send,
         };
         self.peers.iter().map(link).collect()
@@ -291,7 +296,7 @@ impl PacketService {
     /// events of a connection are in order of arrival.
     pub fn turn(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         self.reception.begin_turn();
-        self.end_refused(now, events);
+        self.close_refused_by_tls(now, events);
         let has_work = self.begin_turn(now);
         if has_work {
             self.serve_connections(now, events);

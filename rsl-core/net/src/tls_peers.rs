@@ -40,7 +40,7 @@ impl TlsState {
 impl PacketService {
     /// After the TLS settings change, closes the connections whose peers are no longer accepted. It does
     /// nothing unless `Tls::set_end_refused` is enabled [TLS-24].
-    pub(super) fn end_refused(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
+    pub(super) fn close_refused_by_tls(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
         if !self.tls_state.tls.ends_refused() {
             return;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mio::Token;
 use mio::event::Event;
 
-use super::poller::{TOKENS, WAKER};
+use super::poller::{TOKENS_PER_CONNECTION, WAKER};
 use super::service::PacketService;
 use crate::types::Instant;
 
@@ -99,7 +99,7 @@ impl PacketService {
             for event in events.iter() {
                 self.ready(event);
             }
-            self.poller.handled(events);
+            self.poller.return_buffer(events);
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ impl PacketService {
             return self.listener.ready();
         }
         // Each connection has two tokens: an even one for its socket, and the next one for its lane.
-        let is_lane = !token.0.is_multiple_of(TOKENS);
+        let is_lane = !token.0.is_multiple_of(TOKENS_PER_CONNECTION);
         if is_lane {
             return self.lane_ready(token);
         }

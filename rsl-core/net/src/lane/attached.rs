@@ -1,4 +1,8 @@
 //! Sends and receives the packets of a connection over its lane, a second and faster path to the peer.
+//!
+//! A new lane is tested first: each end sends one packet over it, the *greeting*. Ordinary packets take the
+//! lane once it works in both directions. The lane reports how many bytes have arrived. Until a packet is
+//! *confirmed* in that way, a copy is kept, which the connection resends over TCP if the lane fails.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,17 +23,17 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of bytes read from or written to one lane before the next connection is served.
 const BUDGET: usize = 1024 * 1024;
 
-/// The state of a lane's handshake. The first packet in each direction is a greeting, which only shows that
-/// the lane works in that direction. Other packets use the lane once it works in both directions.
+/// The state of a lane's handshake. The end that offers the lane passes `Offered`, `Greeted` and `Open`. The
+/// other end passes `Accepted`, `Answered` and `Open`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// This end has offered the lane, and waits for the peer to reply with its lane address.
     Offered,
-    /// This end has offered the lane, and has sent its first handshake packet over it.
+    /// This end has offered the lane, and has sent its greeting over it.
     Greeted,
-    /// This end has accepted the offered lane, and waits for the peer's first handshake packet on it.
+    /// This end has accepted the offered lane, and waits for the peer's greeting on it.
     Accepted,
-    /// This end has replied to the peer's first handshake packet. The next packet from the peer confirms that
+    /// This end has replied to the peer's greeting with its own. The next packet from the peer confirms that
     /// the reply has arrived.
     Answered,
     /// The lane works both ways.
@@ -38,7 +42,7 @@ enum State {
     Failed,
 }
 
-/// A lane (a faster path, such as RDMA) that is attached to a packet connection.
+/// A lane that is attached to a packet connection.
 #[derive(Debug)]
 pub(crate) struct Attached {
     lane: Box<dyn Lane>,
@@ -92,8 +96,8 @@ impl Attached {
         self.lane.address()
     }
 
-    /// Handles the peer's answer to the offer of this lane. Connects to the peer's end, and sends the first
-    /// handshake packet over the lane.
+    /// Handles the peer's answer to the offer of this lane. Connects to the peer's end, and sends the
+    /// greeting over the lane.
     pub(crate) fn answered(&mut self, now: Instant, peer: &LaneAddress) -> io::Result<()> {
         if self.state != State::Offered {
             return Ok(());
@@ -154,7 +158,7 @@ impl Attached {
         std::mem::replace(&mut self.state, State::Failed) == State::Open
     }
 
-    /// Whether the peer has missed the deadline of the handshake.
+    /// Whether the deadline of the handshake has passed, and the lane is not open. A failed lane counts too.
     pub(crate) fn is_late(&self, now: Instant) -> bool {
         !self.is_open() && self.deadline <= now
     }
@@ -173,7 +177,7 @@ impl Attached {
         &mut self,
         buffer: &mut [u8],
         mut deliver: impl FnMut(&Bytes) -> Result<(), Closed>,
-    ) -> Result<usize, Failed> {
+    ) -> Result<usize, ReceiveError> {
         let mut total = 0;
         while self.readable && total < BUDGET {
             match self.lane.read(buffer) {
@@ -181,14 +185,14 @@ impl Attached {
                     total += count;
                     self.decoder.feed(&buffer[..count]);
                     while let Some(payload) = self.decoder.poll().map_err(damaged)? {
-                        let was_greeting = self.advance_handshake().map_err(Failed::Lane)?;
+                        let was_greeting = self.advance_handshake().map_err(ReceiveError::Lane)?;
                         if !was_greeting {
-                            deliver(&payload).map_err(Failed::Connection)?;
+                            deliver(&payload).map_err(ReceiveError::Connection)?;
                         }
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable = false,
-                Err(error) => return Err(Failed::Lane(error)),
+                Err(error) => return Err(ReceiveError::Lane(error)),
             }
         }
         Ok(total)
@@ -230,13 +234,13 @@ impl Attached {
 
 /// Whether an error affects only the lane or the whole connection.
 #[derive(Debug)]
-pub(crate) enum Failed {
+pub(crate) enum ReceiveError {
     /// The lane has failed, but the connection still works.
     Lane(io::Error),
     /// A packet that arrived on the lane has caused the whole connection to fail.
     Connection(Closed),
 }
 
-fn damaged(error: DecodeError) -> Failed {
-    Failed::Lane(io::Error::new(io::ErrorKind::InvalidData, error))
+fn damaged(error: DecodeError) -> ReceiveError {
+    ReceiveError::Lane(io::Error::new(io::ErrorKind::InvalidData, error))
 }

@@ -59,7 +59,8 @@ impl PacketService {
     /// one.
     fn offer_lanes(&mut self, now: Instant) {
         let (Some(lanes), Some(greeting)) = (&self.lanes.kind, &self.greeting) else { return };
-        let mut failed = None;
+        // The warning needs `self`, so it waits for the end of the loop.
+        let mut last_failure = None;
         for (address, outbound) in self.outbound.iter_mut() {
             let Some(connection) = &mut outbound.connection else { continue };
             if connection.connecting {
@@ -73,7 +74,8 @@ impl PacketService {
                 continue;
             }
             let peer_features = self.reception.features(*address).unwrap_or(0);
-            if peer_features & lanes.feature() == 0 {
+            let peer_supports_lane = peer_features & lanes.feature() != 0;
+            if !peer_supports_lane {
                 continue;
             }
 
@@ -94,6 +96,7 @@ impl PacketService {
             };
             match lanes.open(*self.settings.address.ip(), connection).and_then(attach) {
                 Ok(lane) => {
+                    // The offer is another greeting over TCP, which carries the address of the lane.
                     let no_chosen_decree = None;
                     let offer = greeting.announcement.with(no_chosen_decree, Some(lane.address()));
                     // Encoding cannot fail, because the same greeting was encoded successfully before.
@@ -102,10 +105,10 @@ impl PacketService {
                         connection.lane = Some(lane);
                     }
                 }
-                Err(error) => failed = Some((*address, error)),
+                Err(error) => last_failure = Some((*address, error)),
             }
         }
-        if let Some((address, error)) = failed {
+        if let Some((address, error)) = last_failure {
             self.warn_no_lane(now, address, &error);
         }
     }
@@ -182,8 +185,8 @@ impl PacketService {
         }
     }
 
-    /// Returns the local lane address to attach to `message`, if any. When a peer offers a lane (a faster
-    /// path, such as RDMA), only the next status response to that peer carries this address.
+    /// Returns the local lane address to attach to `message`, if any. When a peer offers a lane, only the
+    /// next status response to that peer carries this address.
     pub(crate) fn lane_answer(&mut self, to: Destination, message: &Message) -> Option<LaneAddress> {
         let Destination::Connection(ConnectionId(id)) = to else { return None };
         if self.lanes.kind.is_none() || !matches!(message, Message::StatusResponse(_)) {

@@ -21,7 +21,7 @@ use std::io::{self, IoSlice};
 
 use mio::event::Source;
 
-pub(super) use attached::{Attached, Failed};
+pub(super) use attached::{Attached, ReceiveError};
 pub(crate) use exchange::Offers;
 pub(super) use kind::LaneKind;
 pub(super) use stream::LaneStream;

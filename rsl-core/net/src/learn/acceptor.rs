@@ -1,5 +1,9 @@
 //! The accept thread of the learn port. It reads the requests itself, so a silent connection costs a file
 //! descriptor but no thread. It passes complete requests to threads that answer them, those of members first.
+//!
+//! The learn port serves catching up, status queries and the operator's tool, with one request per
+//! connection. Anyone can connect, so the number of waiting connections and of answering threads is limited,
+//! and a part of both is kept for members.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -122,7 +126,7 @@ pub(super) struct Acceptor {
     started: std::time::Instant,
     clients: BTreeMap<usize, Client>,
     /// The end of the pause after a thread could not be created.
-    serve_after: Instant,
+    next_spawn_at: Instant,
     closed_connections: ClosedConnections,
     thread_errors: LogLimit,
     tls_errors: LogLimit<Ipv4Addr>,
@@ -149,7 +153,7 @@ impl Acceptor {
             ready: Vec::new(),
             started: std::time::Instant::now(),
             clients: BTreeMap::new(),
-            serve_after: Instant::default(),
+            next_spawn_at: Instant::default(),
             closed_connections: ClosedConnections::new("learn"),
             thread_errors: LogLimit::default(),
             tls_errors: LogLimit::default(),
@@ -177,8 +181,8 @@ impl Acceptor {
                     for event in events.iter() {
                         self.note_event(event);
                     }
-                    self.poller.handled(events);
-                    self.serve_ready();
+                    self.poller.return_buffer(events);
+                    self.run_turn();
                 }
                 Ok(None) => {}
                 Err(error) => return tracing::error!(%error, "the learn port is closed: polling failed"),
@@ -195,7 +199,7 @@ impl Acceptor {
     }
 
     /// Reads the requests that have arrived, accepts connections, and starts answers.
-    fn serve_ready(&mut self) {
+    fn run_turn(&mut self) {
         let now = self.now();
         let members = self.source.members();
         for token in std::mem::take(&mut self.ready) {
@@ -203,7 +207,7 @@ impl Acceptor {
         }
         self.accept(now, &members);
         self.close_silent(now);
-        self.serve(now);
+        self.start_answers(now);
         self.shared.waiting.store(self.clients.len(), Ordering::Release);
     }
 
@@ -213,9 +217,10 @@ impl Acceptor {
         let request_deadline =
             incomplete.map(|client| client.accepted_at + self.settings.receive_timeout).min();
         // Waiting clients normally need no timer, because each answering thread wakes the acceptor when it
-        // ends. If creating a thread has failed, the acceptor must retry at `serve_after`.
+        // ends. If creating a thread has failed, the acceptor must retry at `next_spawn_at`.
         let has_waiting = self.clients.values().any(|client| client.request.is_some());
-        let retry = if has_waiting && self.serve_after > self.now() { Some(self.serve_after) } else { None };
+        let retry =
+            if has_waiting && self.next_spawn_at > self.now() { Some(self.next_spawn_at) } else { None };
         [request_deadline, retry, self.listener.deadline(), self.closed_connections.deadline()]
             .into_iter()
             .flatten()
@@ -347,19 +352,19 @@ impl Acceptor {
     /// Starts a thread for each fully received request, serving members first. A quarter of the threads is
     /// reserved for members. If a member still finds no free thread, a transfer to a non-member is
     /// aborted [HARD-18] [HARD-103].
-    fn serve(&mut self, now: Instant) {
-        while now >= self.serve_after {
+    fn start_answers(&mut self, now: Instant) {
+        while now >= self.next_spawn_at {
             let waiting = self.clients.iter().filter(|(_, client)| client.request.is_some());
             // Members come first, and then the oldest connection.
             let next = waiting.min_by_key(|(token, client)| (!client.is_member, client.accepted_at, **token));
             let Some((&token, next)) = next else { return };
-            if !self.has_thread_for(next) {
+            if !self.make_room_for(next) {
                 return;
             }
             let Some(client) = self.clients.remove(&token) else { return };
             let remote = client.remote;
             if let Err(error) = self.start_answer(token as u64, client) {
-                self.serve_after = now + SPAWN_RETRY_PAUSE;
+                self.next_spawn_at = now + SPAWN_RETRY_PAUSE;
                 if let Some(left_out) = self.thread_errors.allows(now, ()) {
                     let error = limits::explain_thread(error);
                     tracing::warn!(%remote, %error, left_out, "learn connection not served");
@@ -368,9 +373,9 @@ impl Acceptor {
         }
     }
 
-    /// Whether another thread may answer `client` now. If a member has to wait, this aborts a transfer to a
-    /// non-member, whose thread wakes the acceptor when it ends.
-    fn has_thread_for(&self, client: &Client) -> bool {
+    /// Returns whether another thread may answer `client` now. If a member has to wait, this aborts a
+    /// transfer to a non-member, whose thread wakes the acceptor when it ends.
+    fn make_room_for(&self, client: &Client) -> bool {
         let max_threads = self.settings.max_connections;
         let mut served = self.shared.served.lock();
         if served.len() < max_threads {
@@ -380,10 +385,10 @@ impl Acceptor {
         }
 
         // Abort one transfer at a time.
-        let is_aborting = served.values().any(|served| served.displaced);
+        let is_aborting = served.values().any(|served| served.is_aborted);
         let may_abort = client.is_member && !is_aborting;
         if may_abort && let Some(victim) = served.values_mut().find(|served| !served.is_member) {
-            victim.displaced = true;
+            victim.is_aborted = true;
             drop(victim.stream.shutdown(Shutdown::Both));
         }
         false
@@ -396,7 +401,7 @@ impl Acceptor {
         self.poller.registry().deregister(&mut stream)?;
         let stream = Arc::new(std::net::TcpStream::from(stream));
         let slot = Slot { shared: Arc::clone(&self.shared), number };
-        let served = Served { stream: Arc::clone(&stream), is_member, displaced: false };
+        let served = Served { stream: Arc::clone(&stream), is_member, is_aborted: false };
         self.shared.served.lock().insert(number, served);
         let settings = self.settings.clone();
         let source = Arc::clone(&self.source);
@@ -420,7 +425,7 @@ impl event_loop::Client for Acceptor {
         if self.shared.stopping.load(Ordering::Acquire) {
             return Turn::End;
         }
-        self.source.span().in_scope(|| self.serve_ready());
+        self.source.span().in_scope(|| self.run_turn());
         let now = self.now();
         Turn::Within(self.deadline().map(|at| at.since(now)))
     }

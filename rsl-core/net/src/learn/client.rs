@@ -1,4 +1,8 @@
 //! Clients of the learn port: open a stream or ask for a status.
+//!
+//! A client sends one request on a new connection, and reads the answer until the server closes it. All calls
+//! block. The request may offer a *lane*, a faster path such as RDMA. A server that accepts begins its answer
+//! with its own lane address, the *lane trailer*, and sends everything else over the lane.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddrV4, TcpStream};
@@ -171,7 +175,7 @@ enum LaneState {
     /// The answer arrives over the socket, not over a `Lane`. The field holds the bytes of the answer that
     /// were already read.
     Unused(Vec<u8>),
-    /// The client has offered a lane (a faster path, such as RDMA), and waits for the server's reply.
+    /// The client has offered a lane, and waits for the server's reply.
     Offered(Box<LaneStream>),
     Accepted(Box<LaneStream>),
 }
@@ -213,8 +217,7 @@ impl LearnStream {
         }
     }
 
-    /// Reads the start of the reply, which shows whether the server has agreed to use the lane (a faster
-    /// path, such as RDMA) that the client offered.
+    /// Reads the start of the reply, which shows whether the server has agreed to use the offered lane.
     fn read_lane_reply(&mut self) -> io::Result<()> {
         let mut start = [0; LANE_TRAILER];
         let mut filled = 0;

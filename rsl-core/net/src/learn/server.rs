@@ -243,7 +243,7 @@ pub(super) struct Served {
     pub(super) stream: Arc<TcpStream>,
     pub(super) is_member: bool,
     /// Whether the connection was ended to make room for a member.
-    pub(super) displaced: bool,
+    pub(super) is_aborted: bool,
 }
 
 impl LearnServer {

@@ -4,6 +4,9 @@
 //! A bad update of the source must not cut a running process off from its peers. So each update is compared
 //! with a *fallback*, which still has the last good certificates. If the fallback offers a better certificate
 //! of this process, it stays in use and the operator gets an alert. Otherwise it is dropped.
+//!
+//! "Better" comes from the *self-check* in `own.rs`, which judges this process's certificate as a peer would.
+//! A *flaw* is the reason why a certificate fails that check.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -162,7 +165,7 @@ impl Active {
             let mut found = content.decode();
             // A file that has become unusable keeps its revocation lists, whatever its name: a failed
             // download leaves an empty file.
-            let is_unusable = |path: &Path| found.useless.iter().any(|unusable| unusable == path);
+            let is_unusable = |path: &Path| found.unusable_files.iter().any(|unusable| unusable == path);
             found.lists.copy_from(self.revocation_lists(), is_unusable);
             let next = Loaded::new(self.rules(), found);
             self.fallback = Some(self.fallback_for(&next));

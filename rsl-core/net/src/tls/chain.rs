@@ -112,32 +112,36 @@ impl Trust {
         check_revocation: bool,
     ) -> Result<(), String> {
         let mut search = Search { trust: self, sent, role, now, check_revocation, attempts: 0 };
-        let parsed = parsed(certificate)?;
+        let parsed = parse_or_error(certificate)?;
         search.check_validity_and_purpose(&parsed)?;
         check_critical_extensions(&parsed)?;
         // The peer presents a trusted root itself. `own_roots` do not count here.
         if is_self_issued(&parsed) && self.roots.contains(certificate) {
             return Ok(());
         }
-        search.extend(&[certificate])
+        search.extend_to_root(&[certificate])
     }
 }
 
 impl<'a> Search<'a> {
     /// Tries every issuer of the last certificate of `path`, until one leads to a root.
-    fn extend(&mut self, path: &[&'a CertificateDer<'a>]) -> Result<(), String> {
+    fn extend_to_root(&mut self, path: &[&'a CertificateDer<'a>]) -> Result<(), String> {
         let last = path[path.len() - 1];
-        let child = parsed(last)?;
+        let child = parse_or_error(last)?;
         let name = Name::new(child.issuer());
         let has_name =
             |der: &&CertificateDer<'_>| parse(der).is_some_and(|der| Name::new(der.subject()) == name);
+        let local_issuers = self.trust.issuers_of(&child).iter();
+        let sent_issuers = self.sent.iter().filter(has_name);
+
         let mut first_error = None;
-        for issuer in self.trust.issuers_of(&child).iter().chain(self.sent.iter().filter(has_name)) {
+        for issuer in local_issuers.chain(sent_issuers) {
             self.attempts += 1;
             if self.attempts > MAX_ATTEMPTS || path.len() > MAX_CHAIN {
                 break;
             }
-            if path.contains(&issuer) || !is_signed_by(last, issuer) {
+            let would_loop = path.contains(&issuer);
+            if would_loop || !is_signed_by(last, issuer) {
                 continue;
             }
             let extended_path = [path, &[issuer]].concat();
@@ -145,7 +149,7 @@ impl<'a> Search<'a> {
                 if self.trust.is_root(issuer) {
                     self.check_complete_chain(&extended_path)
                 } else {
-                    self.extend(&extended_path)
+                    self.extend_to_root(&extended_path)
                 }
             });
             match result {
@@ -193,7 +197,7 @@ impl<'a> Search<'a> {
     /// Checks that the certificate `der` may act as the issuer of the chain in `path`. That chain begins with
     /// the peer's certificate.
     fn check_issuer(&self, der: &CertificateDer<'_>, path: &[&CertificateDer<'_>]) -> Result<(), String> {
-        let issuer = parsed(der)?;
+        let issuer = parse_or_error(der)?;
         let is_root = self.trust.is_root(der);
         self.check_validity_and_purpose(&issuer)?;
         // Skip the check for unknown critical extensions in a root. Windows supports more extensions than
@@ -201,6 +205,7 @@ impl<'a> Search<'a> {
         if !is_root {
             check_critical_extensions(&issuer)?;
         }
+
         // Self-issued certificates, with which an authority changes its key, do not count towards the path
         // length.
         let is_key_change =
@@ -228,10 +233,10 @@ impl<'a> Search<'a> {
 
     /// Checks revocation and name constraints for a complete chain. `path` ends with a root.
     fn check_complete_chain(&self, path: &[&CertificateDer<'_>]) -> Result<(), String> {
-        let chain = path.iter().map(|der| parsed(der)).collect::<Result<Vec<_>, _>>()?;
+        let chain = path.iter().map(|der| parse_or_error(der)).collect::<Result<Vec<_>, _>>()?;
         if self.check_revocation {
-            for pair in chain.windows(2) {
-                self.trust.lists.check(&pair[0], &pair[1], self.trust.issuers_of(&pair[0]))?;
+            for (child, issuer) in chain.iter().zip(&chain[1..]) {
+                self.trust.lists.check(child, issuer, self.trust.issuers_of(child))?;
             }
         }
         let is_unconstrained = chain[1..].iter().all(|issuer| matches!(issuer.name_constraints(), Ok(None)));
@@ -257,7 +262,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
+fn parse_or_error<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
     parse(certificate).ok_or_else(|| "malformed certificate".to_owned())
 }
 

@@ -224,7 +224,7 @@ impl Content {
     pub(super) fn decode(&self) -> Certificates {
         match self {
             Content::Files { files, skipped } => {
-                let mut found = DecodedItems { useless: skipped.clone(), ..DecodedItems::default() };
+                let mut found = DecodedItems { unusable_files: skipped.clone(), ..DecodedItems::default() };
                 for file in files.iter() {
                     found.add(file);
                 }
@@ -253,7 +253,7 @@ pub(super) struct Certificates {
     pub(super) ignored: Vec<String>,
     /// The files that hold no usable certificate, key or revocation list. A reload keeps the revocation lists
     /// that such a file had before.
-    pub(super) useless: Vec<PathBuf>,
+    pub(super) unusable_files: Vec<PathBuf>,
     /// The Windows certificate chain engine. If set, it validates chains, and the roots and revocation lists
     /// in this struct are not used for that.
     #[cfg(windows)]
@@ -267,7 +267,7 @@ struct DecodedItems {
     keys: Vec<Arc<dyn SigningKey>>,
     lists: Lists,
     ignored: Vec<String>,
-    useless: Vec<PathBuf>,
+    unusable_files: Vec<PathBuf>,
 }
 
 impl DecodedItems {
@@ -279,7 +279,7 @@ impl DecodedItems {
             Err(error) => vec![Item::Unusable(Kind::Unknown, error.to_string())],
         };
         if items.iter().all(|item| matches!(item, Item::Unusable(..))) {
-            self.useless.push(path.clone());
+            self.unusable_files.push(path.clone());
         }
         let has_list = items.iter().any(|item| matches!(item, Item::List(_)));
         let is_empty_list_file = items.is_empty() && has_name_of_list(path);
@@ -326,7 +326,7 @@ impl DecodedItems {
         let mut sorted = Certificates {
             lists: self.lists,
             ignored: self.ignored,
-            useless: self.useless,
+            unusable_files: self.unusable_files,
             ..Certificates::default()
         };
         for certificate in &self.certificates {

@@ -60,10 +60,12 @@ impl List {
 
     /// Returns whether `issuer` may sign revocation lists, and has signed this one.
     fn is_signed_by(&self, issuer: &X509Certificate<'_>) -> bool {
-        if !issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign())) {
+        let may_sign = issuer.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.crl_sign()));
+        if !may_sign {
             return false;
         }
         let key = issuer.public_key();
+        // A list has only one signer. Once that is known, comparing the keys is enough.
         if self.signer.get().is_none()
             && CertificateRevocationList::from_der(&self.der)
                 .is_ok_and(|(_, list)| list.verify_signature(key).is_ok())
@@ -75,7 +77,7 @@ impl List {
 
     /// Returns whether this revocation list lifts the temporary revocation (hold) that the list `earlier` has
     /// placed on the certificate with this `serial` number.
-    fn releases(&self, earlier: &List, serial: &BigUint) -> bool {
+    fn lifts_hold(&self, earlier: &List, serial: &BigUint) -> bool {
         if self.edition <= earlier.edition {
             return false;
         }
@@ -120,7 +122,7 @@ impl Lists {
             None | Some(&ReasonCode::RemoveFromCRL) => false,
             // A hold applies until a later list of the issuer lifts it.
             Some(&ReasonCode::CertificateHold) => {
-                !lists().any(|later| later.releases(list, serial) && later.is_signed_by(issuer))
+                !lists().any(|later| later.lifts_hold(list, serial) && later.is_signed_by(issuer))
             }
             // Any other revocation is final. `check` verifies the list's signature separately.
             Some(_) => true,

@@ -1,5 +1,10 @@
-//! The buffers and flow control of all trunks in a process, and of the lanes (streams) on them. This module
-//! does no I/O.
+//! The buffers and flow control of all trunks in a process, and of the lanes on them. This module does no
+//! I/O.
+//!
+//! A *trunk* is one TCP connection between two processes. A *lane* is the byte stream of one pair of replicas
+//! on a trunk, and has an *end* in each process. A lane's bytes travel in *frames*, each of which also
+//! acknowledges how many bytes its sender has read. A `Carrier` moves the frames between this table and the
+//! trunk's socket.
 //!
 //! Each lane has its own flow-control window. A trunk's socket can therefore always be read, and a paused
 //! replica blocks no other replica.
@@ -16,15 +21,14 @@ use crate::threads::event_loop::Place;
 /// The flow-control window: the maximum number of bytes that are written to a lane but not yet read. It
 /// roughly matches the largest size of socket buffers [V7-28].
 pub(super) const WINDOW: u64 = 4 * 1024 * 1024;
-/// The maximum number of bytes that one lane (the stream of one pair of replicas) may add to a single write
-/// on its trunk. This limits how long the lane delays other lanes.
+/// The maximum number of bytes that one lane may add to a single write on its trunk. This limits how long the
+/// lane delays other lanes.
 pub(super) const QUOTA_PER_WRITE: usize = 256 * 1024;
-/// The maximum capacity that a lane's buffer keeps once it is empty. A lane is the stream of one pair of
-/// replicas on a trunk.
+/// The maximum capacity that a lane's buffer keeps once it is empty.
 const MAX_IDLE_CAPACITY: usize = 16 * 1024;
 
-/// Why a lane (the stream of one pair of replicas on a trunk) cannot be used. These errors are not logged as
-/// warnings, because a closed trunk is reported once for all its lanes.
+/// Why a lane cannot be used. These errors are not logged as warnings, because a closed trunk is reported
+/// once for all its lanes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoLane {
     #[error("the lane or its trunk has ended")]
@@ -85,13 +89,12 @@ struct Trunk {
     out: Vec<u8>,
     /// The number of times that the `Carrier` has taken the buffer `out` for writing.
     round: u64,
-    /// The lanes (streams on this trunk) that must wait, because each has already added its quota of
-    /// `QUOTA_PER_WRITE` bytes to `out`.
+    /// The lanes that must wait, because each has already added `QUOTA_PER_WRITE` bytes to `out`.
     blocked: Vec<u64>,
-    lanes: usize,
+    lane_count: usize,
 }
 
-/// One end of a lane, which is the stream of one pair of replicas on a trunk.
+/// One end of a lane.
 #[derive(Debug, Default)]
 struct LaneEnd {
     /// The event-loop client to notify when this end becomes readable or writable.
@@ -103,13 +106,15 @@ struct LaneEnd {
     is_waiting: bool,
     trunk: Option<TrunkId>,
     has_ended: bool,
+    /// The bytes that have arrived and are not read yet.
     inbox: VecDeque<u8>,
-    /// `read` counts the bytes read at this end. `reported` is the last such count that was sent to the
-    /// remote end.
+    /// The number of bytes that were read at this end.
     read: u64,
+    /// The last value of `read` that was sent to the remote end.
     reported: u64,
-    /// `written` counts the bytes written at this end. `confirmed` counts those that the remote end has read.
+    /// The number of bytes that were written at this end.
     written: u64,
+    /// How many of those the remote end has read.
     confirmed: u64,
     /// The value of `Trunk::round` at the lane's last write.
     last_round: u64,
@@ -146,6 +151,7 @@ impl LaneEnd {
 
     /// Appends a frame header for this lane to the trunk's output. A frame without a length closes the lane.
     fn send_header(&mut self, trunk: &mut Trunk, length: Option<usize>) {
+        // If there is output already, the carrier has been woken for it.
         if trunk.out.is_empty() {
             trunk.place.wake();
         }
@@ -176,7 +182,7 @@ impl LaneEnd {
 }
 
 impl Table {
-    /// Creates the unconnected local end of a lane, which is the stream of one pair of replicas on a trunk.
+    /// Creates the unconnected local end of a lane.
     pub(super) fn add_end(&mut self, lane: u64) {
         self.ends.insert(lane, LaneEnd::default());
     }
@@ -210,7 +216,7 @@ impl Table {
         {
             end.is_waiting = false;
             end.trunk = Some(id);
-            trunk.lanes += 1;
+            trunk.lane_count += 1;
         }
     }
 
@@ -219,7 +225,7 @@ impl Table {
         if let Some(mut end) = self.ends.remove(&lane)
             && let Some(trunk) = end.trunk.and_then(|id| self.trunks.get_mut(&id))
         {
-            trunk.lanes -= 1;
+            trunk.lane_count -= 1;
             end.send_close(trunk);
             // Wake the carrier even if it has output already, because it must end if this was its last lane.
             trunk.place.wake();
@@ -231,12 +237,15 @@ impl Table {
     pub(super) fn write(&mut self, lane: u64, buffers: &[IoSlice<'_>]) -> io::Result<usize> {
         let end = self.ends.get_mut(&lane).filter(|end| !end.has_ended).ok_or(NoLane::Ended)?;
         let trunk = end.trunk.and_then(|id| self.trunks.get_mut(&id)).ok_or(NoLane::Ended)?;
+
+        // The quota starts afresh whenever the carrier takes the output.
         let quota_used = if end.last_round == trunk.round { end.quota_used } else { 0 };
         let free_window = usize::try_from(WINDOW - (end.written - end.confirmed)).unwrap_or(usize::MAX);
         let max_length = free_window.min(QUOTA_PER_WRITE - quota_used).min(MAX_PAYLOAD);
         if max_length == 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         let length = buffers.iter().map(|buffer| buffer.len()).sum::<usize>().min(max_length);
         end.send_data_header(trunk, length);
         let mut remaining = length;
@@ -245,6 +254,7 @@ impl Table {
             trunk.out.extend_from_slice(part);
             remaining -= part.len();
         }
+
         end.written += length as u64;
         end.last_round = trunk.round;
         end.quota_used = quota_used + length;
@@ -285,7 +295,7 @@ impl Table {
     /// send.
     pub(super) fn add_trunk(&mut self, place: Place, route: Option<Route>, first: Vec<u8>) -> TrunkId {
         self.next_trunk += 1;
-        let trunk = Trunk { place, route, out: first, round: 0, blocked: Vec::new(), lanes: 0 };
+        let trunk = Trunk { place, route, out: first, round: 0, blocked: Vec::new(), lane_count: 0 };
         self.trunks.insert(TrunkId(self.next_trunk), trunk);
         TrunkId(self.next_trunk)
     }
@@ -313,6 +323,7 @@ impl Table {
     pub(super) fn receive(&mut self, id: TrunkId, input: &[u8]) -> io::Result<usize> {
         let mut unparsed = input;
         while let Some(frame) = Frame::take(&mut unparsed)? {
+            // The first frame for a waiting lane assigns it to this trunk.
             self.bind(frame.lane, id);
             // Frames for a lane that has ended may still be on their way.
             let end = self.ends.get_mut(&frame.lane).filter(|end| end.trunk == Some(id) && !end.has_ended);
@@ -325,20 +336,19 @@ impl Table {
 
     /// Removes a trunk if it has no lanes. Returns whether it is gone.
     pub(super) fn remove_if_unused(&mut self, id: TrunkId) -> bool {
-        let is_unused = self.trunks.get(&id).is_none_or(|trunk| trunk.lanes == 0);
+        let is_unused = self.trunks.get(&id).is_none_or(|trunk| trunk.lane_count == 0);
         if is_unused {
             self.trunks.remove(&id);
         }
         is_unused
     }
 
-    /// Removes a trunk and closes its lanes, which are the streams that it carries. Returns the number of
-    /// those lanes.
+    /// Removes a trunk and closes its lanes. Returns the number of those lanes.
     pub(super) fn remove_trunk(&mut self, id: TrunkId) -> usize {
         for end in self.ends.values_mut().filter(|end| end.trunk == Some(id)) {
             end.close();
         }
-        self.trunks.remove(&id).map_or(0, |trunk| trunk.lanes)
+        self.trunks.remove(&id).map_or(0, |trunk| trunk.lane_count)
     }
 
     /// Removes all trunks, and wakes their carriers so that they end.
@@ -352,7 +362,7 @@ impl Table {
 
     /// The number of trunks, and the number of lanes on them.
     pub(super) fn counts(&self) -> (usize, usize) {
-        (self.trunks.len(), self.trunks.values().map(|trunk| trunk.lanes).sum())
+        (self.trunks.len(), self.trunks.values().map(|trunk| trunk.lane_count).sum())
     }
 }
 
