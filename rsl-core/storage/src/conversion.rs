@@ -1,5 +1,9 @@
 //! Implements `rsl convert`, which changes the files of a stopped replica so that they work with another
 //! protocol version, with other members, or with the legacy library.
+//!
+//! `plan` reads the directory, and lists the changes and the problems. `perform` makes the changes, and then
+//! checks that a replica would start with the same history as before. With other members, the directory
+//! begins a *new set*, which gets an identity of its own.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -43,6 +43,8 @@ pub(super) fn check_fields(header: &CheckpointHeader, body: u64) -> Result<(), C
     if !header.state_saved && !is_bootstrap {
         return wrong("state flag", format!("it says that there is no state after decree {executed}"));
     }
+
+    // The headers of protocol versions 1 and 2 have none of the remaining fields.
     let Some(configuration) = &header.configuration else { return Ok(()) };
     if !has_plausible_promise(header) {
         let promised = header.promised;
@@ -104,6 +106,7 @@ pub(super) fn check_against_others(
 ) -> Result<(), CheckpointError> {
     let Some(own) = &header.configuration else { return Ok(()) };
     let wrong = |field, why| Err(CheckpointError::Field { field, why });
+
     // Among the checkpoints of this configuration, count those with the same members, including this one,
     // and those whose members differ in one bit.
     let mut same_count = 1;
@@ -127,6 +130,7 @@ pub(super) fn check_against_others(
         if theirs.number != own.number {
             continue;
         }
+        // A configuration cannot begin after a checkpoint that already has it.
         if own.initial_decree > other_decree.next() {
             let why = format!(
                 "it is {}, the checkpoint of decree {other_decree} has the same configuration",

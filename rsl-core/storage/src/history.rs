@@ -108,7 +108,7 @@ impl History {
         // If the log entries have protocol version 1 or 2, prefer the checkpoint's version. Versions 1 and 2
         // cannot store a list of members, so a conversion may have upgraded the checkpoint.
         let version = match log_version {
-            Some(version) if version.has_configuration() => Some(version),
+            Some(version) if version >= ProtocolVersion::V3 => Some(version),
             _ => header.map(|header| header.version).or(log_version),
         };
         let saved_next = header.map(|header| header.next_vote.clone());
@@ -264,6 +264,7 @@ impl RestoreTarget for Recorder<'_> {
             }
         }
         self.version = Some(vote.version());
+        // No request asks for a checkpoint.
         false
     }
 

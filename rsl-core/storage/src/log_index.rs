@@ -127,12 +127,12 @@ impl IndexedLog {
     /// Decree of the last vote record.
     pub(super) fn last(&self) -> Option<Decree> {
         let count = self.offsets.len() as u64;
-        count.checked_sub(1).map(|steps| Decree(self.first.0 + steps))
+        count.checked_sub(1).map(|last_index| Decree(self.first.0 + last_index))
     }
 
     fn offset_of(&self, decree: Decree) -> Option<u64> {
-        let steps = decree.0.checked_sub(self.first.0)?;
-        self.offsets.get(usize::try_from(steps).ok()?).copied()
+        let index = decree.0.checked_sub(self.first.0)?;
+        self.offsets.get(usize::try_from(index).ok()?).copied()
     }
 
     /// Returns this log's open file. Call this only on the newest log, which is always open.

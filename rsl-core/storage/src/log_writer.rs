@@ -1,4 +1,8 @@
-//! Appending to the log: one write and one sync for all records of one pass of the replica's loop.
+//! Appends to the log, with one write and one sync for all records of one pass of the replica's loop.
+//!
+//! `append` only collects records in *batches*, and `flush` makes them durable. There are two variants. Over
+//! preallocated zeroes, each record is a batch of its own. With a *journal*, which several replicas share,
+//! the log is written without a sync, and the journal's commit makes the records durable.
 
 use std::borrow::Cow;
 use std::path::PathBuf;

@@ -127,6 +127,7 @@ impl Survivor {
         self.copy_into(&directory)?;
         let (recovered, mut log) = open_log(&directory, MemberId::EMPTY, self.history.version)?;
         let records = match self.history.version {
+            // Only version 3 and later can log a change of the members.
             Some(version) if version.has_configuration() => self
                 .reconfiguration_records(members, version, recovered.promised)
                 .map_err(io::Error::other)?,

@@ -2,6 +2,9 @@
 //!
 //! A restart replays only the logs after its checkpoint, so only those are indexed. This module indexes the
 //! earlier ones, from the newest backwards, for as long as each log leads into the next without a gap.
+//!
+//! A log is named after its first decree. A *copy* is a checkpoint that came from another member, and the
+//! votes before it may never have been chosen. A *linked* vote (protocol version 7) names its predecessor.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,13 +1,15 @@
-//! Replays a data directory: selects a checkpoint, then reads the logs [STOR-59]. The replay writes only two
-//! kinds of files: checkpoints that replayed requests ask for, and marker files for copied checkpoints.
+//! Rebuilds a replica's state from its data directory: selects a checkpoint, then reads the logs [STOR-59].
+//! The replay writes only two kinds of files: checkpoints that replayed requests ask for, and marker files
+//! for copied checkpoints. It lists the other repairs, and its caller performs them.
 //!
 //! A vote is executed only once a later record proves that it was chosen. Up to protocol version 6, that is
 //! the vote for the next decree. A *linked* vote (version 7) identifies its predecessor and names the last
 //! chosen decree, so several votes may be waiting. A Decision record proves a reconfiguration.
 //!
 //! A checkpoint is a *copy* if this directory's logs did not produce it, usually because the replica fetched
-//! it from another member. A copy can be ahead of the logs. A log that is *set aside* is renamed after the
-//! replay, so that no later start reads it.
+//! it from another member. A copy can be ahead of the logs, and leaves a *gap* between them. A *torn* record
+//! is a write that a crash interrupted. A log that is *set aside* is renamed after the replay, so that no
+//! later start reads it.
 
 mod after_damage;
 mod choice;
@@ -74,6 +76,15 @@ struct UnusableCheckpoint {
     decree: Decree,
     /// The promised ballot in its header, as far as that ballot is plausible.
     promised: Ballot,
+    /// Why the checkpoint is unusable, for the operator.
+    reason: String,
+}
+
+/// An intact checkpoint that the application has refused to load.
+pub(super) struct RefusedCheckpoint {
+    decree: Decree,
+    /// A colon and the application's reason, or an empty string if it gave none.
+    why: String,
 }
 
 /// The state of a replay.
@@ -84,7 +95,7 @@ pub(super) struct Replay<'a> {
     pub(super) listing: &'a Listing,
     settings: &'a RestoreSettings,
     /// The replay loads and executes nothing after this decree.
-    limit: Decree,
+    last_decree: Decree,
     /// Whether the replay starts at a decree chosen by the caller, without loading a checkpoint.
     ignores_checkpoints: bool,
     /// Which missing data the replica can fetch from other members.
@@ -104,7 +115,8 @@ pub(super) struct Replay<'a> {
     pub(super) state_configuration: Configuration,
     /// The configuration in which the replica votes. A Decision record sets it to `state_configuration`.
     pub(super) voting_configuration: Configuration,
-    /// The position up to which the replica must fetch lost votes again before it may vote.
+    /// The position up to which the replica must fetch lost votes again before it may vote. If the extent of
+    /// the loss is unknown, this is the marker `Promise::all_lost`, which no vote ever reaches.
     pub(super) relearn: Option<Position>,
     /// The contents of the progress file: how far the logs are known to have reached.
     pub(super) progress: Progress,
@@ -116,11 +128,9 @@ pub(super) struct Replay<'a> {
     pub(super) is_checkpoint_ahead: bool,
     /// The checkpoints that the replay has skipped, newest first.
     unusable_checkpoints: Vec<UnusableCheckpoint>,
-    /// The intact checkpoints that the application refused to load, each with the application's error text.
-    /// Such a refusal never causes a file to be changed.
-    pub(super) refused_checkpoints: Vec<(Decree, String)>,
-    /// The decree of the newest unusable checkpoint, and the reason why it is unusable.
-    newest_unusable: Option<(Decree, String)>,
+    /// Those of the unusable checkpoints that are intact, newest first. The application's refusal never
+    /// causes a file to be changed.
+    pub(super) refused_checkpoints: Vec<RefusedCheckpoint>,
     /// The checkpoints that the replay saved.
     pub(super) saved: Vec<CheckpointInfo>,
     /// Whether the application has declined to save its state. It is not asked again.
@@ -153,7 +163,7 @@ pub(super) struct Replay<'a> {
     pub(super) redundant_logs: Vec<Decree>,
     /// Whether complete records follow a torn record in the newest log. If so, they are removed along with
     /// the torn record.
-    pub(super) records_after_torn: bool,
+    pub(super) has_records_after_torn: bool,
     /// Whether the replay stopped early because a log is damaged.
     pub(super) stopped_at_damage: bool,
     /// Whether the logs hold votes after `executed` that a later record has replaced. Those votes may be in a
@@ -173,7 +183,7 @@ impl<'a> Replay<'a> {
         stored_promise: Promise,
     ) -> Result<Replay<'a>, RestoreError> {
         // A member list from the caller is configuration 1. Without one, the replica belongs to no set yet.
-        let number = u32::from(settings.initial_members.is_some());
+        let number = if settings.initial_members.is_some() { 1 } else { 0 };
         let configuration = Configuration::empty(number);
         let accepted = empty_vote(settings.version, settings.member, Decree::ZERO, number)
             .map_err(|error| RestoreError::new(path, error))?;
@@ -182,7 +192,7 @@ impl<'a> Replay<'a> {
             path,
             listing,
             settings,
-            limit: Decree(u64::MAX),
+            last_decree: Decree(u64::MAX),
             state_version: settings.version,
             accepted,
             pending_votes: VecDeque::new(),
@@ -193,7 +203,7 @@ impl<'a> Replay<'a> {
             checkpoint: None,
             is_checkpoint_ahead: false,
             logs: Vec::new(),
-            records_after_torn: false,
+            has_records_after_torn: false,
             logs_after_gap: Vec::new(),
             vote_after_gap: None,
             redundant_logs: Vec::new(),
@@ -205,7 +215,6 @@ impl<'a> Replay<'a> {
             saved: Vec::new(),
             unusable_checkpoints: Vec::new(),
             refused_checkpoints: Vec::new(),
-            newest_unusable: None,
             ignores_checkpoints: false,
             peer_repair: PeerRepair::None,
             stopped_at_damage: false,
@@ -220,7 +229,7 @@ impl<'a> Replay<'a> {
 
     /// Limits the replay to decrees up to `limit`, for replay mode [STOR-66].
     pub(super) fn up_to(mut self, limit: Decree) -> Replay<'a> {
-        self.limit = limit;
+        self.last_decree = limit;
         self
     }
 
@@ -254,6 +263,7 @@ impl<'a> Replay<'a> {
         for checkpoint in &self.unusable_checkpoints {
             self.promised = self.promised.max(checkpoint.promised);
         }
+
         self.accept_vote_in_checkpoint()?;
         if self.is_checkpoint_ahead
             && self.has_replaced_votes
@@ -273,7 +283,7 @@ impl<'a> Replay<'a> {
         }
         self.detect_data_loss();
         if let Some(directory) = save_to {
-            self.mark_unreached_checkpoints(directory)?;
+            self.mark_unusable_checkpoints_ahead(directory)?;
         }
         Ok(())
     }
@@ -313,15 +323,14 @@ impl<'a> Replay<'a> {
     /// Returns how long after the checkpoint the newest replayed log was last modified. Without a checkpoint,
     /// the time is measured from the first replayed log [XFER-32].
     pub(super) fn checkpoint_lag(&self) -> Duration {
-        let modified = |name| self.listing.modified(name);
-        let newest = self.logs.last().and_then(|log| modified(FileName::Log(log.indexed.name)));
-        let first = self.logs.first().and_then(|log| modified(FileName::Log(log.indexed.name)));
-        let origin = match &self.checkpoint {
-            Some(loaded) => modified(FileName::Checkpoint(loaded.info.decree)),
-            None => first,
+        let log_modified = |log: &ScannedLog| self.listing.modified(FileName::Log(log.indexed.name));
+        let start = match &self.checkpoint {
+            Some(loaded) => self.listing.modified(FileName::Checkpoint(loaded.info.decree)),
+            None => self.logs.first().and_then(log_modified),
         };
-        let (Some(newest), Some(origin)) = (newest, origin) else { return Duration::ZERO };
-        newest.saturating_sub(origin)
+        let end = self.logs.last().and_then(log_modified);
+        let (Some(start), Some(end)) = (start, end) else { return Duration::ZERO };
+        end.saturating_sub(start)
     }
 
     /// Drops all unexecuted votes, because a later record replaces them. This happens when the state was
@@ -346,7 +355,11 @@ impl<'a> Replay<'a> {
             self.pending_votes.clear();
             self.is_checkpoint_ahead = true;
         }
+        self.assert_accepted_follows_state();
+        Ok(())
+    }
 
+    fn assert_accepted_follows_state(&self) {
         let decree = self.accepted.decree();
         let is_initial_state = self.executed == Decree::ZERO;
         // A linked vote may have pending votes before it, or may propose the executed decree again.
@@ -355,7 +368,6 @@ impl<'a> Replay<'a> {
             is_initial_state || decree.follows(self.executed) || is_pipelined,
             "the accepted vote is the one after the executed state"
         );
-        Ok(())
     }
 
     /// Lists the logs as redundant that are in the way when the log continues at `next_decree`, after a
@@ -404,11 +416,13 @@ impl<'a> Replay<'a> {
             return Ok(());
         }
         // A replica that has not joined a set yet needs no members [STOR-64].
-        let is_bootstrapped = self.accepted.ballot().id > 0 || self.accepted.decree() > Decree(1);
-        if !is_bootstrapped {
+        let has_joined_set = self.accepted.ballot().id > 0 || self.accepted.decree() > Decree(1);
+        if !has_joined_set {
             return Ok(());
         }
-        if self.checkpoint.is_none() && self.newest_unusable.is_some() {
+
+        // The members may be in a checkpoint that the replay has skipped.
+        if self.checkpoint.is_none() && !self.unusable_checkpoints.is_empty() {
             return Err(self.irreplaceable_checkpoint_error(
                 "neither the logs nor the caller name the members".to_owned(),
             ));

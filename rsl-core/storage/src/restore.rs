@@ -1,5 +1,10 @@
-//! Restart: restores the engine's initial state from a working directory and opens the log for
+//! Restarts a replica from its directory: restores the engine's initial state, and opens the log for
 //! appending [STOR-59].
+//!
+//! The `Replay` reads the checkpoint and the logs, and lists what has to be repaired. This file performs the
+//! repairs in an order that is safe if the process crashes again: it first stores the promise and any loss of
+//! data, then renames the logs that no start may read again (*sets them aside*), and then cuts the log after
+//! its last intact record.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -183,11 +188,12 @@ fn restore_with(
     let path = directory.path();
     let failed = |error: io::Error| RestoreError::new(path, error);
     let listing = Listing::read(&**directory.disk(), path).map_err(failed)?;
-    make_newest_durable(directory, &listing, settings)?;
+    make_newest_log_durable(directory, &listing, settings)?;
     let defunct = read_defunct(&**directory.disk(), path).map_err(failed)?;
     let (stored_promise, damage_note) = read_or_replace_promise(directory, peer_repair)?;
     let progress =
         directory.progress().map_err(|error| RestoreError::new(path.join(PROGRESS_FILE), error))?;
+
     let mut replay = Replay::new(directory.disk(), path, &listing, settings, stored_promise)?
         .with_peer_repair(peer_repair)
         .with_progress(progress);
@@ -195,7 +201,7 @@ fn restore_with(
     replay.run(target, Some(directory))?;
     let checkpoint_lag = replay.checkpoint_lag();
 
-    sync_used(directory, &replay)?;
+    sync_replayed_files(directory, &replay)?;
     // An earlier process may have created or renamed these files without syncing the directory. A new
     // directory is synced below, with its first log [STOR-19] [HARD-50].
     let is_new = listing.logs.is_empty() && listing.checkpoints.is_empty();
@@ -206,7 +212,7 @@ fn restore_with(
     let log = open_log(directory, settings, &mut replay)?;
     log.index().protect(directory.disk()).map_err(failed)?;
     // Before a copied checkpoint, the logs may hold votes that were never chosen. Learners must not get them.
-    if let Some(copied) = replay.last_copy() {
+    if let Some(copied) = replay.last_copied_checkpoint() {
         log.index().serve_after(copied);
     }
 
@@ -217,8 +223,10 @@ fn restore_with(
         drop(directory.retain_from(settings.retention, log.index().oldest()));
     }
     if stored_promise.relearn.is_some() && replay.relearn.is_none() {
+        // The logs again hold the votes that an earlier start has recorded as lost.
         directory.finish_relearning().map_err(failed)?;
     }
+
     let recovered = Recovered {
         accepted: replay.accepted,
         promised: replay.promised,
@@ -261,7 +269,7 @@ fn read_or_replace_promise(
 ///
 /// This affects only the last bytes of the newest log. [`LogWriter`] and the restart make a log durable
 /// before they start the next one, and a checkpoint is durable before it gets its name.
-fn make_newest_durable(
+fn make_newest_log_durable(
     directory: &Directory,
     listing: &Listing,
     settings: &RestoreSettings,
@@ -269,6 +277,7 @@ fn make_newest_durable(
     let mut logs = listing.logs.iter().map(|log| FileName::Log(*log));
     let Some(newest) = logs.rfind(|name| listing.size(*name) > 0) else { return Ok(()) };
     let path = directory.file(newest);
+    // The unsynced records may be followed by preallocated zeroes.
     let max_zeroes = super::preallocation::GROWTH * settings.zeroes_ahead.max(Preallocation::ZEROES) as u64;
     let tail_length = MAX_UNSYNCED as u64 + max_zeroes;
     let rewrite_tail = |file: Arc<dyn DiskFile>| file.rewrite(file.size()?.saturating_sub(tail_length));
@@ -277,7 +286,7 @@ fn make_newest_durable(
 }
 
 /// Syncs the other files that the replay used, because an operator may have just copied them here.
-fn sync_used(directory: &Directory, replay: &Replay<'_>) -> Result<(), RestoreError> {
+fn sync_replayed_files(directory: &Directory, replay: &Replay<'_>) -> Result<(), RestoreError> {
     let logs = replay.logs.iter().map(|log| FileName::Log(log.indexed.name));
     let checkpoint = replay.checkpoint.iter().map(|loaded| FileName::Checkpoint(loaded.info.decree));
     for name in logs.chain(checkpoint) {
@@ -307,25 +316,26 @@ fn open_log(
     if replay.is_checkpoint_ahead
         && let Some(loaded) = replay.checkpoint.as_ref()
     {
-        return open_ahead(directory, settings, replay, loaded, logs);
+        return open_log_after_checkpoint(directory, settings, replay, loaded, logs);
     }
     let Some(mut newest) = logs.pop() else {
-        return create(directory, settings, replay.accepted.decree());
+        return create_empty_log(directory, settings, replay.accepted.decree());
     };
-    // An older log is truncated only if all later logs are empty.
+
+    // If the newest log is empty, the last write went to an older log, which may end in a torn record.
     if newest.end.size == 0
         && let Some(before) = logs.iter_mut().rev().find(|log| log.end.size > 0)
     {
         let has_records_in_tail = false;
         cut_tail(directory, before, has_records_in_tail)?;
     }
-    cut_tail(directory, &mut newest, replay.records_after_torn)?;
+    cut_tail(directory, &mut newest, replay.has_records_after_torn)?;
     let mut indexed: Vec<_> = logs.into_iter().map(|log| log.indexed).collect();
     indexed.push(newest.indexed.clone());
-    Ok(writer(directory, settings, indexed, &newest.indexed))
+    Ok(log_writer(directory, settings, indexed, &newest.indexed))
 }
 
-fn writer(
+fn log_writer(
     directory: &Directory,
     settings: &RestoreSettings,
     indexed: Vec<IndexedLog>,
@@ -337,7 +347,7 @@ fn writer(
 }
 
 /// Creates an empty log file durably [HARD-50].
-fn create(
+fn create_empty_log(
     directory: &Directory,
     settings: &RestoreSettings,
     name: Decree,
@@ -347,13 +357,13 @@ fn create(
         .and_then(|file| directory.disk().sync_dir(directory.path()).map(|()| file))
         .map_err(|error| RestoreError::new(path, error))?;
     let log = IndexedLog::new(name, file);
-    Ok(writer(directory, settings, vec![log.clone()], &log))
+    Ok(log_writer(directory, settings, vec![log.clone()], &log))
 }
 
 /// Opens the log for appending when the checkpoint is ahead of all logs. The log is named after the decree
 /// that follows the checkpoint. If that log exists, its records are kept [HARD-371]. The promised ballot is
 /// persisted again if neither this log nor the checkpoint holds it [HARD-40] [HARD-41].
-fn open_ahead(
+fn open_log_after_checkpoint(
     directory: &Directory,
     settings: &RestoreSettings,
     replay: &Replay<'_>,
@@ -363,12 +373,14 @@ fn open_ahead(
     let vote = &loaded.next_vote;
     let name = vote.decree();
     let existing = logs.into_iter().find(|log| log.indexed.name == name);
+
+    // The highest ballot that the next start will find without the old logs.
     let mut durable_ballot = vote.ballot();
     if let Some(log) = &existing {
         durable_ballot = durable_ballot.max(log.highest_ballot);
     }
     // The checkpoints of protocol versions 1 and 2 have no field for a promise.
-    let checkpoint_stores_promise = loaded.version.has_configuration();
+    let checkpoint_stores_promise = loaded.version >= ProtocolVersion::V3;
     if checkpoint_stores_promise {
         durable_ballot = durable_ballot.max(loaded.promised);
     }
@@ -379,14 +391,17 @@ fn open_ahead(
         let promise = Promise { promised: replay.promised, relearn: None };
         directory.remember(promise).map_err(|error| RestoreError::new(directory.path(), error))?;
     }
+
     let mut log = match existing {
         Some(mut log) => {
-            cut_tail(directory, &mut log, replay.records_after_torn)?;
-            writer(directory, settings, vec![log.indexed.clone()], &log.indexed)
+            cut_tail(directory, &mut log, replay.has_records_after_torn)?;
+            log_writer(directory, settings, vec![log.indexed.clone()], &log.indexed)
         }
-        None => create(directory, settings, name)?,
+        None => create_empty_log(directory, settings, name)?,
     };
     let fail = |error: LogWriteError| RestoreError::new(error.path.clone(), error);
+    // The log begins with the vote from the checkpoint's header, unless that is the placeholder of a new
+    // configuration.
     let is_placeholder = vote.ballot() == Ballot::EMPTY;
     if !is_placeholder {
         log.append(&Record::Vote(vote.clone()), None).map_err(fail)?;
@@ -443,7 +458,7 @@ fn set_aside(
     stored_promise: Promise,
 ) -> Result<(), RestoreError> {
     let has_logs_to_set_aside = !replay.logs_after_gap.is_empty() || !replay.redundant_logs.is_empty();
-    let discards_records = has_logs_to_set_aside || replay.stopped_at_damage || replay.records_after_torn;
+    let discards_records = has_logs_to_set_aside || replay.stopped_at_damage || replay.has_records_after_torn;
     let is_new_loss = replay.has_lost_data() && replay.relearn != stored_promise.relearn;
     let must_persist = discards_records || is_new_loss || replay.promise_only_in_old_logs;
     if !must_persist {

@@ -1,4 +1,8 @@
 //! Deletes obsolete checkpoints and logs [STOR-55] [STOR-56].
+//!
+//! A checkpoint is named after its last decree, and a log after its first. A checkpoint *covers* a log if it
+//! includes all decrees of that log. Normally the settings say how many files to keep. When the disk is
+//! nearly full, the oldest files go early, as far as a restart can do without them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -48,6 +52,7 @@ pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention
         let covered = logs.windows(2).take(surplus).take_while(|pair| pair[1] <= oldest.next());
         names.extend(covered.map(|pair| FileName::Log(pair[0])));
     }
+
     let newest =
         [checkpoints.last().copied().map(FileName::Checkpoint), logs.last().copied().map(FileName::Log)];
     assert!(

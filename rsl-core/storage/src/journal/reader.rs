@@ -1,5 +1,9 @@
-//! Reads the files of a journal. Only the last block that each process wrote may be incomplete. Any other
-//! missing data counts as damage.
+//! Reads the files of a journal, in which the replicas of one process make their log records durable.
+//!
+//! A file is a sequence of *blocks*, each of which holds *entries* and carries the file's sequence number.
+//! Files are reused, so a file may end in stale blocks with an older number. `FileNote`s among the entries
+//! chain the files of one process together. Only the last block that each process wrote may be incomplete.
+//! Any other missing data counts as damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -197,23 +201,27 @@ fn check_chain(files: &BTreeMap<u64, UsedFile>, newest: u64) -> io::Result<()> {
     let notes: BTreeSet<&FileNote> = files.values().flat_map(|file| &file.notes).collect();
     for (file_number, file) in files {
         for note in &file.notes {
-            let fault = match *note {
-                FileNote::Size(size) if file.size < size => "the file is truncated",
-                FileNote::Continued if *file_number == newest => "the next file is missing or damaged",
+            match *note {
+                FileNote::Size(size) if file.size < size => {
+                    return Err(invalid(&file.path, "the file is truncated"));
+                }
+                FileNote::Continued if *file_number == newest => {
+                    return Err(invalid(&file.path, "the next file is missing or damaged"));
+                }
                 // The previous file must be complete, unless it was released for reuse.
                 FileNote::Follows { number, end } if !notes.contains(&FileNote::Released(number)) => {
-                    match files.get(&number) {
-                        None => "the file before it is missing or damaged",
-                        Some(before) if before.end < end => return Err(damaged(&before.path, before.end)),
-                        Some(_) => continue,
+                    let Some(before) = files.get(&number) else {
+                        return Err(invalid(&file.path, "the file before it is missing or damaged"));
+                    };
+                    if before.end < end {
+                        return Err(damaged(&before.path, before.end));
                     }
                 }
                 FileNote::Size(_)
                 | FileNote::Continued
                 | FileNote::Follows { .. }
-                | FileNote::Released(_) => continue,
-            };
-            return Err(invalid(&file.path, fault));
+                | FileNote::Released(_) => {}
+            }
         }
     }
     Ok(())

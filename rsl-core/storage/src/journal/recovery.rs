@@ -1,5 +1,8 @@
 //! Finds the journal of a data directory, and replays the writes that are missing from the directory's logs.
 //!
+//! The replicas of one process can share a *journal*, which makes their log records durable with one sync.
+//! After a crash, the newest records may then exist only there.
+//!
 //! A *run* is one replica from its start to its stop, and has a `JournalKey`. The directory's *mark*, the
 //! file `journal.dat`, names the journal and the key of the last run.
 

@@ -13,6 +13,7 @@ use crate::types::{Ballot, Decree, Position};
 /// A summary of the intact records after the damage.
 #[derive(Debug, Default)]
 pub(super) struct RecordsAfterDamage {
+    /// The highest ballot in the Vote and Prepare records.
     pub(super) promised: Ballot,
     /// The number of the last configuration seen.
     pub(super) configuration: u32,
@@ -22,7 +23,7 @@ pub(super) struct RecordsAfterDamage {
     pub(super) chosen: Decree,
     /// The position of the newest vote, if no damage follows that vote in the log.
     pub(super) newest: Option<Position>,
-    /// The ballot and decree of the highest vote so far.
+    /// The ballot and decree of the highest vote so far, in the order in which votes are compared.
     highest: (Ballot, Decree),
     /// The number of members that the last vote proposes, if that vote is a reconfiguration.
     proposed_member_count: Option<usize>,
@@ -42,7 +43,9 @@ impl RecordsAfterDamage {
         if !is_decision {
             self.promised = self.promised.max(header.ballot);
         }
+
         let Record::Vote(vote) = record else { return };
+        // A linked (pipelined) vote names the last chosen decree. Any other proves its predecessor chosen.
         let chosen = if vote.is_linked() { vote.chosen_before() } else { header.decree.previous() };
         self.chosen = self.chosen.max(chosen);
         self.proposed_member_count = vote.reconfiguration().map(|members| members.nodes.len());
@@ -80,6 +83,7 @@ impl Replay<'_> {
         Ok(after_damage)
     }
 
+    /// Adds the intact records of the log `name`, from the offset `from` on, to `after_damage`.
     fn summarize_log(
         &self,
         name: Decree,
@@ -87,21 +91,24 @@ impl Replay<'_> {
         after_damage: &mut RecordsAfterDamage,
     ) -> io::Result<()> {
         let file = self.disk.open(&self.path.join(FileName::Log(name).to_string()), OpenMode::Read)?;
-        let reached = name.max(self.highest_vote_decree).max(self.executed);
+        let highest_known = name.max(self.highest_vote_decree).max(self.executed);
         let mut intact_end = from;
         LogScanner::new(&*file)?.records_from(from, |record_offset, record| {
-            // Each record takes at least one page, so the file offset limits how high the decree can be. An
-            // apparent vote above that limit is only data inside a damaged record.
-            let is_plausible = record.header().decree.0 <= reached.0.saturating_add(2 + record_offset / PAGE);
             // Unreadable pages precede this record, and may have held a newer vote.
             if record_offset != intact_end {
                 after_damage.newest = None;
             }
-            if is_plausible || matches!(record, Record::Prepare(_)) {
+
+            // Each record takes at least one page, so the file offset limits how high the decree can be. An
+            // apparent vote above that limit is only data inside a damaged record. The limit does not apply
+            // to a Prepare, which carries the candidate's decree.
+            let max_decree = Decree(highest_known.0.saturating_add(2 + record_offset / PAGE));
+            if record.header().decree <= max_decree || matches!(record, Record::Prepare(_)) {
                 after_damage.note(record);
                 intact_end = record_offset + record.padded_len();
             }
         })?;
+
         // Damage at the end of the file may hide a newer vote too.
         let next_step = LogScanner::within(&*file, intact_end, file.size()?).step();
         if !matches!(next_step, Ok(Step::End(LogEnd { tail: Tail::Clean | Tail::Zeros, .. }))) {

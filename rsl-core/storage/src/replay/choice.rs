@@ -1,10 +1,12 @@
 //! Selects the checkpoint for a restart: the newest one that is intact and that the application can load.
-//! Without a checkpoint the restart needs all logs from the start, or other members that can supply the
-//! rest [STOR-62].
+//!
+//! A checkpoint is *unusable* if it is damaged or unreadable, or if it is intact and the application has
+//! *refused* it. The restart then tries the next older one. Without any checkpoint, it needs all logs from
+//! the start, or other members that can supply the rest [STOR-62].
 
 use std::path::PathBuf;
 
-use super::{LoadedCheckpoint, PeerRepair, Replay, UnusableCheckpoint};
+use super::{LoadedCheckpoint, PeerRepair, RefusedCheckpoint, Replay, UnusableCheckpoint};
 use crate::checkpoint_reader::{CheckpointError, CheckpointReader, read_header};
 use crate::disk::OpenMode;
 use crate::engine::CheckpointInfo;
@@ -13,17 +15,19 @@ use crate::header_check::{check_against_others, is_placeholder, plausible_promis
 use crate::outcome::{Note, RestoreError, RestoreReason};
 use crate::restore::RestoreTarget;
 use crate::types::{Ballot, Decree, MemberId};
+use crate::wire::Vote;
 
 impl Replay<'_> {
+    /// Loads the newest usable checkpoint into `target`, or else the initial state.
     pub(super) fn choose_checkpoint(&mut self, target: &mut dyn RestoreTarget) -> Result<(), RestoreError> {
         let listing = self.listing;
-        let limit = self.limit;
+        let last_decree = self.last_decree;
         // Set once a read has failed, because the application may then hold a partly loaded checkpoint.
         let mut is_partly_loaded = false;
         // Whether a checkpoint was skipped because of an I/O error. Such a checkpoint may be intact, and
         // usable at the next start.
         let mut may_be_intact = false;
-        for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= limit) {
+        for &decree in listing.checkpoints.iter().rev().filter(|decree| **decree <= last_decree) {
             // If the application has refused a newer checkpoint, report that instead of the missing logs.
             self.require_logs_after(decree).map_err(|error| self.newest_refusal().unwrap_or(error))?;
             let mut reader = match self.open_checkpoint(decree) {
@@ -34,6 +38,7 @@ impl Replay<'_> {
                     continue;
                 }
             };
+
             // An empty checkpoint of decree 0 stands for the initial state, even if its header has
             // `state_saved` set.
             let header = reader.header();
@@ -49,6 +54,7 @@ impl Replay<'_> {
             if target.has_failed() {
                 return Err(RestoreError::new(self.path, RestoreReason::LoadRefused));
             }
+
             // The application may have ignored a read error. In that case the state that it loaded must not
             // be used [STOR-46].
             if !loaded || reader.has_failed() {
@@ -83,7 +89,7 @@ impl Replay<'_> {
         let is_damaged =
             reader.has_failed() || matches!(reader.verify_rest(), Err(CheckpointError::Block { .. }));
         if !is_damaged {
-            self.refused_checkpoints.push((decree, why.clone()));
+            self.refused_checkpoints.push(RefusedCheckpoint { decree, why: why.clone() });
         }
         self.skip_checkpoint(decree, promised, format!("the application could not load it{why}"), None);
     }
@@ -101,6 +107,7 @@ impl Replay<'_> {
         loaded || tolerates_refusal
     }
 
+    /// Lists a checkpoint as unusable. `clause` is the clause of the specification that the file breaks.
     fn skip_checkpoint(
         &mut self,
         decree: Decree,
@@ -108,8 +115,7 @@ impl Replay<'_> {
         reason: String,
         clause: Option<&'static str>,
     ) {
-        self.unusable_checkpoints.push(UnusableCheckpoint { decree, promised });
-        self.newest_unusable.get_or_insert_with(|| (decree, reason.clone()));
+        self.unusable_checkpoints.push(UnusableCheckpoint { decree, promised, reason: reason.clone() });
         self.notes.push(Note::CheckpointSkipped { decree, reason, clause });
     }
 
@@ -117,25 +123,29 @@ impl Replay<'_> {
     /// damaged checkpoint covers the missing part, the replica starts with an older state and learns the rest
     /// from other members [HARD-374]. If there is no log at all, the start fails: a replica that started with
     /// an empty log would forget the votes that it had accepted [HARD-69].
+    ///
+    /// If a skipped checkpoint `may_be_intact`, the replica does not fall back on the other members.
     fn require_history(&self, may_be_intact: bool) -> Result<(), RestoreError> {
-        let oldest = self.listing.logs.first().copied();
-        let Some((decree, _)) = &self.newest_unusable else {
-            return match oldest {
+        let oldest_log = self.listing.logs.first().copied();
+        let Some(newest_unusable) = self.unusable_checkpoints.first() else {
+            // The directory has no checkpoint at all.
+            return match oldest_log {
                 Some(log) if log != Decree::ZERO => {
                     Err(RestoreError::new(self.path, RestoreReason::MissingLog(Decree::ZERO)))
                 }
                 _ => Ok(()),
             };
         };
+
         // A replica without initial members joined an existing set, so it has peers.
         let is_alone = self.settings.initial_members.as_ref().is_some_and(|members| members.nodes.len() == 1);
-        let peers_can_repair = self.peer_repair >= PeerRepair::Checkpoints && !is_alone;
+        let peers_can_repair = self.peer_repair != PeerRepair::None && !is_alone;
         let may_skip_checkpoint = peers_can_repair && !may_be_intact;
-        match oldest {
+        match oldest_log {
             // The logs hold the whole history.
             Some(Decree::ZERO) => Ok(()),
             // The damaged checkpoint covers what the logs lack.
-            Some(log) if may_skip_checkpoint && log <= decree.next() => Ok(()),
+            Some(log) if may_skip_checkpoint && log <= newest_unusable.decree.next() => Ok(()),
             Some(log) => {
                 let name = FileName::Log(log);
                 Err(self.irreplaceable_checkpoint_error(format!(
@@ -148,17 +158,16 @@ impl Replay<'_> {
 
     /// Returns the startup error for the newest intact checkpoint that the application has refused, if any.
     fn newest_refusal(&self) -> Option<RestoreError> {
-        let (decree, why) = self.refused_checkpoints.first()?;
+        let RefusedCheckpoint { decree, why } = self.refused_checkpoints.first()?;
         let reason = RestoreReason::Refused { why: why.clone(), is_copy: false };
         Some(RestoreError::new(self.checkpoint_path(*decree), reason))
     }
 
     /// Fails if the application has refused an intact checkpoint that is needed to cover a gap in the logs.
     pub(super) fn require_not_refused(&self, is_needed: impl Fn(Decree) -> bool) -> Result<(), RestoreError> {
-        let Some((decree, why)) = self.refused_checkpoints.iter().find(|(decree, _)| is_needed(*decree))
-        else {
-            return Ok(());
-        };
+        let needed = self.refused_checkpoints.iter().find(|refused| is_needed(refused.decree));
+        let Some(RefusedCheckpoint { decree, why }) = needed else { return Ok(()) };
+        // Only a checkpoint that was copied from another member leaves a gap.
         let reason = RestoreReason::Refused { why: why.clone(), is_copy: true };
         Err(RestoreError::new(self.checkpoint_path(*decree), reason))
     }
@@ -173,7 +182,9 @@ impl Replay<'_> {
         if let Some(error) = self.newest_refusal() {
             return error;
         }
-        let (decree, error) = self.newest_unusable.clone().unwrap_or_default();
+        let newest = self.unusable_checkpoints.first();
+        let decree = newest.map(|newest| newest.decree).unwrap_or_default();
+        let error = newest.map(|newest| newest.reason.clone()).unwrap_or_default();
         let path = self.checkpoint_path(decree);
         let directory = self.path.to_owned();
         RestoreError::new(path, RestoreReason::Irreplaceable { error, without, directory })
@@ -187,9 +198,13 @@ impl Replay<'_> {
             reader.expect_decree(decree).map(|()| reader)
         };
         let reader = open(decree)?;
-        let others = self.listing.checkpoints.iter().filter(|other| **other != decree);
-        let others: Vec<CheckpointHeader> =
-            others.filter_map(|other| open(*other).ok()).map(|other| other.header().clone()).collect();
+
+        let mut others: Vec<CheckpointHeader> = Vec::new();
+        for &other in self.listing.checkpoints.iter().filter(|other| **other != decree) {
+            if let Ok(other_reader) = open(other) {
+                others.push(other_reader.header().clone());
+            }
+        }
         let exists = |name: &str| self.disk.open(&self.path.join(name), OpenMode::Read).is_ok();
         check_against_others(reader.header(), &others, self.settings.initial_members.as_deref(), exists)?;
         self.check_configuration_number(reader.header())?;
@@ -206,26 +221,19 @@ impl Replay<'_> {
         if !is_placeholder(header) {
             return Ok(());
         }
+
+        // The newest log that has votes, and begins early enough, decides.
         let executed = header.executed;
         for &log in self.listing.logs.iter().rev().filter(|log| **log <= executed.next()) {
             let path = self.path.join(FileName::Log(log).to_string());
             let file = self.disk.open(&path, OpenMode::Read)?;
-            // The configuration number that this log gives to the decree after the checkpoint. Only the
-            // newest log with votes is used.
             let mut number = None;
             let mut has_votes = false;
             LogScanner::new(&*file)?.records_from(0, |_, record| {
                 let Record::Vote(vote) = record else { return };
                 has_votes = true;
-                let ends_configuration = vote.decree() == executed && vote.reconfiguration().is_some();
-                // A linked vote may have been replaced, so only the reconfiguration counts.
-                if vote.is_linked() && !ends_configuration {
-                    return;
-                }
-                if ends_configuration {
-                    number = Some(vote.header().configuration.saturating_add(1));
-                } else if vote.decree() == executed || vote.decree().follows(executed) {
-                    number = Some(vote.header().configuration);
+                if let Some(shown) = configuration_after(executed, vote) {
+                    number = Some(shown);
                 }
             })?;
             if let Some(number) = number
@@ -265,6 +273,7 @@ impl Replay<'_> {
         Ok(())
     }
 
+    /// Makes the checkpoint that the application has loaded the starting point of the replay.
     fn use_checkpoint(&mut self, decree: Decree, reader: &CheckpointReader) {
         let header = reader.header();
         if let Some(configuration) = &header.configuration {
@@ -285,4 +294,15 @@ impl Replay<'_> {
             is_copy: self.is_marked_as_copy(decree) || is_from_other_member,
         });
     }
+}
+
+/// The number of the configuration that votes on the decree after `executed`, if `vote` shows it.
+fn configuration_after(executed: Decree, vote: &Vote) -> Option<u32> {
+    let number = vote.header().configuration;
+    if vote.decree() == executed && vote.reconfiguration().is_some() {
+        return Some(number.saturating_add(1));
+    }
+    // Any other linked (pipelined) vote may have been replaced, so it proves nothing.
+    let is_adjacent = vote.decree() == executed || vote.decree().follows(executed);
+    if is_adjacent && !vote.is_linked() { Some(number) } else { None }
 }

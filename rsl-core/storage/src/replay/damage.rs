@@ -70,7 +70,8 @@ impl Replay<'_> {
         RareBranch::LogRepaired.reached();
 
         if !self.has_lost_data() {
-            // Record the newest intact vote as this member's last vote.
+            // If this damage is the only loss, the newest intact vote after it is this member's last vote.
+            // The member has all its votes again once it has fetched that one.
             self.progress.newest = after_damage.newest.filter(|vote| !self.may_have_lost_vote_after(*vote));
         }
         self.progress.chosen = self.progress.chosen.max(after_damage.chosen);
@@ -103,7 +104,7 @@ impl Replay<'_> {
 
     /// Whether other files suggest that the log once held a vote after `vote`.
     fn may_have_lost_vote_after(&self, vote: Position) -> bool {
-        vote.decree < self.progress.chosen || self.lacks_newest_log() || self.relearn.is_some()
+        vote.decree < self.progress.chosen || self.lacks_recorded_log() || self.relearn.is_some()
     }
 
     /// Decides whether a complete last record with a wrong checksum is damage (true) or an interrupted write
@@ -113,17 +114,22 @@ impl Replay<'_> {
     /// that stopped within its last page cannot be told from damage. A replica with peers then assumes
     /// damage, and fetches the record again. A sole member assumes an interrupted write, because it could
     /// never start otherwise.
-    pub(super) fn is_damage<S: ReadAt + ?Sized>(
+    pub(super) fn counts_as_damage<S: ReadAt + ?Sized>(
         &self,
         log: &CurrentLog<'_>,
         file: &S,
         offset: u64,
         tail: &TailRecord,
     ) -> bool {
-        let mut record = vec![0; usize::try_from(tail.length).unwrap_or_default()];
-        if self.peer_repair != PeerRepair::All || read_exact_at(file, offset, &mut record).is_err() {
+        // Without a repair by other members, the caller drops or refuses the record as the settings say.
+        if self.peer_repair != PeerRepair::All {
             return false;
         }
+        let mut record = vec![0; usize::try_from(tail.length).unwrap_or_default()];
+        if read_exact_at(file, offset, &mut record).is_err() {
+            return false;
+        }
+
         let page_size = usize::try_from(PAGE).unwrap_or(usize::MAX);
         let has_zero_page = record.chunks(page_size).any(|page| page.iter().all(|&byte| byte == 0));
         if has_zero_page {

@@ -40,7 +40,7 @@ impl Replay<'_> {
     /// Marks each unusable checkpoint that is ahead of the replayed log as if it were copied from another
     /// member. The replica may load it after a later restart. Like a real copy, it then lacks the promises
     /// stored in the earlier logs [HARD-368].
-    pub(super) fn mark_unreached_checkpoints(&self, directory: &Directory) -> Result<(), RestoreError> {
+    pub(super) fn mark_unusable_checkpoints_ahead(&self, directory: &Directory) -> Result<(), RestoreError> {
         if self.relearn.is_none() {
             return Ok(());
         }
@@ -75,17 +75,16 @@ impl Replay<'_> {
         found: &Vote,
         expected: Decree,
     ) -> Result<(), RestoreError> {
-        let accepted = self.newest_vote().decree();
         let decree = found.decree();
-        let is_forward_gap = decree > accepted;
+        let is_forward_gap = decree > self.newest_vote().decree();
         // A checkpoint covers the gap if it is ahead of the state and reaches the decree before `found`.
         let covers_gap =
             |checkpoint: Decree| is_forward_gap && checkpoint > self.executed && decree <= checkpoint.next();
         // If that checkpoint is intact and only the application has refused it, fail and change no file.
         self.require_not_refused(covers_gap)?;
 
-        // If this log directly follows an unusable checkpoint, adopt that checkpoint's promised ballot. It is
-        // at least as high as any earlier promise.
+        // A copied checkpoint begins a new log, so it cannot explain a gap after replayed records of the same
+        // log. Its promised ballot is at least as high as any earlier promise.
         let covering = self.unusable_checkpoints.iter().filter(|checkpoint| covers_gap(checkpoint.decree));
         if let Some(checkpoint) = covering.min_by_key(|checkpoint| checkpoint.decree)
             && !current.is_replayed
@@ -98,6 +97,8 @@ impl Replay<'_> {
             self.vote_after_gap = Some(found.clone());
             return Ok(());
         }
+
+        // Nothing explains the gap. If the previous log has ended in a bad vote, report that as the cause.
         if let Some(torn_vote) = &self.torn_vote {
             return Err(RestoreError::at(
                 torn_vote.path.clone(),
@@ -120,6 +121,7 @@ impl Replay<'_> {
     ) -> Result<(), RestoreError> {
         let fail = |reason| RestoreError::at(current.path, offset, reason);
         let found = record.position();
+        // `handle_gap` has set the first vote after the gap.
         let Some(last) = &self.vote_after_gap else { return Ok(()) };
         let previous = last.position();
         match record {
@@ -134,6 +136,7 @@ impl Replay<'_> {
                     Some(self.placeholder(found.decree).map_err(|error| fail(error.into()))?);
             }
             Record::Vote(vote) => {
+                // Only a linked (pipelined) vote may go back, or raise the decree and the ballot at once.
                 let goes_back = vote.is_linked() && found.decree < previous.decree;
                 let is_consecutive = found.decree == previous.decree || found.decree.follows(previous.decree);
                 if !is_consecutive && !goes_back {
@@ -151,7 +154,7 @@ impl Replay<'_> {
     }
 
     /// Records that the replica must fetch the vote at `missing` again, because it accepted that vote but can
-    /// no longer read it.
+    /// no longer read it. `missing` may also be the marker `Promise::all_lost`.
     pub(super) fn require_relearning(&mut self, missing: Position) {
         // `Promise::merge` knows which of two positions demands more.
         let wanted = Promise { promised: Ballot::EMPTY, relearn: Some(missing) };

@@ -7,7 +7,7 @@
 use super::{PeerRepair, Replay};
 use crate::format::{FileName, Progress, Promise};
 use crate::outcome::Note;
-use crate::types::{Ballot, Decree, RareBranch};
+use crate::types::{Ballot, Decree, ProtocolVersion, RareBranch};
 
 impl Replay<'_> {
     /// Passes the contents of the progress file to the replay.
@@ -37,24 +37,26 @@ impl Replay<'_> {
         }
     }
 
-    /// Compares the logs with what the other files prove.
+    /// Compares the logs with what the other files prove, and records a loss if they fall short. A caller
+    /// that cannot fetch from other members gets no such check.
     pub(super) fn detect_data_loss(&mut self) {
-        if self.peer_repair < PeerRepair::Checkpoints || self.has_lost_data() {
+        if self.peer_repair == PeerRepair::None || self.has_lost_data() {
             return;
         }
         let checkpoint = self.checkpoint.as_ref().map_or(Decree::ZERO, |loaded| loaded.info.decree);
         let held = self.accepted.decree();
         let proved = self.progress.chosen;
+
         // The replica may already know that it must fetch all decrees up to the one in the progress file. In
         // that case the logs are missing because the replica itself set them aside, so do not report a new
-        // loss.
+        // loss. A directory without any log file is not explained by that.
         let is_loss_known = self.relearn.is_some_and(|missing| missing.decree >= proved);
         let may_report_missing_logs = !is_loss_known || self.listing.logs.is_empty();
         let ends_too_early = held < proved && !is_loss_known;
         let note = if may_report_missing_logs && self.lacks_logs(checkpoint) {
             RareBranch::LogsMissing.reached();
             Note::LogsMissing { checkpoint }
-        } else if ends_too_early || self.lacks_newest_log() {
+        } else if ends_too_early || self.lacks_recorded_log() {
             RareBranch::Shortfall.reached();
             Note::Shortfall { held, proved }
         } else {
@@ -75,17 +77,15 @@ impl Replay<'_> {
 
         // In protocol versions 1 and 2, the header does not say which member saved the checkpoint. So such a
         // checkpoint never counts as this replica's own.
-        let is_own = self
-            .checkpoint
-            .as_ref()
-            .is_some_and(|loaded| !loaded.is_copy && loaded.version.has_configuration());
+        let Some(loaded) = &self.checkpoint else { return false };
+        let is_own = !loaded.is_copy && loaded.version >= ProtocolVersion::V3;
         // The next vote is rightly absent from the logs if it was replaced, or is only a placeholder.
         let is_absence_explained = self.has_replaced_votes || self.accepted.ballot() == Ballot::EMPTY;
         is_own && self.is_checkpoint_ahead && !is_absence_explained
     }
 
     /// Whether the log that the progress file names, and every later one, is missing or empty.
-    pub(super) fn lacks_newest_log(&self) -> bool {
+    pub(super) fn lacks_recorded_log(&self) -> bool {
         self.progress.log.is_some_and(|name| !self.has_log_from(name))
     }
 

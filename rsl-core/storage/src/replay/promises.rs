@@ -37,7 +37,9 @@ impl Replay<'_> {
                 break;
             }
         }
-        self.promise_only_in_old_logs |= self.promised > promised_before;
+        if self.promised > promised_before {
+            self.promise_only_in_old_logs = true;
+        }
         Ok(())
     }
 }

@@ -1,4 +1,10 @@
-//! Reads the logs record by record [STOR-29] [STOR-60].
+//! Reads the logs record by record, to rebuild the state that follows the loaded checkpoint [STOR-29]
+//! [STOR-60].
+//!
+//! A log holds three kinds of records: a Vote, a Prepare (a promise), and a Decision, which says that the
+//! reconfiguration in the vote before it is chosen. A vote is executed once a later record proves it chosen.
+//! A *linked* vote (protocol version 7) names its predecessor, and may go back to an earlier decree to
+//! replace votes that were never chosen. After a *gap* in the decrees, records are only read (`gap.rs`).
 //!
 //! Each record passes three steps. `process_record` checks it against its own file, and indexes it.
 //! `replay_record` checks it against the history so far, and skips what the state already contains.
@@ -73,8 +79,9 @@ impl Replay<'_> {
         if self.checkpoint.as_ref().is_some_and(|loaded| loaded.is_copy) {
             self.read_promises(skipped, PromiseScope::AllLogs)?;
         }
+
         for (index, &name) in selected.iter().enumerate() {
-            if self.has_reached_limit() {
+            if self.has_executed_last_decree() {
                 break;
             }
             let later = &selected[index + 1..];
@@ -84,11 +91,12 @@ impl Replay<'_> {
                 break;
             }
         }
+
         // If the replayed logs are empty, the newest promise may be in the log before them.
         if self.checkpoint.is_some() && self.logs.iter().all(|log| log.end.offset == 0) {
             self.read_promises(skipped, PromiseScope::NewestLog)?;
         }
-        // `stop_at_damage` has added a note of its own.
+        // Tell the operator of a gap. For damage, `stop_at_damage` has added a note of its own.
         if self.is_past_gap() && !self.stopped_at_damage {
             let name = |log: &Decree| self.path.join(FileName::Log(*log).to_string());
             let set_aside = self.logs_after_gap.iter().map(name).collect();
@@ -103,8 +111,8 @@ impl Replay<'_> {
     }
 
     /// Whether replay mode has reached its last decree. The replay ignores the rest of the logs.
-    fn has_reached_limit(&self) -> bool {
-        self.executed >= self.limit
+    fn has_executed_last_decree(&self) -> bool {
+        self.executed >= self.last_decree
     }
 
     /// Replays one log, and lists it as usable, as repeating earlier logs, or as following a gap. `is_last`
@@ -133,6 +141,7 @@ impl Replay<'_> {
             indexed,
             highest_ballot: Ballot::EMPTY,
         };
+
         let end = loop {
             // Only the last log can end in a torn write over zeroes, because a log is durable before the next
             // one begins.
@@ -149,14 +158,15 @@ impl Replay<'_> {
             if let Err(error) = result {
                 return self.stop_at_damage(error, current, offset);
             }
-            if self.has_reached_limit() {
+            if self.has_executed_last_decree() {
                 return Ok(());
             }
-            if self.last_vote_decree > decree_before {
+            let has_advanced = self.last_vote_decree > decree_before;
+            if has_advanced {
                 current.end_of_last_advance = scanner.offset();
             }
         };
-        if let Err(error) = self.check_end(&current, &*file, &end, &mut scanner) {
+        if let Err(error) = self.handle_tail(&current, &*file, &end, &mut scanner) {
             return self.stop_at_damage(error, current, end.offset);
         }
 
@@ -190,6 +200,7 @@ impl Replay<'_> {
         }
 
         let ballot = record.header().ballot;
+        // A vote is a promise too.
         let is_promise = !matches!(record, Record::Decision(_));
         self.replay_record(current, offset, record, target, save_to)?;
         if is_promise {
@@ -197,7 +208,8 @@ impl Replay<'_> {
         }
         if let Some(decree) = vote_decree {
             // Update the index only after the record has passed all checks. If the record is rejected, the
-            // repair of the log needs the index without that record.
+            // repair of the log needs the index without that record. A vote that goes back removes the later
+            // decrees from the index.
             current.indexed.truncate_from(decree.next());
             assert!(current.indexed.note(decree, offset), "the decree was checked");
             self.highest_vote_decree = self.highest_vote_decree.max(decree);
@@ -219,6 +231,7 @@ impl Replay<'_> {
             self.check_link(vote, current, offset)?;
             self.last_chosen = self.last_chosen.max(vote.chosen_before());
         }
+
         let goes_back = current.indexed.last() > Some(vote.decree());
         let replaces_votes = may_go_back && goes_back;
         if replaces_votes || current.indexed.may_append(vote.decree()) {
@@ -284,22 +297,16 @@ impl Replay<'_> {
     ) -> Result<(), RestoreReason> {
         let position = record.position();
         let is_linked = matches!(&record, Record::Vote(vote) if vote.is_linked());
-        // Skip a vote that was still in flight when its configuration ended. The loaded checkpoint already
-        // belongs to a later configuration.
         if is_linked && record.header().configuration < self.state_configuration.number {
-            // Such a vote cannot come after a record of a later configuration.
-            if self.last_configuration > record.header().configuration {
-                let previous = Box::new(self.accepted.position());
-                return Err(RestoreReason::NotNext { previous, found: position });
-            }
-            self.has_replaced_votes |= position.decree > self.executed;
-            return Ok(());
+            return self.skip_vote_of_earlier_configuration(record.header());
         }
+
         match &record {
             Record::Vote(vote) => self.last_configuration = vote.header().configuration,
             Record::Decision(header) => self.last_configuration = header.configuration.saturating_add(1),
             Record::Prepare(_) => {}
         }
+
         if let Record::Vote(vote) = &record
             && is_linked
             && position.decree <= self.executed
@@ -327,18 +334,26 @@ impl Replay<'_> {
         }
     }
 
-    /// Handles a linked vote in `log` whose decree is already executed. It supersedes the unexecuted votes.
+    /// Skips a linked vote that was still in flight when its configuration ended. The loaded checkpoint
+    /// already belongs to a later configuration.
+    fn skip_vote_of_earlier_configuration(&mut self, vote: &Header) -> Result<(), RestoreReason> {
+        // Such a vote cannot come after a record of a later configuration.
+        if self.last_configuration > vote.configuration {
+            let previous = Box::new(self.accepted.position());
+            return Err(RestoreReason::NotNext { previous, found: vote.position() });
+        }
+        // The later configuration votes on its decree anew.
+        if vote.decree > self.executed {
+            self.has_replaced_votes = true;
+        }
+        Ok(())
+    }
+
+    /// Handles a linked vote whose decree is already executed. It supersedes the unexecuted votes. `log` is
+    /// the name of the log that holds it.
     fn replay_linked_vote_of_executed(&mut self, vote: &Vote, log: Decree) -> Result<(), RestoreReason> {
         let repeats_last_executed = vote.decree() == self.executed && self.accepted.decree() >= self.executed;
-        // This vote may replace votes in an earlier log that the replay has skipped. That can happen if the
-        // checkpoint is ahead of the log, either because the checkpoint was copied or because the log was
-        // repaired.
-        let may_checkpoint_be_ahead =
-            self.checkpoint.as_ref().is_some_and(|loaded| loaded.is_copy || self.relearn.is_some());
-        // A log is named after its first decree, so the skipped log went past the checkpoint. This vote goes
-        // back to before the checkpoint, and so replaces those votes.
-        let reaches_before_checkpoint = vote.decree() < self.executed && self.executed < log;
-        if may_checkpoint_be_ahead && reaches_before_checkpoint {
+        if self.replaces_votes_in_skipped_log(vote, log) {
             self.has_replaced_votes = true;
         }
         if self.accepted.decree() > self.executed {
@@ -351,6 +366,18 @@ impl Replay<'_> {
         Ok(())
     }
 
+    /// Whether `vote`, which is in the log named `log`, replaces unexecuted votes in an earlier log that the
+    /// replay has skipped.
+    fn replaces_votes_in_skipped_log(&self, vote: &Vote, log: Decree) -> bool {
+        // This needs a checkpoint that did not come from these votes: it was copied, or the log was repaired.
+        let may_checkpoint_be_ahead =
+            self.checkpoint.as_ref().is_some_and(|loaded| loaded.is_copy || self.relearn.is_some());
+        // A log is named after its first decree, so the log before it went at least up to the decree before.
+        let log_begins_after_state = log > self.executed;
+        let goes_back_before_state = vote.decree() < self.executed;
+        may_checkpoint_be_ahead && log_begins_after_state && goes_back_before_state
+    }
+
     /// Whether the decree of `vote` may come next in the log. If so, it becomes `last_vote_decree`. After a
     /// torn vote, the next vote must repeat the torn vote's decree [STOR-17].
     fn advance_if_in_order(&mut self, vote: &Vote) -> bool {
@@ -360,6 +387,7 @@ impl Replay<'_> {
                 let replaces = vote.is_linked() && decree < last && decree >= self.last_chosen;
                 decree == last || decree.follows(last) || replaces
             }
+            // The first vote of the replay must leave no gap after the loaded state.
             None => decree <= self.executed.next(),
         };
         let skips_torn_vote = self.torn_vote.as_ref().is_some_and(|torn| torn.decree != decree);
@@ -401,10 +429,11 @@ impl Replay<'_> {
         target: &mut dyn RestoreTarget,
         save_to: Option<&Directory>,
     ) -> Result<(), RestoreReason> {
-        let previous = self.accepted.position();
         if vote.is_linked() {
             return self.replay_linked_vote(vote, target, save_to);
         }
+
+        let previous = self.accepted.position();
         let has_previous_vote = previous != Position::default();
         if has_previous_vote {
             let found = vote.position();

@@ -9,7 +9,7 @@ use crate::outcome::{RestoreError, RestoreReason};
 impl Replay<'_> {
     /// Checks the rest of a damaged log that duplicates earlier logs. Fails if any record after the damage is
     /// not a duplicate [HARD-374].
-    pub(super) fn check_repeated_end<S: ReadAt + ?Sized>(
+    pub(super) fn check_repeated_tail<S: ReadAt + ?Sized>(
         &self,
         path: &Path,
         offset: u64,

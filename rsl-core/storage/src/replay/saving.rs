@@ -33,7 +33,7 @@ impl Replay<'_> {
     /// Saves a checkpoint at the last executed decree, because a replayed request asked for one [XFER-46]. A
     /// failure does not stop startup [HARD-362].
     fn save(&mut self, directory: &Directory, next_vote: &Vote, target: &mut dyn RestoreTarget) {
-        if self.refused_checkpoints.iter().any(|(decree, _)| *decree >= self.executed) {
+        if self.refused_checkpoints.iter().any(|refused| refused.decree >= self.executed) {
             return self.save_and_discard(target);
         }
         let new = NewCheckpoint {

@@ -22,6 +22,7 @@ struct DroppedRecords {
 }
 
 impl DroppedRecords {
+    /// Raises `promised` and `relearn` to cover the record of kind `id` at `position`.
     fn add(&mut self, id: RecordId, position: Position) {
         self.promised = self.promised.max(position.ballot);
         if id == RecordId::Decision {
@@ -57,7 +58,7 @@ struct LaterRecords {
 
 impl Replay<'_> {
     /// Handles what follows the last intact record of a log.
-    pub(super) fn check_end<S: ReadAt + ?Sized>(
+    pub(super) fn handle_tail<S: ReadAt + ?Sized>(
         &mut self,
         log: &CurrentLog<'_>,
         file: &S,
@@ -69,14 +70,15 @@ impl Replay<'_> {
         // that repair.
         if let Tail::Damaged(record) = &end.tail
             && log.is_last
-            && self.is_damage(log, file, end.offset, record)
+            && self.counts_as_damage(log, file, end.offset, record)
         {
             let reason = RestoreReason::DamagedTail(record.header.position());
             return Err(RestoreError::at(path, end.offset, reason));
         }
         if log.repeats_earlier_log {
-            return self.check_repeated_end(path, end.offset, scanner);
+            return self.check_repeated_tail(path, end.offset, scanner);
         }
+
         self.note_tail(log, end)?;
         let bad_record = match &end.tail {
             Tail::Torn(record) | Tail::Damaged(record) => Some(record),
@@ -181,7 +183,7 @@ impl Replay<'_> {
             }
         }
         RareBranch::RecordsAfterTorn.reached();
-        self.records_after_torn = true;
+        self.has_records_after_torn = true;
         self.notes.push(Note::RecordsBeyondTorn { path: log.path.to_owned(), offset, last });
         Ok(())
     }
@@ -220,12 +222,14 @@ impl Replay<'_> {
     ) -> io::Result<LaterRecords> {
         let replayed_decree = self.replayed_decree();
         let highest_decree = self.highest_known_decree().max(self.highest_vote_decree);
+        // Only a linked (pipelined) vote can have a lower decree than the vote before it.
         let may_go_back = dropped.are_linked || log.has_links;
         let mut later = LaterRecords { last: None, has_more_damage: false };
         let mut expected_offset = offset + PAGE;
         scanner.records_from(offset + PAGE, |record_offset, record| {
             later.has_more_damage |= record_offset > expected_offset;
             expected_offset = record_offset + record.padded_len();
+
             let position = record.position();
             // Each record takes at least one page, so the file offset limits how high the decree can be. An
             // apparent record above that limit is only data inside a request. The limit does not apply to a

@@ -179,12 +179,13 @@ impl IdentityAtStart {
     /// Examines the identity file of a directory without changing anything.
     #[must_use]
     pub fn read(disk: &dyn Disk, directory: &Path) -> IdentityAtStart {
-        match read_record(disk, directory).map(|record| record.map(|record| record.identity)) {
-            Ok(None) => {
-                let lineage = read_lineage(disk, directory).ok().flatten();
-                lineage.map_or(IdentityAtStart::Absent, |lineage| IdentityAtStart::NewSet(lineage.set))
-            }
-            Ok(Some(identity)) => IdentityAtStart::Kept(identity),
+        match read_record(disk, directory) {
+            // The file is missing, or a tool has written only the set's identity.
+            Ok(None) => match read_lineage(disk, directory) {
+                Ok(Some(lineage)) => IdentityAtStart::NewSet(lineage.set),
+                Ok(None) | Err(_) => IdentityAtStart::Absent,
+            },
+            Ok(Some(record)) => IdentityAtStart::Kept(record.identity),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => IdentityAtStart::Damaged(error),
             Err(error) => IdentityAtStart::Unreadable(error),
         }

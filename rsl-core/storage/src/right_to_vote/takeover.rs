@@ -7,6 +7,9 @@
 //! This check misses a program that runs without raising the ballot, so only the progress file relies on it.
 //! In a directory where a legacy program may run, the set's identity is provisional, and the other facts in
 //! the identity file are valid only for one specific checkpoint.
+//!
+//! The *progress file* records how far the log has reached, so a stale one would be mistaken for a loss of
+//! data. The *identity file* holds the set's identity, and what this replica knows of the other members.
 
 use std::fmt;
 use std::io;
@@ -120,7 +123,9 @@ impl Takeover {
     fn correct(self, record: &mut DirectoryRecord) {
         // The generations of the other members are out of date after every kind of change.
         record.members.clear();
-        record.is_provisional |= self == Takeover::Legacy;
+        if self == Takeover::Legacy {
+            record.is_provisional = true;
+        }
         if self == Takeover::OtherCheckpoint {
             record.past.history.clear();
             // The other members may have returned to the legacy library too.
@@ -134,8 +139,9 @@ impl Takeover {
             record.past.highest_ballot = highest_ballot;
         }
         if let Takeover::MadeCheckpoint(made) = self {
-            // `is_made` has checked that the ballot number in the checkpoint's header is 1.
-            record.past.founded_at = Some((made.next(), 1));
+            // A new set starts from the vote in the checkpoint's header. `is_made` has checked its ballot.
+            let ballot_number = 1;
+            record.past.founded_at = Some((made.next(), ballot_number));
         }
         if let (Takeover::Legacy, Some(set)) = (self, record.identity.claim.settled) {
             // Treat the set's identity as only proposed, and no longer as agreed. The members will agree on
@@ -241,7 +247,7 @@ fn unmarked_made_checkpoint(disk: &dyn Disk, dir: &Path, listing: &Listing) -> i
         .map_err(CheckpointError::from)
         .and_then(|file| read_header(&*file, file.size()?));
     let is_made_by_tool = header.is_ok_and(|(header, _)| is_made(&header));
-    Ok(is_made_by_tool.then_some(decree))
+    Ok(if is_made_by_tool { Some(decree) } else { None })
 }
 
 impl Directory {
@@ -273,6 +279,7 @@ impl Directory {
                 // have been wiped, and the checkpoint may have been placed there only as a starting point.
                 // Such a member must ask the other members before it votes, as usual.
                 Takeover::MadeCheckpoint(_) if self.progress()? == Progress::default() => {}
+                // The operator wants this member to vote with the checkpoint, whatever it has lost.
                 Takeover::MadeCheckpoint(_) => {
                     self.forget_loss()?;
                     vouch(disk, dir)?;

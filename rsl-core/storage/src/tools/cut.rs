@@ -90,7 +90,9 @@ impl LogsAfter {
             if self.is_replicated_service() {
                 time = (self.timekeeping.after)(time, vote);
             }
-            is_past_cut |= excludes(until, time);
+            if excludes(until, time) {
+                is_past_cut = true;
+            }
             if is_past_cut {
                 return;
             }
@@ -115,6 +117,7 @@ impl LogsAfter {
             }
             keep(vote.decree(), requests);
         });
+
         // Check that the logs have reached the requested cut.
         match until {
             Until::Position(_) if end.last < limit => Err(self.cut_not_reached(&end)),
@@ -123,6 +126,7 @@ impl LogsAfter {
                 "there is no position {position}: decree {} has {last_request_count} requests",
                 position.decree
             )),
+            // The logs were read to their end, and no batch had a timestamp.
             Until::Time(_) if time == 0 && end.problem.is_none() => Err(NO_TIME.to_owned()),
             Until::Time(_) if !is_past_cut => Err(self.cut_not_reached(&end)),
             Until::End => {
