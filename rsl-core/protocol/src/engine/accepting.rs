@@ -1,5 +1,10 @@
 //! The procedures of an acceptor: accept a vote, promise a ballot, log both, and hand the chosen votes to the
 //! application.
+//!
+//! Received votes wait in a *cache*, and are handled as one batch. A decree *passes* when this replica knows
+//! that it is chosen (committed). A *linked* vote (protocol version 7) names its predecessor and the last
+//! chosen decree. A primary that steps down *relinquishes* its role with a flag in its last vote.
+//! `initialize` makes this replica ask the others for their status, and catch up if it is behind.
 
 use std::collections::VecDeque;
 
@@ -27,6 +32,7 @@ impl Engine {
             return;
         }
         match self.cx.role {
+            // The votes stay in the cache until the replica has caught up.
             Role::Initializing => return,
             Role::Inactive => return self.acceptor.drop_cached_votes(),
             Role::Secondary | Role::Preparing | Role::Primary => {}
@@ -57,15 +63,13 @@ impl Engine {
                     self.on_conflicting_vote(&from, &cached.vote);
                 }
                 Place::Next => {
-                    if self.cx.role == Role::Primary || self.proposer.is_primary() {
-                        self.become_secondary();
-                        self.propose_or_demote();
-                    }
+                    self.step_down_if_primary();
                     self.accept(cached.vote, Some(cached.received_at));
                     accepted_any = true;
                     needs_ack = Some(from);
                 }
                 Place::Later => {
+                    // Even if an election becomes due, the replica must catch up first.
                     if let Some(previous) = needs_ack
                         && self.acknowledge(&previous) == AfterReply::StartElection
                     {
@@ -87,13 +91,25 @@ impl Engine {
         }
     }
 
+    /// Gives up the leadership before this replica accepts another primary's vote. During a re-election the
+    /// role is not `Primary`, but the application still regards this replica as primary [PROTO-78].
+    fn step_down_if_primary(&mut self) {
+        if self.cx.role == Role::Primary || self.proposer.is_primary() {
+            self.become_secondary();
+            // As a secondary, this only tells the application.
+            self.propose_or_demote();
+        }
+    }
+
     fn acknowledge(&mut self, to: &Origin) -> AfterReply {
         self.acceptor.answer_accepted(&self.cx, &mut self.out, to)
     }
 
     /// Refuses an old vote only if its sender is outdated. A vote for the previous decree may just be late.
     fn on_old_vote(&mut self, from: &Origin, position: Position) {
-        if position.ballot < self.cx.promised || position.decree.next() < self.cx.accepted.decree() {
+        let has_low_ballot = position.ballot < self.cx.promised;
+        let is_far_behind = position.decree.next() < self.cx.accepted.decree();
+        if has_low_ballot || is_far_behind {
             self.out.answer_not_accepted(&self.cx, from, NO_PAYLOAD);
         }
     }
@@ -205,7 +221,8 @@ impl Engine {
         if !has_low_ballot {
             self.leadership.on_refused_candidate();
         }
-        // Without pipelining, a candidate that is exactly one decree behind gets no answer [HARD-326].
+        // Without pipelining, a candidate that is exactly one decree behind gets no answer. A refusal would
+        // end its candidacy, although it may still win with the other members [HARD-326].
         let is_far_behind = prepare.decree.next() < self.cx.accepted.decree();
         if is_far_behind || has_low_ballot || newest.is_linked {
             self.out.answer_not_accepted(&self.cx, from, NO_PAYLOAD);
@@ -223,7 +240,7 @@ impl Engine {
         // ever be free to elect a primary [XFER-53].
         let is_up_to_date = prepare.header.decree <= self.cx.accepted.decree() && !self.must_relearn();
         if is_up_to_date && prepare.header.ballot > self.cx.promised {
-            let was_cancelled = self.learner.cancel_transfer_for_election(&self.cx, &mut self.out, candidate);
+            let was_cancelled = self.learner.cancel_fetch_for_election(&self.cx, &mut self.out, candidate);
             if was_cancelled {
                 self.initialize();
             }
@@ -260,7 +277,7 @@ impl Engine {
         if self.cx.role == Role::Primary && has_higher_promise && can_outbid(&self.cx, position) {
             // As in the legacy library, a primary steps down when a member first refuses a vote in flight.
             // With fast fail-over it does not, because the pre-vote might prevent the election of a
-            // successor.
+            // successor. A primary that remains raises its own ballot instead.
             let remains_primary = is_late || self.cx.settings.fast_failover || is_distrusted;
             if remains_primary {
                 return self.on_higher_promise(sender, claim);
@@ -276,6 +293,7 @@ impl Engine {
             return;
         }
         if !is_ahead && !has_higher_promise {
+            // The refusal tells this replica nothing new.
             return;
         }
         if is_distrusted {
@@ -285,16 +303,21 @@ impl Engine {
             return;
         }
 
+        // Act on the refusal, and remember that in case it proves wrong.
         self.claims.back_off(&self.cx, &mut self.out, sender, Subject::Refusal, claim);
         if is_ahead {
             self.initialize();
         } else {
-            // Promise the higher ballot, as if a Prepare for it had arrived. The log record uses the protocol
-            // version of the refusal [WIRE-108].
-            let header = Header { decree: self.cx.accepted.decree(), checksum: 0, payload: 0, ..*header };
-            self.log_promise(Prepare { header, cookie: bytes::Bytes::new() });
-            self.become_secondary();
+            self.promise_ballot_of_refusal(header);
         }
+    }
+
+    /// Promises the higher ballot in `refusal`, as if a Prepare for it had arrived. The log record uses the
+    /// protocol version of the refusal [WIRE-108].
+    fn promise_ballot_of_refusal(&mut self, refusal: &Header) {
+        let header = Header { decree: self.cx.accepted.decree(), checksum: 0, payload: 0, ..*refusal };
+        self.log_promise(Prepare { header, cookie: bytes::Bytes::new() });
+        self.become_secondary();
     }
 
     /// Whether `refusal` concerns an earlier vote that is not in flight. The refusal of any vote in flight
@@ -320,6 +343,7 @@ impl Engine {
             self.cx.configuration.number,
             "votes are of the voting configuration"
         );
+
         if vote.decree() > self.cx.accepted.decree() {
             if !is_linked {
                 self.pass_without_tokens(self.cx.accepted.clone());
@@ -331,6 +355,7 @@ impl Engine {
                 Reason::NextVote { received_at: received_at.unwrap_or(self.cx.now) },
             );
         }
+
         let chosen = vote.chosen_before();
         if is_linked {
             self.window.prepare_to_accept(&self.cx, vote.position());
@@ -352,6 +377,7 @@ impl Engine {
             self.acceptor.note_accepted(received_at);
             return self.cx.log.last();
         }
+
         let follows = vote.is_linked() || vote.position().is_next(&current);
         assert!(follows, "records of a log follow each other [PROTO-18]");
         let new_log = self.start_log_if_due(vote.decree(), current.decree);
@@ -362,14 +388,16 @@ impl Engine {
             // invalid. So write it twice, to survive the loss of a disk page [V7-21].
             seq = self.append(Record::Vote(vote.clone()), None);
         }
+
         // Any vote of this configuration retires the previous one.
         let previous_configuration = vote.header().configuration.saturating_sub(1);
         self.membership.note_defunct(&self.cx, &mut self.out, previous_configuration, Some(seq));
+
         let ballot = vote.ballot();
         self.cx.accepted = vote;
         self.acceptor.note_accepted(received_at);
         self.raise_promise(ballot);
-        self.checkpoints.start_if_due(&self.cx);
+        self.checkpoints.schedule_if_due(&self.cx);
         seq
     }
 
@@ -417,7 +445,8 @@ impl Engine {
     }
 
     /// Commits `vote` and hands it to the application (PASS in the specification). A second call for the same
-    /// decree does not execute it again, and decree 0 is never executed [PROTO-70] [PROTO-134].
+    /// decree does not execute it again, and decree 0 is never executed. `tokens` and `change` identify the
+    /// local calls that wait for the vote [PROTO-70] [PROTO-134].
     pub(super) fn pass(&mut self, vote: Vote, mut tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
         let decree = vote.decree();
         let version = vote.version();

@@ -1,5 +1,8 @@
 //! The acceptor validates ballots, caches the votes that cannot be accepted yet, and replies to votes and
 //! Prepares.
+//!
+//! A positive reply needs the application's approval. It may therefore be sent later than the vote or the
+//! Prepare was handled, and is checked again at that time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -106,7 +109,8 @@ impl Acceptor {
     }
 
     /// Validates the ballot of a message, and returns false if the message must be dropped. Also tracks the
-    /// highest ballot seen, so that this replica can choose a higher one as a candidate [HARD-306].
+    /// highest ballot seen, so that this replica can choose a higher one as a candidate. `sets_ballot` is
+    /// true if the message asks for a promise or an acceptance, and does not just report a ballot [HARD-306].
     pub(super) fn check_ballot(
         &mut self,
         cx: &Context,
@@ -149,6 +153,8 @@ impl Acceptor {
         ballot
     }
 
+    /// Adds a verified vote to the cache. `votes_must_wait` is true if the cache cannot be emptied at once,
+    /// so that its size must be limited.
     pub(super) fn cache_verified(&mut self, cx: &Context, cached: CachedVote, votes_must_wait: bool) {
         self.stale_vote_at = if cached.vote.ballot() < cx.promised { Some(cx.now) } else { None };
         self.cache.push(cached, votes_must_wait);
@@ -201,6 +207,7 @@ impl Acceptor {
         }
         let id = out.ask(question);
         self.awaiting_approval.insert(id, answer);
+        // If the application does not answer, drop the oldest reply, as a lost packet would.
         if self.awaiting_approval.len() > cx.settings.limits.unapproved_answers {
             self.awaiting_approval.pop_first();
         }

@@ -1,4 +1,7 @@
 //! Bootstrap: how a replica without a configuration gets its first member set [PROTO-159..164].
+//!
+//! The list comes from the application's call, or from a peer's message. It is first *staged*, then written
+//! as checkpoint 0, and only then used. The call sends it to the other members until the set has a primary.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,6 +65,7 @@ impl Bootstrapping {
     /// set and the sender is in the proposed member list [HARD-308].
     pub(super) fn on_message(&mut self, cx: &Context, out: &mut Emitter, from: &Origin, message: &Bootstrap) {
         let sender = message.members.get(message.header.member);
+        // A member that is listed without an IP address may send from any address.
         let sent_by_member =
             sender.is_some_and(|node| node.ip.is_unspecified() || node.ip == *from.address.ip());
         if !cx.settings.remote_bootstrap || !sent_by_member {

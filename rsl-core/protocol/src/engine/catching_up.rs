@@ -1,5 +1,8 @@
-//! The procedures that fetch votes and checkpoints from other members, and that drop the log files which
-//! nobody needs.
+//! Drives the catching up of a replica that is behind, and drops the log files that nobody needs.
+//!
+//! The replica asks all members for their status (a *status round*). The `Learner` picks a member that is
+//! ahead, and the replica fetches that member's votes or its checkpoint, which RSL calls *learning*. If
+//! nobody is ahead, the round may end in an election.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
@@ -39,7 +42,7 @@ impl Engine {
                 let is_one_ahead = header.decree.follows(current.decree) && header.ballot >= current.ballot;
                 let is_trusted = self.claims.may_act_on(&self.cx, header.member, Subject::Position)
                     && !self.learner.avoids(&self.cx, header.member);
-                let is_idle = self.acceptor.cache().is_empty() && !self.learner.is_busy();
+                let is_idle = self.acceptor.cache().is_empty() && !self.learner.is_fetching();
                 if is_one_ahead && is_trusted && is_idle {
                     // The backoff limits the fetches after a wrong report. A fetch with progress ends it.
                     let claim = Claim::Position(self.cx.newest_in(&header).position);
@@ -54,7 +57,7 @@ impl Engine {
                 // the majority, and it then lets nobody fetch its log.
                 let is_ahead =
                     response.state != Role::Inactive as u32 && self.window.is_ahead(&self.cx, &newest);
-                self.admission.note_position(&self.cx, header.member, is_ahead.then_some(newest));
+                self.admission.note_non_voter_ahead(&self.cx, header.member, is_ahead.then_some(newest));
                 self.decide_round();
             }
         }
@@ -75,7 +78,7 @@ impl Engine {
             RoundOutcome::Undecided => {}
             RoundOutcome::FetchVotes(source, decree) => {
                 self.leadership.suspend_rounds();
-                self.learner.learn_from(&self.cx, &mut self.out, &self.acceptor, source, decree);
+                self.learner.start_vote_fetch(&self.cx, &mut self.out, &self.acceptor, source, decree);
             }
             RoundOutcome::CopyState(source) => self.copy_state(source),
             RoundOutcome::UpToDate { primary_is_active } => self.on_up_to_date(primary_is_active),
@@ -140,7 +143,7 @@ impl Engine {
     pub(super) fn start_learning(&mut self, source: Source) {
         self.set_role(Role::Initializing);
         self.learner.start_round();
-        self.learner.learn_from(
+        self.learner.start_vote_fetch(
             &self.cx,
             &mut self.out,
             &self.acceptor,
@@ -151,7 +154,7 @@ impl Engine {
 
     pub(super) fn on_fetched(&mut self, fetch: FetchId, records: Vec<Record>) {
         for record in records {
-            if self.cx.stopped || !self.learner.fetches_votes(fetch) {
+            if self.cx.stopped || !self.learner.is_vote_fetch(fetch) {
                 return;
             }
             match self.learn(record) {
@@ -226,7 +229,7 @@ impl Engine {
     /// Handles the end of a fetch of votes, of a checkpoint that replaces this replica's state, or of a
     /// checkpoint that a primary copies in the background.
     pub(super) fn on_fetch_ended(&mut self, fetch: FetchId, outcome: FetchOutcome) {
-        if self.learner.fetches_votes(fetch) {
+        if self.learner.is_vote_fetch(fetch) {
             return self.end_learning(match outcome {
                 FetchOutcome::VotesEnded { empty: true } => FetchEnd::NoUsableRecords,
                 _ => FetchEnd::Incomplete,
@@ -248,7 +251,7 @@ impl Engine {
     /// Decides what to do after a fetch of votes has ended. Reaching the end of the stream is not an error,
     /// and starts another round of status queries [XFER-11] [XFER-15].
     fn end_learning(&mut self, end: FetchEnd) {
-        let Some(retry) = self.learner.end_transfer(&self.cx, &mut self.out, &mut self.claims, end) else {
+        let Some(retry) = self.learner.end_vote_fetch(&self.cx, &mut self.out, &mut self.claims, end) else {
             return;
         };
         let caught_up = end == FetchEnd::CaughtUp;

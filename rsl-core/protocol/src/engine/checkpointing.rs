@@ -1,6 +1,15 @@
-//! Checkpoints: when to save or copy one, and when to start another log file.
+//! Decides when a replica saves or copies a checkpoint, and when it starts another log file.
+//!
+//! The cycle is: a log file fills up or a timer expires, the next vote starts a new file, and a checkpoint of
+//! the decree before that file lets the older files be deleted. A secondary *saves* the checkpoint, which
+//! usually pauses its application, so the secondaries take turns (`turns.rs`). A primary *copies* it from a
+//! secondary instead (`copying.rs`). `offers.rs` says which files the other members may fetch.
+//!
+//! A client request can ask for a checkpoint too. The application then *pauses* after that request's decree,
+//! until the engine tells it to save or releases it.
 
 mod copying;
+mod offers;
 mod turns;
 
 use std::collections::VecDeque;
@@ -8,7 +17,7 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use super::context::{Context, Role, is_due};
-use super::effect::{Apply, Destination, FetchId, SaveRequest};
+use super::effect::{Apply, FetchId, SaveRequest};
 use super::emitter::Emitter;
 use super::input::SaveOutcome;
 use super::membership::Membership;
@@ -22,17 +31,14 @@ use crate::wire::LogRange;
 
 /// The delay before retrying after a checkpoint could not be saved [HARD-361].
 const SAVE_RETRY: Duration = Duration::from_secs(60);
-/// The random jitter, in percent, of the time until the first checkpoint. `NEXT_CHECKPOINT_PERCENT` applies
-/// to later checkpoints [XFER-32].
-const FIRST_CHECKPOINT_PERCENT: u32 = 50;
-const NEXT_CHECKPOINT_PERCENT: u32 = 20;
-/// The maximum backoff after failed checkpoint copies. The backoff starts at one query interval, and doubles
-/// after each failure [HARD-390].
-const MAX_COPY_BACKOFF: Duration = Duration::from_secs(60);
+/// The random jitter of the time until a timed checkpoint: for the first after a start, and for later
+/// ones [XFER-32].
+const FIRST_JITTER_PERCENT: u32 = 50;
+const LATER_JITTER_PERCENT: u32 = 20;
 /// A primary saves a checkpoint itself once `COPY_ATTEMPTS` copies have failed and it has more than
-/// `MAX_LOGS` log files [HARD-390].
+/// `MAX_LOG_FILES` log files [HARD-390].
 const COPY_ATTEMPTS: u32 = 3;
-const MAX_LOGS: usize = 10;
+const MAX_LOG_FILES: usize = 10;
 
 /// A checkpoint to save.
 #[derive(Clone, Copy, Debug)]
@@ -44,73 +50,76 @@ struct PendingSave {
 }
 
 /// What the engine knows about checkpoints.
-///
-/// A checkpoint can be wanted in three ways: `pending` by the engine or the application, `ordered` by the
-/// node or an operator, and `copy_decree` by a primary, which copies it from a secondary instead of saving
-/// it.
 #[derive(Debug)]
 pub(super) struct Checkpointing {
     /// The newest usable checkpoint (CK in the specification).
-    current: Option<CheckpointInfo>,
-    /// The checkpoint and log range that this replica offers to the other members in place of its newest
-    /// checkpoint (`current`) [V7-63].
-    offered: Option<LogRange>,
-    /// What this replica offers because `current` or a log is damaged [XFER-56].
-    substitute: Option<LogRange>,
-    /// As primary, this replica saves its checkpoints instead of copying them [V7-63].
-    saves_itself: bool,
-    /// The application allows saving [XFER-39].
-    allowed: bool,
-    /// The checkpoint that is due to be saved, if any.
+    newest: Option<CheckpointInfo>,
+    /// The free space on the disk, as last reported.
+    free_space: u64,
+    /// When the next time-based checkpoint is due.
+    timed_checkpoint_at: Option<Instant>,
+
+    // The saves that are wanted.
+    /// The save that the engine has scheduled, or that the application has requested.
     pending: Option<PendingSave>,
     /// The node or an operator has ordered this replica to save a checkpoint of this decree or a later one.
     ordered: Option<Decree>,
-    /// Since when an operator waits for `ordered`.
-    operator_waits_since: Option<Instant>,
+    /// The decree after which the application has paused, until it receives `Apply::Save` or
+    /// `Apply::Release`.
+    paused_after: Option<Decree>,
+    /// The application allows saving [XFER-39].
+    is_saving_allowed: bool,
+    /// After a failed save, no other save starts before this time.
+    retry_save_at: Option<Instant>,
+
+    // The saves that are running.
+    /// The decrees of the checkpoints that the application is saving, oldest first.
+    saving: VecDeque<Decree>,
+    /// When the oldest running save began.
+    saving_since: Instant,
+    /// Whether the oldest running save is in the background, so that the application continues to execute.
+    saves_in_background: bool,
+    /// The duration of the last successful save.
+    last_save_duration: Duration,
+
+    // A secondary's turn to save (`turns.rs`).
     /// Whether the primary has given this secondary permission to save a checkpoint.
     has_turn: bool,
     /// Set when this secondary has finished saving a checkpoint, and must give the primary's permission back.
     /// Otherwise a member that always has a checkpoint due would keep the others from saving theirs.
     gives_turn_back: bool,
-    /// The last executed decree as of `progress_at`.
-    progress_decree: Decree,
+    /// Since when an operator waits for `ordered`.
+    operator_waits_since: Option<Instant>,
     /// When the application was last seen to make progress, to save, or to be idle.
     progress_at: Instant,
-    /// Whether the oldest running checkpoint save is in the background, so that the application continues to
-    /// execute.
-    saves_in_background: bool,
-    /// The decrees of the checkpoints that the application is saving, oldest first.
-    saving: VecDeque<Decree>,
-    /// When the oldest running checkpoint save began.
-    saving_since: Instant,
-    /// The duration of the last successful save.
-    last_save_duration: Duration,
-    /// The decree after which the application has paused, until it receives `Apply::Save` or
-    /// `Apply::Release`.
-    paused_after: Option<Decree>,
-    /// After a failed save, no other save starts before this time.
-    retry_at: Option<Instant>,
+    /// The last executed decree as of `progress_at`.
+    progress_decree: Decree,
+
+    // A primary's copy (`copying.rs`).
+    /// As primary, this replica saves its checkpoints instead of copying them [V7-63].
+    saves_itself: bool,
     /// This primary wants to copy a checkpoint of this decree or a later one from a secondary.
     copy_decree: Option<Decree>,
     /// The decree of the oldest open request for a copy. Later requests change only `copy_decree`. Valid
     /// while `copy_decree` is set.
     oldest_copy_decree: Decree,
     /// When to ask the secondaries for a checkpoint to copy (the specification calls this timer `Tcp`).
-    query_at: Option<Instant>,
-    /// The id of the running fetch, if a checkpoint is being copied from another member as `copy_decree`
-    /// requests.
-    copying: Option<FetchId>,
+    copy_query_at: Option<Instant>,
+    /// The id of the running copy.
+    copy_fetch: Option<FetchId>,
     /// The number of failed copies in a row.
     copy_failures: u32,
     /// The address that the last checkpoint was requested from. After a failed copy, other sources are
     /// preferred.
     copy_source: Option<SocketAddrV4>,
-    /// The earliest time at which the next copy of a checkpoint may start.
+    /// The earliest time at which the next copy may start.
     copy_not_before: Instant,
-    /// The free space on the disk, as last reported.
-    free_space: u64,
-    /// When the next time-based checkpoint is due.
-    timed_checkpoint_at: Option<Instant>,
+
+    // What the other members may fetch in place of the newest files (`offers.rs`).
+    /// Set if a member that runs an older build may be unable to load the newest checkpoint [V7-63].
+    offer_for_older_builds: Option<LogRange>,
+    /// Set if the newest checkpoint or a log is damaged [XFER-56].
+    offer_despite_damage: Option<LogRange>,
 }
 
 impl Checkpointing {
@@ -120,63 +129,65 @@ impl Checkpointing {
         prng: &mut Prng,
         now: Instant,
     ) -> Checkpointing {
-        // The time that had passed since the last checkpoint before the restart counts too [XFER-32].
-        let mut timed_checkpoint_at = next_timed_checkpoint(settings, FIRST_CHECKPOINT_PERCENT, prng, now);
+        // The time that had passed since the last checkpoint before the restart counts too, unless the next
+        // checkpoint would then be overdue already [XFER-32].
+        let mut timed_checkpoint_at = next_timed_checkpoint(settings, FIRST_JITTER_PERCENT, prng, now);
         if let Some(time) = timed_checkpoint_at
             && time - disk.checkpoint_lag > now
         {
             timed_checkpoint_at = Some(time - disk.checkpoint_lag);
         }
+
         Checkpointing {
-            current: disk.checkpoint,
-            offered: None,
-            substitute: None,
-            saves_itself: false,
-            allowed: true,
+            newest: disk.checkpoint,
+            free_space: u64::MAX,
+            timed_checkpoint_at,
             pending: None,
             ordered: None,
-            operator_waits_since: None,
-            has_turn: false,
-            gives_turn_back: false,
-            progress_decree: disk.executed,
-            progress_at: now,
-            saves_in_background: false,
+            paused_after: None,
+            is_saving_allowed: true,
+            retry_save_at: None,
             saving: VecDeque::new(),
             saving_since: now,
+            saves_in_background: false,
             last_save_duration: Duration::ZERO,
-            paused_after: None,
-            retry_at: None,
+            has_turn: false,
+            gives_turn_back: false,
+            operator_waits_since: None,
+            progress_at: now,
+            progress_decree: disk.executed,
+            saves_itself: false,
             copy_decree: None,
             oldest_copy_decree: Decree::ZERO,
-            query_at: None,
-            copying: None,
+            copy_query_at: None,
+            copy_fetch: None,
             copy_failures: 0,
             copy_source: None,
             copy_not_before: now,
-            free_space: u64::MAX,
-            timed_checkpoint_at,
+            offer_for_older_builds: None,
+            offer_despite_damage: None,
         }
     }
 
     /// The decree of the newest checkpoint, or 0 if there is none.
     pub(super) fn newest_decree(&self) -> Decree {
-        self.current.map_or(Decree::ZERO, |checkpoint| checkpoint.decree)
+        self.newest.map_or(Decree::ZERO, |checkpoint| checkpoint.decree)
     }
 
     /// The size of the newest checkpoint, or 0 if there is none.
     pub(super) fn newest_size(&self) -> u64 {
-        self.current.map_or(0, |checkpoint| checkpoint.size)
+        self.newest.map_or(0, |checkpoint| checkpoint.size)
     }
 
     /// Whether this replica has a checkpoint. The checkpoint that stores the first member set counts,
     /// although it has no application state.
     pub(super) const fn exists(&self) -> bool {
-        self.current.is_some()
+        self.newest.is_some()
     }
 
     /// Records a request for a checkpoint at `decree` or later. Automatic checkpoints are not affected.
     pub(super) fn order(&mut self, decree: Decree) {
-        if self.newest_decree() < decree && self.allowed {
+        if self.newest_decree() < decree && self.is_saving_allowed {
             self.ordered = Some(decree);
         }
     }
@@ -185,39 +196,15 @@ impl Checkpointing {
     pub(super) fn order_for_operator(&mut self, cx: &Context, decree: Decree) {
         self.order(decree);
         if self.ordered.is_none() {
+            // The checkpoint exists already, or saving is not allowed.
             self.operator_waits_since = None;
         } else if self.operator_waits_since.is_none() {
             self.operator_waits_since = Some(cx.now);
         }
     }
 
-    /// Whether the newest checkpoint is damaged.
-    fn newest_is_damaged(&self) -> bool {
-        self.substitute.is_some_and(|offer| {
-            offer.checkpointed_decree < self.newest_decree() || offer.checkpoint_size == 0
-        })
-    }
-
-    /// Sets what this replica offers in place of damaged files. If the newest checkpoint is among them, also
-    /// requests a new one.
-    pub(super) fn set_substitute(&mut self, cx: &Context, offer: Option<LogRange>) {
-        self.substitute = offer;
-        // A candidate may be a primary whose state holds uncommitted changes [V7-42].
-        if !self.newest_is_damaged() || cx.role == Role::Preparing {
-            return;
-        }
-        // A replacement of the same decree is enough. Asking for a later one could fail, because a set
-        // without a majority commits nothing.
-        let decree = self.newest_decree().max(Decree(1));
-        if !self.copies_checkpoints(cx) {
-            self.ordered.get_or_insert(decree);
-        } else if self.copy_decree.is_none() {
-            self.schedule_copy(cx, decree);
-        }
-    }
-
     pub(super) const fn set_allowed(&mut self, allowed: bool) {
-        self.allowed = allowed;
+        self.is_saving_allowed = allowed;
     }
 
     pub(super) fn pending_decree(&self) -> Option<Decree> {
@@ -227,8 +214,8 @@ impl Checkpointing {
     /// Returns the lowest decree for which a checkpoint is requested. Returns `None` while saving is disabled
     /// or waits for a retry.
     fn wanted_save(&self, now: Instant) -> Option<Decree> {
-        let awaits_retry = self.retry_at.is_some_and(|retry_at| now < retry_at);
-        if !self.allowed || awaits_retry {
+        let awaits_retry = self.retry_save_at.is_some_and(|retry_at| now < retry_at);
+        if !self.is_saving_allowed || awaits_retry {
             return None;
         }
         match (self.pending_decree(), self.ordered) {
@@ -243,14 +230,15 @@ impl Checkpointing {
 
     /// Returns true if saving a checkpoint currently blocks the application's execution.
     pub(super) fn stops_execution(&self) -> bool {
+        // Only the oldest save can run in the background.
         let background_saves = usize::from(self.saves_in_background);
         self.saving.len() > background_saves
     }
 
     /// Adopts checkpoint 0, which persists the first member set. Its size is unknown until the replica
     /// restarts [XFER-8].
-    pub(super) fn install_first(&mut self) {
-        self.current.get_or_insert(CheckpointInfo { decree: Decree::ZERO, size: 0 });
+    pub(super) fn adopt_first(&mut self) {
+        self.newest.get_or_insert(CheckpointInfo { decree: Decree::ZERO, size: 0 });
     }
 
     /// Cancels a pending save because of an election, unless the application requested that save [XFER-40].
@@ -267,42 +255,8 @@ impl Checkpointing {
 
     pub(super) fn deadline(&self) -> Option<Instant> {
         let wants_save = self.pending.is_some() || self.ordered.is_some();
-        let retry_at = if wants_save { self.retry_at } else { None };
-        [self.query_at, retry_at].into_iter().flatten().min()
-    }
-
-    pub(super) fn log_range(&self, cx: &Context) -> LogRange {
-        LogRange {
-            min_decree_in_log: cx.log.min_decree(),
-            checkpointed_decree: self.newest_decree(),
-            checkpoint_size: self.newest_size(),
-        }
-    }
-
-    /// Like [`log_range`](Self::log_range), without the files that are known to be damaged.
-    fn intact_range(&self, cx: &Context) -> LogRange {
-        self.substitute.unwrap_or_else(|| self.log_range(cx))
-    }
-
-    pub(super) const fn set_offered(&mut self, offered: Option<LogRange>) {
-        self.offered = offered;
-    }
-
-    /// Returns the range of the log and the checkpoint that other members may fetch from this replica.
-    pub(super) fn offered(&self, cx: &Context) -> LogRange {
-        let intact = self.intact_range(cx);
-        let Some(offered) = self.offered else { return intact };
-        LogRange { min_decree_in_log: offered.min_decree_in_log.min(intact.min_decree_in_log), ..offered }
-    }
-
-    /// Like [`offered`](Self::offered), but falls back to the newest checkpoint if none is offered. A new
-    /// member needs a checkpoint to start.
-    pub(super) fn offered_to_newcomer(&self, cx: &Context) -> LogRange {
-        let offered = self.offered(cx);
-        if offered.checkpointed_decree > Decree::ZERO {
-            return offered;
-        }
-        LogRange { min_decree_in_log: offered.min_decree_in_log, ..self.intact_range(cx) }
+        let retry_at = if wants_save { self.retry_save_at } else { None };
+        [self.copy_query_at, retry_at].into_iter().flatten().min()
     }
 
     /// Turns a pending or ordered save into a copy when this replica becomes primary. A save on the primary
@@ -312,14 +266,16 @@ impl Checkpointing {
         if !self.copies_checkpoints(cx) {
             return;
         }
+
         let mut to_copy = self.ordered.take();
-        let save_can_wait = self.paused_after.is_none() && !self.is_saving();
-        if cx.settings.takes_turns_to_save() && save_can_wait {
+        // A pending save becomes a copy only if it was still waiting for its turn.
+        let has_begun = self.paused_after.is_some() || self.is_saving();
+        if cx.settings.takes_turns_to_save() && !has_begun {
             to_copy = to_copy.max(self.pending_decree());
             self.pending = None;
         }
         if let Some(decree) = to_copy {
-            self.want_copy(cx, decree);
+            self.want_checkpoint(cx, decree);
         }
     }
 
@@ -341,13 +297,20 @@ impl Checkpointing {
         has_timed_checkpoints || can_start_save || can_start_log
     }
 
-    /// Whether the vote for `decree` starts another log file [XFER-28].
+    /// Whether the vote for `decree` starts another log file. `accepted` is the decree of the vote before
+    /// it [XFER-28].
     pub(super) fn new_log_is_due(&self, cx: &Context, decree: Decree, accepted: Decree) -> bool {
         // Decree 1 never starts a new log file. Otherwise this replica would no longer serve decree 0 after a
         // restart, and a legacy member that is still at decree 0 could not catch up [HARD-397].
-        if decree == Decree(1) || !decree.follows(accepted) || !cx.log.may_start_file(decree) {
+        if decree == Decree(1) {
             return false;
         }
+        // A vote that repeats or replaces a decree stays in the current file.
+        if !decree.follows(accepted) || !cx.log.may_start_file(decree) {
+            return false;
+        }
+
+        // The timer starts a file only once the checkpoint for the previous file exists.
         cx.log.is_full() || (is_due(self.timed_checkpoint_at, cx.now) && self.covers_earlier_logs(cx))
     }
 
@@ -362,13 +325,14 @@ impl Checkpointing {
 
     /// Whether a damaged log or checkpoint still waits for the checkpoint that replaces it.
     pub(super) fn is_replacing_files(&self, cx: &Context) -> bool {
-        self.newest_decree().next() < cx.log.renewed_from() || self.newest_is_damaged()
+        let needs_damaged_log = self.newest_decree().next() < cx.log.first_file_after_damage();
+        needs_damaged_log || self.newest_is_damaged()
     }
 
-    /// Returns true if the checkpoint should be postponed, because too little was logged between the last
-    /// checkpoint and decree `new_log_start`. Postponing requires enough disk space for both a checkpoint and
-    /// a longer log [V7-64].
-    fn is_too_early(&self, cx: &Context, new_log_start: Decree) -> bool {
+    /// Returns true if the checkpoint should be postponed, because the log between the last checkpoint and
+    /// decree `new_log_start` has less than half that checkpoint's size. Postponing requires free disk space
+    /// for two checkpoints [V7-64].
+    fn has_too_little_log(&self, cx: &Context, new_log_start: Decree) -> bool {
         if !cx.settings.spaces_checkpoints || cx.settings.stores_state {
             return false;
         }
@@ -382,18 +346,20 @@ impl Checkpointing {
 
     /// Schedules a checkpoint if a new log file has started since the last checkpoint. A secondary saves its
     /// own checkpoint, whereas a primary copies one from another member [XFER-29].
-    pub(super) fn start_if_due(&mut self, cx: &Context) {
+    pub(super) fn schedule_if_due(&mut self, cx: &Context) {
         let Some(new_log_start) = cx.log.first_vote_of_newest_file() else { return };
         let is_scheduled = self.pending.is_some() || self.copy_decree.is_some();
         if self.covers_earlier_logs(cx) || is_scheduled {
             return;
         }
-        if cx.role == Role::Preparing || self.is_too_early(cx, new_log_start) {
+        // A candidate does not know yet whether it will have to save or to copy.
+        if cx.role == Role::Preparing || self.has_too_little_log(cx, new_log_start) {
             return;
         }
 
         let decree = new_log_start.previous();
-        let copies_keep_failing = self.copy_failures >= COPY_ATTEMPTS && cx.log.files().count() > MAX_LOGS;
+        let copies_keep_failing =
+            self.copy_failures >= COPY_ATTEMPTS && cx.log.files().count() > MAX_LOG_FILES;
         if self.copies_checkpoints(cx) && !copies_keep_failing {
             self.schedule_copy(cx, decree);
         } else {
@@ -404,7 +370,7 @@ impl Checkpointing {
     /// Tells the application to save the pending checkpoint, once the log entry after the checkpoint is
     /// durable [XFER-33] [XFER-34]. Resumes the application if it has paused at a decree that needs no
     /// checkpoint.
-    pub(super) fn request_save(
+    pub(super) fn start_save_if_due(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
@@ -419,6 +385,7 @@ impl Checkpointing {
         if !self.save_is_due(cx, subscription) || !cx.log.all_durable() {
             return;
         }
+
         let decree = self.state_to_save(cx);
         // The checkpoint includes the vote after `decree`. If that is committed, the driver has it already.
         let next_vote = if decree == cx.passed {
@@ -436,8 +403,9 @@ impl Checkpointing {
             configuration: membership.configuration_of_state(decree),
         };
         assert!(cx.promised >= request.next_vote.as_ref().map_or(Ballot::EMPTY, |vote| vote.ballot()));
+
         self.paused_after = None;
-        self.retry_at = None;
+        self.retry_save_at = None;
         if !self.is_saving() {
             self.saving_since = cx.now;
         }
@@ -445,9 +413,8 @@ impl Checkpointing {
         out.apply(Apply::Save(request));
     }
 
-    /// Resumes an application that has paused after a request for a checkpoint, unless the save of that state
-    /// still has to be ordered. If the engine ordered that save before the request was executed, the
-    /// application has already resumed.
+    /// Releases an application that has paused for a checkpoint, if the engine will send no `Apply::Save` for
+    /// that state: either no save is wanted any more, or the save of that decree is running already.
     fn end_needless_pause(&mut self, cx: &Context, out: &mut Emitter) {
         let Some(decree) = self.paused_after else { return };
         let is_wanted = self.wanted_save(cx.now).is_some_and(|wanted| wanted <= decree);
@@ -474,9 +441,8 @@ impl Checkpointing {
 
     /// Returns true if a due checkpoint waits only for pending log writes to become durable.
     pub(super) fn save_waits_for_log(&self, cx: &Context, subscription: &Subscription) -> bool {
-        !cx.log.all_durable()
-            && cx.accepted.decree() > self.state_to_save(cx)
-            && self.save_is_due(cx, subscription)
+        let has_next_vote = cx.accepted.decree() > self.state_to_save(cx);
+        !cx.log.all_durable() && has_next_vote && self.save_is_due(cx, subscription)
     }
 
     /// Handles the end of the oldest running save. Returns the new checkpoint if the save succeeded.
@@ -488,6 +454,7 @@ impl Checkpointing {
         self.saves_in_background = false;
         self.gives_turn_back = self.has_turn;
         self.has_turn = false;
+
         match outcome {
             SaveOutcome::Done { decree, size } => {
                 self.last_save_duration = duration;
@@ -495,64 +462,55 @@ impl Checkpointing {
                 Some(CheckpointInfo { decree, size })
             }
             SaveOutcome::Refused => {
-                self.allowed = false;
+                self.is_saving_allowed = false;
                 self.ordered = None;
                 None
             }
             SaveOutcome::Failed => {
-                self.retry_at = Some(cx.now + SAVE_RETRY);
+                self.retry_save_at = Some(cx.now + SAVE_RETRY);
                 None
             }
         }
     }
 
-    /// Makes the durable `checkpoint` the current checkpoint, unless the current one is newer.
+    /// Records that `checkpoint` is durable. It becomes the newest one, unless a later one exists.
     pub(super) fn adopt(&mut self, cx: &Context, prng: &mut Prng, checkpoint: CheckpointInfo) {
-        let is_newer = self.current.is_none_or(|current| checkpoint.decree > current.decree);
+        let is_newer = self.newest.is_none_or(|newest| checkpoint.decree > newest.decree);
         if is_newer {
-            self.current = Some(checkpoint);
+            self.newest = Some(checkpoint);
             self.timed_checkpoint_at =
-                next_timed_checkpoint(&cx.settings, NEXT_CHECKPOINT_PERCENT, prng, cx.now);
+                next_timed_checkpoint(&cx.settings, LATER_JITTER_PERCENT, prng, cx.now);
         }
-        let replaces_damaged_files = checkpoint.decree == self.newest_decree() && self.substitute.is_some();
+
+        let replaces_damaged_files =
+            checkpoint.decree == self.newest_decree() && self.offer_despite_damage.is_some();
         if replaces_damaged_files {
-            self.substitute = None;
+            self.offer_despite_damage = None;
             // The file may have replaced a damaged one of another size.
-            self.current = Some(checkpoint);
+            self.newest = Some(checkpoint);
         }
+
         self.ordered.take_if(|ordered| *ordered <= checkpoint.decree);
     }
 
-    /// Runs two timers: the retry delay after a failed save, and the query timer (which the specification
-    /// calls `Tcp`). When the query timer fires, a primary asks the other members for a checkpoint to
-    /// copy [PROTO-176].
+    /// Runs two timers: the retry delay after a failed save, and a primary's search for a checkpoint to copy.
     pub(super) fn run_timer(&mut self, cx: &Context, out: &mut Emitter) {
         // Clear an expired retry time. The save may still wait for something else, and a deadline in the past
         // would make the event loop spin.
-        if is_due(self.retry_at, cx.now) {
-            self.retry_at = None;
+        if is_due(self.retry_save_at, cx.now) {
+            self.retry_save_at = None;
         }
 
-        if !is_due(self.query_at, cx.now) {
-            return;
-        }
-        if cx.role == Role::Primary && self.copy_decree.is_some() {
-            if cx.now >= self.copy_not_before + cx.settings.checkpoint_query_interval {
-                // No other member has replied, so allow another copy from the source that was tried last.
-                self.copy_source = None;
-            }
-            out.query_status(cx, Destination::AllPeers);
-            self.query_at = Some(cx.now + cx.settings.checkpoint_query_interval);
-        } else {
-            self.copy_decree = None;
-            self.query_at = None;
+        if is_due(self.copy_query_at, cx.now) {
+            self.query_for_copy(cx, out);
         }
     }
 }
 
+/// Draws the time of the next timed checkpoint. `None` if timed checkpoints are disabled.
 fn next_timed_checkpoint(
     settings: &Parameters,
-    percent: u32,
+    jitter_percent: u32,
     prng: &mut Prng,
     now: Instant,
 ) -> Option<Instant> {
@@ -560,5 +518,5 @@ fn next_timed_checkpoint(
     if interval.is_zero() {
         return None;
     }
-    Some(now + prng.randomize_duration(interval, percent, interval))
+    Some(now + prng.randomize_duration(interval, jitter_percent, interval))
 }

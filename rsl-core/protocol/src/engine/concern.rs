@@ -31,6 +31,7 @@ impl Engine {
         }
 
         match event {
+            // Votes or a checkpoint may be waiting for this append.
             Event::Appended { .. }
                 if self.has_log_backlog() || self.checkpoints.save_is_due(&self.cx, &self.subscription) =>
             {

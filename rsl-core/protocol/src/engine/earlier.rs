@@ -246,11 +246,11 @@ impl Engine {
     pub fn begin_read(&mut self, read: ReadToken) { self.notice(Notice::Read(read)) }
     pub const fn set_read_interval(&mut self, interval: Duration) { self.reads.set_interval(interval) }
     pub fn copy_checkpoint_at(&mut self, at: Decree) { self.notice(Notice::CopyCheckpoint(at)) }
-    pub const fn renew_files(&mut self) { self.cx.log.end_file() }
+    pub const fn renew_files(&mut self) { self.cx.log.on_damage() }
     pub const fn allow_pipelining(&mut self, yes: bool) { self.window.permit_pipelining(yes) }
     pub const fn vouch(&mut self) { self.admission.record_vouch() }
     pub fn introduce(&mut self, answer: &StatusResponse) { self.notice(Notice::Newcomer(answer)) }
     pub const fn note_chosen(&mut self, chosen: Position) { self.window.set_chosen(chosen) }
     pub const fn take_reads(&mut self) -> Option<(ReadToken, Decree)> { self.reads.take_ready() }
-    pub fn take_progress(&mut self) -> Option<Progress> { self.admission.progress_to_note(&self.cx) }
+    pub fn take_progress(&mut self) -> Option<Progress> { self.admission.progress_to_write(&self.cx) }
 }

@@ -1,5 +1,10 @@
 //! The procedures that change this replica's role: querying the other members' status, gaining the right to
 //! vote, holding an election and transferring leadership.
+//!
+//! Every election begins with a *status round*, in the role `Initializing`: the replica asks the others how
+//! far their logs reach. If nobody is ahead and an election is due, it asks its application for consent,
+//! sends a Prepare, and becomes primary with the promises of a majority. `must_relearn` is true while the
+//! directory may have lost data. The replica then only asks and catches up (`right_to_vote/admission.rs`).
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -42,10 +47,11 @@ impl Engine {
         self.set_role(Role::Initializing);
         self.learner.start_round();
         if self.asks_others() {
+            // This sends something only if the replica may have lost data.
             self.admission.inquire(&self.cx, &mut self.out, Destination::AllPeers);
         }
-        if self.learner.is_busy() {
-            // The round starts when the running transfer has ended [XFER-21] [HARD-341].
+        if self.learner.is_fetching() {
+            // The round starts when the running fetch has ended [XFER-21] [HARD-341].
             return;
         }
         self.leadership.start_round_timer(&self.cx);
@@ -58,7 +64,10 @@ impl Engine {
 
     /// Resends the status query to `member`, if it has not answered in the current round.
     pub(super) fn repeat_status_query(&mut self, member: MemberId) {
-        if self.cx.role == Role::Initializing && !self.learner.is_busy() && !self.learner.has_answer(member) {
+        if self.cx.role == Role::Initializing
+            && !self.learner.is_fetching()
+            && !self.learner.has_answer(member)
+        {
             self.out.query_status(&self.cx, Destination::Peer(member));
         }
     }
@@ -107,9 +116,10 @@ impl Engine {
             self.end_loss(reason);
         }
         let kept_prepare = self.admission.admit_if_durable(&self.cx);
-        if self.must_relearn() || self.cx.role != Role::Initializing || self.learner.is_busy() {
+        if self.must_relearn() || self.cx.role != Role::Initializing || self.learner.is_fetching() {
             return;
         }
+
         // The replica may vote from now on. It answers a Prepare that has waited, or resumes its status
         // round.
         if self.admission.has_founded() {
@@ -127,7 +137,7 @@ impl Engine {
     /// The facts from other parts of the engine that help to decide whether this replica may vote.
     pub(super) fn circumstances(&self) -> Circumstances {
         // A directory starts either without any vote, or from a checkpoint with the one vote that follows it.
-        let is_at_start = if self.cx.accepted.ballot() == Ballot::EMPTY {
+        let is_at_initial_state = if self.cx.accepted.ballot() == Ballot::EMPTY {
             // Invitations to a configuration stop with its first vote, which retires the previous
             // configuration. So while this replica still sends invitations, it knows of no such vote.
             self.cx.configuration.number <= 1 || self.membership.invites_members(&self.cx)
@@ -136,15 +146,15 @@ impl Engine {
             checkpoint > Decree::ZERO && self.cx.accepted.decree().follows(checkpoint)
         };
         Circumstances {
-            is_at_start,
+            is_at_initial_state,
             has_cached_votes: !self.acceptor.cache().is_empty(),
-            is_learning: self.learner.is_busy(),
+            is_fetching: self.learner.is_fetching(),
             election_timeout: self.subscription.election_timeout(&self.cx),
         }
     }
 
     /// Handles evidence from another member that this replica has lost data, although the local files show no
-    /// sign of the loss.
+    /// sign of the loss. This replica once held the decree `held`.
     pub(super) fn on_outdated(&mut self, held: Decree) {
         RareBranch::Outdated.reached();
         // Restart the status round even if one is already running, because the running round could lead to an
@@ -159,7 +169,7 @@ impl Engine {
     /// Stops participating, because this replica has executed other requests than a majority.
     pub(super) fn on_differs(&mut self) {
         self.cx.has_diverged = true;
-        self.learner.abandon_transfer(&mut self.out);
+        self.learner.cancel_fetch(&mut self.out);
         self.deactivate();
     }
 
@@ -220,6 +230,7 @@ impl Engine {
         if self.leadership.pre_vote_fails(&self.cx, &self.learner) {
             RareBranch::StillLed.reached();
         } else if self.is_eligible() && !self.leaves_election_to_others() && granted_lease_until.is_none() {
+            // A new primary must not begin to save [XFER-40].
             self.checkpoints.cancel_automatic_save();
             if self.execution_is_ready() {
                 return self.leadership.ask_to_lead(&mut self.out);
@@ -270,13 +281,14 @@ impl Engine {
         }
         // A sole voter that is already primary only succeeds itself.
         let succeeds_itself = self.proposer.is_primary() && self.cx.decides_alone();
-        self.cx.settings.promote_while_catching_up
-            || succeeds_itself
-            || self.cx.lacks_state
-            || self.cx.execution_is_idle()
+        // An application without a state executes nothing, so there is nothing to wait for.
+        let need_not_wait =
+            self.cx.settings.promote_while_catching_up || succeeds_itself || self.cx.lacks_state;
+        need_not_wait || self.cx.execution_is_idle()
     }
 
-    /// Handles the application's decision on whether this replica may become primary [PROTO-121] [PROTO-124].
+    /// Handles the application's decision on whether this replica may become primary. `approved_cookie` is
+    /// `None` if it has declined [PROTO-121] [PROTO-124].
     pub(super) fn on_may_lead(&mut self, question: QuestionId, approved_cookie: Option<PrimaryCookie>) {
         if !self.leadership.take_question(question) {
             return;
@@ -326,6 +338,7 @@ impl Engine {
         self.leadership.begin_candidacy(&self.cx, prepare, is_reelection);
     }
 
+    /// Makes this candidate primary if it has the promises of a majority.
     pub(super) fn check_promises(&mut self) {
         if let Some(freshest) = self.leadership.take_victory(&self.cx) {
             self.become_primary(&freshest);
@@ -392,6 +405,7 @@ impl Engine {
         }
     }
 
+    /// Takes the next step of a handover, or of raising this primary's own ballot.
     pub(super) fn run_handover(&mut self) {
         if self.handover.may_outbid(&self.proposer) && !self.cx.stopped {
             RareBranch::Outbid.reached();
@@ -423,7 +437,8 @@ impl Engine {
             // The successor answers heartbeats even if it has not asked for them.
             self.heartbeats.on_subscribe(&self.cx, member);
         } else if self.cx.has_recent_ack(member) && !self.handover.is_catching_up() {
-            self.hold_for(member, Duration::ZERO);
+            let round_trip = Duration::ZERO;
+            self.hold_for(member, round_trip);
         }
     }
 

@@ -31,7 +31,7 @@ pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 const ROUND_TRIPS: u32 = 3;
 /// A longer round trip counts as this one, so that the hold has a limit.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(1);
-/// Half the time after which a `TakeOver` expires.
+/// The time between two `TakeOver` messages. It is half the time after which one expires.
 const TAKE_OVER_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest pause, in election delays, before a primary again raises its ballot above a member's promise.
 const MAX_OUTBID_PAUSE_DELAYS: u32 = 8;
@@ -82,6 +82,7 @@ pub(super) struct Handover {
     request: Option<HandoverRequest>,
     /// The successor while it catches up. It then moves to `successor`.
     catch_up: Option<CatchUp>,
+    /// The successor while the requests are held back for it.
     successor: Option<Successor>,
     /// If true, this primary sends a Prepare with a higher ballot as soon as its votes in flight are
     /// committed.
@@ -172,7 +173,7 @@ impl Handover {
         self.catch_up.as_ref()?.throttle
     }
 
-    /// Charges the throttling for a vote, which is either from the queue or empty.
+    /// Charges the throttling for the vote of `decree`. `is_queued` is false for an empty vote.
     pub(super) fn charge(&mut self, decree: Decree, is_queued: bool) {
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.charge(decree, is_queued);

@@ -61,7 +61,7 @@ fn check_state(engine: &Engine) {
         Role::Preparing => {
             assert_eq!(engine.cx.promised.member, engine.cx.settings.member, "a candidate owns its ballot");
         }
-        Role::Inactive => assert!(!engine.learner.is_learning(), "an inactive replica learns nothing"),
+        Role::Inactive => assert!(!engine.learner.is_fetching_votes(), "an inactive replica learns nothing"),
         Role::Secondary | Role::Initializing => {}
     }
     let may_queue = engine.proposer.is_primary() || engine.cx.role == Role::Primary;

@@ -71,9 +71,10 @@ impl LaggingMembers {
         if response.number != POLL_NUMBER || !cx.is_peer(header.member, from) {
             return;
         }
+        // A member that catches up is `Initializing` or `Inactive`.
         let caught_up_roles = [Role::Primary, Role::Secondary, Role::Preparing].map(|role| role as u32);
-        if caught_up_roles.contains(&response.status.state) && header.configuration == cx.configuration.number
-        {
+        let is_participating = caught_up_roles.contains(&response.status.state);
+        if is_participating && header.configuration == cx.configuration.number {
             self.first_needed_decrees.remove(&header.member);
         } else if let Some(needed) = self.first_needed_decrees.get_mut(&header.member) {
             *needed = header.decree.max(*needed);

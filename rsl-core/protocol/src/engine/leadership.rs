@@ -1,4 +1,9 @@
 //! Leadership and its timers: when this replica starts an election, when it has won, and when it steps down.
+//!
+//! A secondary whose election timer fires first asks the others for their status (a *status round*). That
+//! round also serves as a *pre-vote*: with fast fail-over, a majority must have lost the primary too. The
+//! replica then asks its application for consent, and becomes a candidate. A *forced* election skips the
+//! timer and the pre-vote. The application or a primary that hands over can ask for one (a *promotion*).
 
 mod candidacy;
 mod failover;
@@ -102,6 +107,7 @@ pub(super) struct Leadership {
     retry_pause: Duration,
     /// The members whose connection has closed since the last call of the engine.
     closed: BTreeSet<MemberId>,
+    /// The primary that this replica has heard from while catching up, when it gets no heartbeats.
     live_primary: Option<LivePrimary>,
 }
 
@@ -174,6 +180,8 @@ impl Leadership {
     /// waits at least until the other members' election timers have expired. It waits longer if no majority
     /// holds its last proposals, because those undelivered entries would let it win every election. The
     /// longer wait applies only if the other members can form a majority without this replica [V7-57].
+    ///
+    /// `is_alone_ahead` is true if no majority holds this replica's last proposal.
     pub(super) fn stays_out_of_elections(&self, cx: &Context, is_alone_ahead: bool) -> bool {
         let Some(failed_at) = self.failed_at else { return false };
         if self.is_forced || cx.decides_alone() {
@@ -184,6 +192,7 @@ impl Leadership {
         let has_answered_recently = |member: &MemberId| {
             self.answered_at.get(member).is_some_and(|at| cx.now.since(*at) < min_wait + cx.election_delay)
         };
+        // A majority without this replica needs one more of the others than a majority with it.
         let others_are_majority = cx.voters().filter(has_answered_recently).count() > cx.others_needed();
         let others_can_elect = others_are_majority && !self.has_refused_candidate;
         let wait = if is_alone_ahead && others_can_elect { min_wait * MAX_YIELD_FACTOR } else { min_wait };
@@ -196,8 +205,8 @@ impl Leadership {
         self.has_refused_candidate = true;
     }
 
-    /// Queries the other members' status again if a call of `AttemptPromotion` has not made this replica a
-    /// candidate yet.
+    /// Forces another election if a call of `AttemptPromotion` has not made this replica a candidate yet, and
+    /// its retry is due.
     pub(super) fn renew_promotion(&mut self, cx: &Context) {
         if cx.role != Role::Secondary {
             return;

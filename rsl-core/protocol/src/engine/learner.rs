@@ -1,4 +1,12 @@
-//! Learning: finds out from status answers which member is ahead, and fetches votes or a checkpoint from it.
+//! Lets a replica that is behind catch up, which RSL calls *learning*.
+//!
+//! In a *status round*, the replica asks all members how far their logs reach. It picks one that is ahead
+//! (the *source*), and runs one *fetch* at a time: either of the source's votes, or of its checkpoint if no
+//! log goes back far enough. Meanwhile, the votes that the primary sends wait in the acceptor's *cache*. The
+//! replica has caught up when its log reaches the first of them.
+//!
+//! This file holds the state, and starts and ends the fetches. `source.rs` chooses the source, and
+//! `records.rs` checks what it sends. A *linked* vote (protocol version 7) names its predecessor.
 
 mod linked;
 mod records;
@@ -25,7 +33,7 @@ use silent::SilentSources;
 
 /// After this many fetches from one member have returned nothing, the replica assumes that the member lacks
 /// the needed log entries [HARD-372].
-const MAX_EMPTY_ANSWERS: u32 = 2;
+const MAX_EMPTY_FETCHES: u32 = 2;
 
 /// The status answer of a member.
 #[derive(Clone, Copy, Debug)]
@@ -58,17 +66,16 @@ impl MemberStatus {
 
 /// The next action, as decided from the other members' status replies.
 pub(super) enum RoundOutcome {
-    /// Too few members have answered, or a transfer is running.
+    /// Too few members have answered, or a fetch is running.
     Undecided,
     /// Fetch the votes from this decree on.
     FetchVotes(Source, Decree),
+    /// Copy the source's checkpoint.
     CopyState(Source),
     /// No member can serve a newer log or checkpoint. `primary_is_active` is true if the set nevertheless
     /// seems to have a primary: a member reports a higher decree than this replica has, and votes for later
     /// decrees are arriving.
-    UpToDate {
-        primary_is_active: bool,
-    },
+    UpToDate { primary_is_active: bool },
 }
 
 /// How a fetch of votes has ended.
@@ -84,52 +91,58 @@ pub(super) enum FetchEnd {
 
 /// The next action when a log fetch ends without closing the gap between the log and the cached votes.
 pub(super) enum Retry {
+    /// Ask all members for their status again.
     NewRound,
+    /// Choose another source from the answers of this round.
     OtherSource,
 }
 
-/// The state of a running transfer of votes from another member (LEARN in the specification, XFER-14).
+/// The state of a running fetch of votes from another member (LEARN in the specification, XFER-14).
 #[derive(Debug)]
-struct Learning {
-    fetch: FetchId,
+struct VoteFetch {
+    id: FetchId,
     source: MemberId,
-    /// The decree of the newest checkpoint of the member that this replica fetches from.
+    /// The decree of the source's newest checkpoint.
     source_checkpoint: Decree,
-    /// The vote that the member being fetched from holds for this replica's last committed decree.
-    source_base: Option<Vote>,
-    /// The decree of the last fetched vote that has a `Link` to its predecessor.
-    last_linked: Option<Decree>,
+    /// The position of this replica's newest vote when the fetch started.
+    own_position_at_start: Position,
     /// The decree of the oldest cached vote. The fetch may end when it reaches this decree, because the cache
     /// continues from there.
     goal: Option<Decree>,
-    /// The position of the last unlinked vote or reconfiguration decision that the transfer has delivered.
+
+    // For unlinked votes (`records.rs`).
+    /// The position of the last unlinked vote or reconfiguration decision that the source has sent.
     last_unlinked: Option<Position>,
-    /// The decree and ballot of the newest accepted vote when the fetch started.
-    started_at: Position,
-    /// The decree of the last fetched vote that has no `Link` to its predecessor. Set only if the local log
-    /// has the same value for that decree, under any ballot.
+    /// The decree of the last unlinked vote that the source has sent. Set only if the local log has the same
+    /// value for that decree, under any ballot.
     matching_decree: Option<Decree>,
     /// The proposer of the last fetched vote, if the local log has a different value for the same decree and
     /// ballot. Such a conflict need not be an error. One of the two votes may have been constructed by a
     /// replica that was catching up, and a vote with a higher ballot then replaces both [XFER-16].
     conflicting_proposer: Option<MemberId>,
-    /// Buffers fetched votes that have a `Link` to their predecessor and are not in the local log. They are
-    /// accepted once the last buffered vote is newer than the newest local vote [V7-18].
-    pending: VecDeque<Vote>,
-    /// The total length of the votes in `pending`, in bytes.
-    pending_len: u64,
+
+    // For linked votes (`linked.rs`).
+    /// The decree of the last linked vote that the source has sent.
+    last_linked: Option<Decree>,
+    /// The source's vote for this replica's last committed decree, if the source has sent it.
+    source_vote_for_passed: Option<Vote>,
+    /// The fetched votes that are not in the local log. They are accepted once the last of them is newer than
+    /// the newest local vote [V7-18].
+    buffered: VecDeque<Vote>,
+    /// The total length of the votes in `buffered`, in bytes.
+    buffered_len: u64,
 }
 
 /// A running copy of a checkpoint that will replace this replica's state.
 #[derive(Clone, Copy, Debug)]
-struct Copying {
-    fetch: FetchId,
+struct CheckpointCopy {
+    id: FetchId,
     source: MemberId,
     /// The decree that the source has announced for the checkpoint.
     decree: Decree,
 }
 
-/// The state of catching up: the members' replies to this round of status queries, and the transfer chosen
+/// The state of catching up: the members' replies to this round of status queries, and the fetch chosen
 /// from those replies.
 #[derive(Debug, Default)]
 pub(super) struct Learner {
@@ -142,10 +155,11 @@ pub(super) struct Learner {
     /// For each member, the number of fetches from it that returned nothing. Cleared when a fetch makes
     /// progress.
     empty_fetches: BTreeMap<MemberId, u32>,
-    /// The running transfer of votes, if any.
-    learning: Option<Learning>,
+    /// The running fetch of votes, if any.
+    vote_fetch: Option<VoteFetch>,
     /// The running copy of a checkpoint, if any.
-    copying: Option<Copying>,
+    checkpoint_copy: Option<CheckpointCopy>,
+    /// The members whose last fetch has timed out or was cancelled.
     silent: SilentSources,
 }
 
@@ -158,53 +172,54 @@ impl Learner {
     }
 
     /// Returns true if `member` is avoided as a source, because it recently stopped responding during a
-    /// transfer.
+    /// fetch.
     pub(super) fn avoids(&self, cx: &Context, member: MemberId) -> bool {
         self.silent.avoids(cx, member)
     }
 
     /// Records that the source of `fetch` has timed out.
-    pub(super) fn on_silence(&mut self, cx: &Context, fetch: FetchId) {
-        if let Some((running, source)) = self.running_transfer()
+    pub(super) fn on_fetch_timeout(&mut self, cx: &Context, fetch: FetchId) {
+        if let Some((running, source)) = self.running_fetch()
             && running == fetch
         {
             self.silent.add(cx, source);
         }
     }
 
-    /// The id and the source of the running transfer, whether of votes or of a checkpoint.
-    fn running_transfer(&self) -> Option<(FetchId, MemberId)> {
-        match &self.learning {
-            Some(learning) => Some((learning.fetch, learning.source)),
-            None => self.copying.map(|copying| (copying.fetch, copying.source)),
+    /// The id and the source of the running fetch, whether of votes or of a checkpoint.
+    fn running_fetch(&self) -> Option<(FetchId, MemberId)> {
+        match &self.vote_fetch {
+            Some(fetch) => Some((fetch.id, fetch.source)),
+            None => self.checkpoint_copy.map(|copy| (copy.id, copy.source)),
         }
     }
 
-    /// Cancels the running fetch, and marks the member that served it as unresponsive. Does nothing if
-    /// `candidate` serves the fetch. Returns true if a fetch was cancelled.
-    pub(super) fn cancel_transfer_for_election(
+    /// Cancels the running fetch because `candidate` has begun an election, and avoids its source as if it
+    /// had timed out. A fetch from `candidate` itself continues. Returns true if a fetch was
+    /// cancelled [XFER-53].
+    pub(super) fn cancel_fetch_for_election(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         candidate: MemberId,
     ) -> bool {
-        let Some((_, source)) = self.running_transfer() else { return false };
+        let Some((_, source)) = self.running_fetch() else { return false };
         if source == candidate {
             return false;
         }
         self.silent.add_cancelled(cx, source);
-        self.abandon_transfer(out);
+        self.cancel_fetch(out);
         true
     }
 
     /// Whether this replica may now act on an invitation from `member` to join a configuration.
     pub(super) fn takes_invitation(&self, cx: &Context, member: MemberId) -> bool {
-        !self.is_busy() && !self.silent.ignores_invitation_from(cx, member)
+        !self.is_fetching() && !self.silent.ignores_invitation_from(cx, member)
     }
 
     /// Returns true if the log of `source` may still hold the entries that this replica needs.
     pub(super) fn may_have_log(&self, source: MemberId) -> bool {
-        self.empty_fetches.get(&source).is_none_or(|count| *count < MAX_EMPTY_ANSWERS)
+        self.empty_fetches.get(&source).is_none_or(|count| *count < MAX_EMPTY_FETCHES)
     }
 
     /// Whether `member` has answered in the current round of status queries.
@@ -213,12 +228,12 @@ impl Learner {
     }
 
     /// Whether this replica is fetching votes or a checkpoint from another member.
-    pub(super) fn is_busy(&self) -> bool {
-        self.learning.is_some() || self.copying.is_some()
+    pub(super) fn is_fetching(&self) -> bool {
+        self.vote_fetch.is_some() || self.checkpoint_copy.is_some()
     }
 
     /// Returns the members that have not heard from a primary for at least `time`.
-    pub(super) fn leaderless(&self, time: Duration) -> impl Iterator<Item = MemberId> + '_ {
+    pub(super) fn members_without_primary(&self, time: Duration) -> impl Iterator<Item = MemberId> + '_ {
         let has_lost_primary =
             move |answer: &&MemberStatus| i128::from(answer.received_ago) >= time.as_millis().cast_signed();
         self.answers.values().filter(has_lost_primary).map(|answer| answer.member)
@@ -231,7 +246,9 @@ impl Learner {
         if own.position.ballot.member != cx.settings.member {
             return false;
         }
+
         let holds_own_vote = |answer: &&MemberStatus| {
+            // Without links, `is_behind` compares only the decrees, but a lower ballot is another vote too.
             let has_older_vote = !own.is_linked && answer.newest.position.is_lower(&own.position);
             let is_behind = answer.newest.is_behind(&own) || has_older_vote;
             cx.is_voter(answer.member) && !is_behind
@@ -245,15 +262,15 @@ impl Learner {
         Duration::from_millis(age_ms.unwrap_or(i64::MAX).max(0).unsigned_abs())
     }
 
-    /// Whether a transfer of votes is running. A configuration change among the fetched records does not end
-    /// the transfer.
-    pub(super) fn is_learning(&self) -> bool {
-        self.learning.is_some()
+    /// Whether a fetch of votes is running. A configuration change among the fetched records does not end
+    /// the fetch.
+    pub(super) fn is_fetching_votes(&self) -> bool {
+        self.vote_fetch.is_some()
     }
 
-    /// Returns true if `fetch` identifies the running transfer of votes.
-    pub(super) fn fetches_votes(&self, fetch: FetchId) -> bool {
-        self.learning.as_ref().is_some_and(|learning| learning.fetch == fetch)
+    /// Returns true if `fetch` identifies the running fetch of votes.
+    pub(super) fn is_vote_fetch(&self, fetch: FetchId) -> bool {
+        self.vote_fetch.as_ref().is_some_and(|running| running.id == fetch)
     }
 
     /// Records a member's status reply for this round.
@@ -265,21 +282,14 @@ impl Learner {
     ) {
         let member = response.header.member;
         let newest = cx.newest_in(&response.header);
-        self.answers.insert(
-            member,
-            MemberStatus {
-                member,
-                learn_address,
-                newest,
-                received_ago: response.last_received_ago,
-                log: response.log,
-            },
-        );
+        let received_ago = response.last_received_ago;
+        let status = MemberStatus { member, learn_address, newest, received_ago, log: response.log };
+        self.answers.insert(member, status);
     }
 
     /// Fetches the votes from `decree` on (LEARN in the specification) [XFER-14]. The replica remains
-    /// Initializing until the transfer ends [XFER-21].
-    pub(super) fn learn_from(
+    /// Initializing until the fetch ends [XFER-21].
+    pub(super) fn start_vote_fetch(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
@@ -288,66 +298,76 @@ impl Learner {
         decree: Decree,
     ) {
         let Source { member, learn_address: from, log } = source;
-        assert!(!self.is_busy(), "one transfer at a time");
+        assert!(!self.is_fetching(), "one transfer at a time");
         assert_eq!(cx.role, Role::Initializing, "learning replicas are initializing");
         self.silent.remove(member);
         let fetch = out.new_fetch();
         let header = Header { decree, ..cx.own_header(cx.accepted.ballot()) };
-        self.learning = Some(Learning {
-            fetch,
+        self.vote_fetch = Some(VoteFetch {
+            id: fetch,
             source: member,
             source_checkpoint: log.checkpointed_decree,
-            source_base: None,
-            last_linked: None,
+            own_position_at_start: cx.accepted.position(),
             goal: acceptor.cache().first_decree(),
             last_unlinked: None,
-            started_at: cx.accepted.position(),
             matching_decree: None,
             conflicting_proposer: None,
-            pending: VecDeque::new(),
-            pending_len: 0,
+            last_linked: None,
+            source_vote_for_passed: None,
+            buffered: VecDeque::new(),
+            buffered_len: 0,
         });
         tracing::info!(source = %member, %from, decree = %header.decree, "learning");
         out.push(Effect::Fetch { fetch, from, request: Message::FetchVotes(header), kind: FetchKind::Votes });
     }
 
-    /// Ends the running transfer of votes, if any, and records whether it advanced the local log.
-    pub(super) fn end_transfer(
+    /// Ends the running fetch of votes, if any, and records whether it advanced the local log. Returns how
+    /// to continue if the replica is still behind, or `None` if no such fetch was running.
+    pub(super) fn end_vote_fetch(
         &mut self,
         cx: &Context,
         out: &mut Emitter,
         claims: &mut Claims,
         end: FetchEnd,
     ) -> Option<Retry> {
-        let learning = self.learning.take()?;
-        if let Some(proposer) = learning.conflicting_proposer {
+        let fetch = self.vote_fetch.take()?;
+        if let Some(proposer) = fetch.conflicting_proposer {
             out.report(Report::ConflictingVote(proposer));
         }
-        let has_advanced = cx.accepted.position() != learning.started_at;
-        // If an old log file of the source is damaged or gone, each transfer ends at the same decree. The
-        // replica then has to copy the source's checkpoint instead [XFER-54].
-        let has_delivered = learning.last_unlinked.is_some() || learning.last_linked.is_some();
-        let stopped_before_checkpoint = has_delivered && cx.accepted.decree() < learning.source_checkpoint;
-        let has_timed_out = self.silent.contains(learning.source);
-        let is_stuck = cx.settings.stores_state && stopped_before_checkpoint && !has_timed_out;
+
+        let has_advanced = cx.accepted.position() != fetch.own_position_at_start;
         if has_advanced {
             self.empty_fetches.clear();
-            claims.end_back_off(learning.source, Subject::Position);
-        } else if end == FetchEnd::NoUsableRecords || is_stuck {
-            *self.empty_fetches.entry(learning.source).or_insert(0) += 1;
+            claims.end_back_off(fetch.source, Subject::Position);
+        } else if end == FetchEnd::NoUsableRecords || self.source_log_ends_early(cx, &fetch) {
+            *self.empty_fetches.entry(fetch.source).or_insert(0) += 1;
         }
+
         if has_advanced || self.answers.is_empty() {
             // Start a new status round, because choosing another source needs up-to-date status replies.
             return Some(Retry::NewRound);
         }
-        self.failed_logs.insert(learning.source);
+        self.failed_logs.insert(fetch.source);
         Some(Retry::OtherSource)
     }
 
+    /// Whether the source has sent votes, and has then stopped before the decree of its own checkpoint. If
+    /// one of its old log files is damaged or gone, each fetch ends at that same decree, so the replica has
+    /// to copy the checkpoint instead. Only members with a state on disk serve such old files [XFER-54].
+    fn source_log_ends_early(&self, cx: &Context, fetch: &VoteFetch) -> bool {
+        let has_sent_votes = fetch.last_unlinked.is_some() || fetch.last_linked.is_some();
+        let stopped_before_checkpoint = has_sent_votes && cx.accepted.decree() < fetch.source_checkpoint;
+        // A timeout says nothing about the source's files.
+        let has_timed_out = self.silent.contains(fetch.source);
+        cx.settings.stores_state && stopped_before_checkpoint && !has_timed_out
+    }
+
+    /// Fetches the source's checkpoint, to replace this replica's state.
     pub(super) fn start_copy(&mut self, cx: &Context, out: &mut Emitter, source: Source) {
         self.silent.remove(source.member);
-        let fetch = out.fetch_checkpoint(cx, source.learn_address, &source.log);
-        self.copying = Some(Copying { fetch, source: source.member, decree: source.log.checkpointed_decree });
+        let id = out.fetch_checkpoint(cx, source.learn_address, &source.log);
+        self.checkpoint_copy =
+            Some(CheckpointCopy { id, source: source.member, decree: source.log.checkpointed_decree });
     }
 
     /// Ends the fetch of a checkpoint that was meant to replace this replica's state. Returns false if
@@ -361,7 +381,8 @@ impl Learner {
         fetch: FetchId,
         outcome: FetchOutcome,
     ) -> bool {
-        let Some(Copying { source, decree, .. }) = self.copying.take_if(|copying| copying.fetch == fetch)
+        let Some(CheckpointCopy { source, decree, .. }) =
+            self.checkpoint_copy.take_if(|copy| copy.id == fetch)
         else {
             return false;
         };
@@ -372,14 +393,14 @@ impl Learner {
         true
     }
 
-    /// Cancels the running fetch from another member, because the configuration that the fetch depends on has
-    /// changed [XFER-21].
-    pub(super) fn abandon_transfer(&mut self, out: &mut Emitter) {
-        if let Some(learning) = self.learning.take() {
-            out.push(Effect::CancelFetch(learning.fetch));
+    /// Cancels the running fetch, if any. A change of the configuration, for example, makes it
+    /// obsolete [XFER-21].
+    pub(super) fn cancel_fetch(&mut self, out: &mut Emitter) {
+        if let Some(fetch) = self.vote_fetch.take() {
+            out.push(Effect::CancelFetch(fetch.id));
         }
-        if let Some(copying) = self.copying.take() {
-            out.push(Effect::CancelFetch(copying.fetch));
+        if let Some(copy) = self.checkpoint_copy.take() {
+            out.push(Effect::CancelFetch(copy.id));
         }
     }
 }

@@ -32,6 +32,7 @@ impl Lease {
     /// then, the replica must not promise a ballot or start an election.
     pub(super) fn active_grant_until(&self, cx: &Context) -> Option<Instant> {
         let until = self.earlier_grants_until.max(self.granted_until);
+        // A sole voter has no other primary that could rely on a lease.
         if cx.now < until && !cx.decides_alone() { Some(until) } else { None }
     }
 

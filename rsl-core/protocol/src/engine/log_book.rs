@@ -1,4 +1,7 @@
 //! What the engine knows about its log: which appends are durable, which files exist, when to start another.
+//!
+//! The engine writes nothing itself. It numbers its *appends*, and the driver later reports up to which
+//! number they are durable. Until then they are *pending*. A log file is named after its first decree.
 
 use std::collections::VecDeque;
 
@@ -49,7 +52,7 @@ pub(super) struct LogBook {
     size_limit: u64,
     /// The decree that names the log file which was started after damage was last found. The damage is in
     /// earlier files.
-    renewed_from: Decree,
+    first_file_after_damage: Decree,
     /// The oldest decree that the driver still serves. Set if the driver also serves files that were removed
     /// from `files` [XFER-54].
     served_from: Option<Decree>,
@@ -65,7 +68,7 @@ impl LogBook {
             pending_len: 0,
             files: files.into(),
             size_limit,
-            renewed_from: Decree::ZERO,
+            first_file_after_damage: Decree::ZERO,
             served_from: None,
         }
     }
@@ -77,7 +80,7 @@ impl LogBook {
     /// Returns the last pending append, or `None` if the whole log is durable. A message that reports the
     /// current state must wait for this append.
     pub(super) fn last_pending(&self) -> Option<AppendSeq> {
-        (self.durable < self.last).then_some(self.last)
+        if self.durable < self.last { Some(self.last) } else { None }
     }
 
     pub(super) fn is_durable(&self, seq: AppendSeq) -> bool {
@@ -88,6 +91,7 @@ impl LogBook {
         self.durable == self.last
     }
 
+    /// Records that the appends up to `through` are durable.
     pub(super) fn appended(&mut self, through: AppendSeq) {
         assert!(through >= self.durable, "durability never goes backwards");
         assert!(through <= self.last, "only an append can become durable");
@@ -131,13 +135,13 @@ impl LogBook {
         self.files.back().is_some_and(|file| file.len > self.size_limit)
     }
 
-    /// Makes the next vote start another log file, so that a checkpoint can replace the existing files.
-    pub(super) const fn end_file(&mut self) {
+    /// Makes the next vote start another log file, so that a checkpoint can replace the damaged files.
+    pub(super) const fn on_damage(&mut self) {
         self.size_limit = 0;
     }
 
-    pub(super) const fn renewed_from(&self) -> Decree {
-        self.renewed_from
+    pub(super) const fn first_file_after_damage(&self) -> Decree {
+        self.first_file_after_damage
     }
 
     /// Returns the decree of the first vote in the newest log file, or `None` if that file holds no vote.
@@ -156,9 +160,9 @@ impl LogBook {
     pub(super) fn rotate(&mut self, name: Decree, size_limit: u64) {
         assert!(self.may_start_file(name), "each log file has a higher name than the last");
         self.files.push_back(LogFileInfo { name, votes: None, len: 0 });
-        // A limit of 0 comes from `end_file`.
+        // A limit of 0 comes from `on_damage`.
         if self.size_limit == 0 {
-            self.renewed_from = name;
+            self.first_file_after_damage = name;
         }
         self.size_limit = size_limit;
     }

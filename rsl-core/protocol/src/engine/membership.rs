@@ -1,5 +1,9 @@
-//! Tracks the configuration of the applied state, and which earlier configurations are defunct (retired).
-//! Also invites members to join the current configuration.
+//! Tracks the configurations other than the one in which this replica votes, and invites members to join the
+//! current one.
+//!
+//! The application executes behind the log, so its state may still belong to an earlier configuration. An
+//! earlier configuration is *defunct* (retired) once a vote of the next one exists. Until that is known, a
+//! member may have missed the change, so this replica keeps sending *invitations* (Join messages).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
@@ -35,8 +39,8 @@ pub(super) struct Membership {
     defunct_reports: BTreeMap<MemberId, u32>,
     /// When to invite the members of a new configuration again.
     invite_at: Instant,
-    /// The next commit resets this field. A change of role does not reset it, because a replica that may not
-    /// lead changes its role with every round of status queries.
+    /// Times the wait in `invite_again`. The next commit restarts it. A change of role does not, because a
+    /// replica that may not lead changes its role with every round of status queries.
     stall: Option<Stall>,
 }
 
@@ -118,7 +122,8 @@ impl Membership {
     }
 
     /// Marks configuration `number` as defunct (retired), as proved by a vote of the next configuration. The
-    /// specification names this step DEFUNCT [PROTO-75].
+    /// driver stores that once the append `after` is durable. The specification names this step
+    /// DEFUNCT [PROTO-75].
     pub(super) fn note_defunct(
         &mut self,
         cx: &Context,
@@ -148,9 +153,8 @@ impl Membership {
             self.note_defunct(cx, out, number, None);
         } else {
             let is_member = |other| cx.configuration.members.contains(other);
-            cx.settings
-                .limits
-                .make_room(&mut self.defunct_reports, header.member, is_member, |number| *number);
+            let worth = |reported: &u32| *reported;
+            cx.settings.limits.make_room(&mut self.defunct_reports, header.member, is_member, worth);
             self.defunct_reports.insert(header.member, number);
         }
     }
@@ -201,7 +205,8 @@ impl Membership {
                 out.send(cx, Destination::Peer(member), Named::Join(join));
             }
         }
-        let join = invitation(cx, admission, checkpoints, MemberId::EMPTY);
+        let anybody = MemberId::EMPTY;
+        let join = invitation(cx, admission, checkpoints, anybody);
         out.send(cx, Destination::AllPeers, Named::Join(join));
     }
 

@@ -133,7 +133,7 @@
 //! 9. `run_timers`: the timers of the role.
 //! 10. `invite_members`, `watch_lagging_members`: Joins to the members of a new configuration, questions to
 //!     those that catch up.
-//! 11. `request_save`: a checkpoint that is due.
+//! 11. `start_save_if_due`: a checkpoint that is due.
 //! 12. `ReadIndex::run`, `Subscription::run`, `run_heartbeats`: read index queries and heartbeats.
 //! 13. `Snapshot::check`: the invariants.
 //!

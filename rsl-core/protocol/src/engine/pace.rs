@@ -113,7 +113,11 @@ impl Pace {
     /// Returns true if this primary's execution is stalled while another member is ahead. A member is assumed
     /// to be ahead if it still acknowledges votes but has stopped reporting its progress in this term. Each
     /// call also records this primary's own progress.
-    pub(super) fn hangs(&mut self, cx: &Context, answers_heartbeats: impl Fn(MemberId) -> bool) -> bool {
+    pub(super) fn is_stuck_behind_member(
+        &mut self,
+        cx: &Context,
+        answers_heartbeats: impl Fn(MemberId) -> bool,
+    ) -> bool {
         if !self.was_busy || cx.executed != self.own.executed {
             self.own = Execution { executed: cx.executed, progress_at: cx.now };
         }
@@ -180,6 +184,7 @@ impl Pace {
                 return;
             }
         };
+        // A first report shows no progress yet.
         let known = self.members.entry(member).or_insert(Execution { executed, progress_at: Instant(0) });
         if executed > known.executed {
             if let Some(throttle) = &mut self.throttle
@@ -209,6 +214,7 @@ impl Pace {
         // lagging member far behind again.
         if !is_near || was_holding {
             RareBranch::Throttled.reached();
+            // Credit does not pile up across heartbeats. A near member always allows one vote.
             let credit = if is_near { VOTE_COST } else { unspent.min(VOTE_COST) };
             self.throttle = Some(Throttle { member, is_near, credit });
         }

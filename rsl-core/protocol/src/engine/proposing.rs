@@ -23,7 +23,7 @@ impl Engine {
         }
         let votes_stall = is_due(self.votes_stall_at(), self.cx.now);
         let is_subscriber = |member| self.heartbeats.subscribers().any(|subscriber| subscriber == member);
-        let execution_stalls = self.pace.hangs(&self.cx, is_subscriber);
+        let execution_stalls = self.pace.is_stuck_behind_member(&self.cx, is_subscriber);
         let is_stalled = votes_stall || execution_stalls;
         if is_stalled {
             self.leadership.yield_to_others(&self.cx);

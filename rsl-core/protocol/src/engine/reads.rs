@@ -90,6 +90,7 @@ impl Round {
         match self.read_index(cx.others_needed()) {
             Some(index) if index <= cx.passed && !may_be_deposed => RoundState::Ready(index),
             _ if !is_overdue => RoundState::Waiting,
+            // A majority has answered, so repeating the query would not help.
             Some(_) => RoundState::Failed,
             None => RoundState::Overdue,
         }
@@ -120,6 +121,7 @@ pub(super) struct ReadIndex {
     rounds: BTreeMap<u64, Round>,
     /// The number of read index queries so far.
     query_count: u64,
+    /// When the last round began.
     asked_at: Option<Instant>,
     /// The members that replied in time to the last completed read index query.
     quickest: Vec<MemberId>,
@@ -246,10 +248,12 @@ impl ReadIndex {
 
     fn start_round(&mut self, cx: &Context, out: &mut Emitter, proposer: &Proposer) {
         let Some(newest_read) = self.waiting.take() else { return };
+        // The numbers begin at this process's random id, so that no answer to an earlier process matches.
         let number = cx.run + self.query_count;
         self.query_count += 1;
         self.asked_at = Some(cx.now);
         let first_asked = self.first_to_ask(cx, proposer);
+        let asks_all = first_asked.is_empty();
         let own_decree = if !cx.is_voting {
             Decree::ZERO
         } else if proposer.is_established(cx) {
@@ -260,15 +264,16 @@ impl ReadIndex {
         let round = Round {
             newest_read,
             asked_at: cx.now,
-            ask_all_at: (!first_asked.is_empty()).then_some(cx.now + ASK_ALL_DELAY),
+            ask_all_at: if asks_all { None } else { Some(cx.now + ASK_ALL_DELAY) },
             configuration: cx.configuration.number,
-            primary_ballot: proposer.is_established(cx).then_some(cx.promised),
+            primary_ballot: if proposer.is_established(cx) { Some(cx.promised) } else { None },
             own_decree,
             answers: BTreeMap::new(),
             with_successor: BTreeSet::new(),
         };
         self.rounds.insert(number, round);
-        if first_asked.is_empty() && !cx.decides_alone() {
+
+        if asks_all && !cx.decides_alone() {
             send_query(cx, out, number, Destination::AllPeers);
         }
         for member in first_asked {

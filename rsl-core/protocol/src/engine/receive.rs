@@ -1,4 +1,9 @@
 //! Checks every message and passes it to its handler; answers queries [PROTO-55] [PROTO-56].
+//!
+//! A message takes one of three ways. Queries, and the signals between a primary and its secondaries, are
+//! handled at once. Votes go into a cache, from which the acceptor takes them as a batch. All other messages
+//! are *deferred* to a later step of the same call of the engine. A connection is `Outbound` if this replica
+//! has opened it, `Inbound` if a peer has, and `Learn` if it came to the port that serves the log.
 
 use super::context::Role;
 use super::core::Engine;
@@ -95,7 +100,7 @@ impl Engine {
     /// Records what a message reveals about its sender, even if the message is dropped afterwards.
     #[inline]
     fn observe_sender(&mut self, from: &Origin, message: &Named) {
-        self.admission.note_caller(&self.cx, from, message.header());
+        self.admission.note_sender(&self.cx, from, message.header());
         // A replica that may have lost data waits for members of a later configuration. A plain status does
         // not count: a member that has stopped for a difference sends that too, and lets nobody copy from it.
         if matches!(message, Named::InquiryResponse(_) | Named::Join(_)) {
@@ -241,6 +246,7 @@ impl Engine {
             return false;
         }
         if header.configuration < self.cx.configuration.number {
+            // The sender's configuration has ended, but is not known to be defunct yet.
             return false;
         }
         if header.configuration > self.cx.configuration.number {
@@ -310,8 +316,11 @@ impl Engine {
             return;
         }
         if from.direction == Direction::Learn {
+            // On the learn port, an inquiry may be a primary's introduction of this replica to a new
+            // configuration. Its number is then the random id of this process.
             self.admission.note_introduction(&self.cx, number, query.configuration);
         }
+
         let (state, after) = if from.direction == Direction::Learn {
             (self.cx.durable_acceptor_state(), None)
         } else {

@@ -1,5 +1,10 @@
 //! Moves a replica into a new configuration: at bootstrap, after a committed membership change, or when
 //! another member invites it to join.
+//!
+//! A membership change is a vote with a new member list. The primary announces its commit with a *decision*,
+//! which every member logs before it switches. A replica that has missed the change gets an *invitation* (a
+//! Join message), and catches up from its sender. A configuration is *defunct* (retired) once a vote of the
+//! next one exists.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;
@@ -37,7 +42,7 @@ impl Engine {
         self.cx.configuration = configuration;
         self.cx.accepted = first;
         self.membership.on_founded(&self.cx);
-        self.checkpoints.install_first();
+        self.checkpoints.adopt_first();
         self.out.apply(Apply::MembersPersisted);
     }
 
@@ -61,6 +66,7 @@ impl Engine {
             return;
         }
         if self.cx.accepted.reconfiguration().is_none() {
+            // The sender is at fault only if it refers to this very vote.
             if header.ballot == accepted.ballot {
                 self.out.report(Report::BadDecision(header.member));
             }
@@ -69,8 +75,9 @@ impl Engine {
         if source == DecisionSource::Message {
             // Abandon any running fetch from another member, because it depends on the old
             // configuration [XFER-21].
-            self.learner.abandon_transfer(&mut self.out);
+            self.learner.cancel_fetch(&mut self.out);
         }
+
         // Give the decision record (which commits the membership change) the same ballot as the preceding
         // vote in the log. Legacy replicas require this when they read the log.
         let version = if header.ballot == accepted.ballot {
@@ -111,6 +118,7 @@ impl Engine {
         for member in added {
             self.lagging.keep_logs_for(&self.cx, &self.checkpoints, member, Decree::ZERO);
         }
+
         self.cx.configuration = next;
         let primary = self.cx.accepted.ballot().member;
         self.lease.configuration_changed(&self.cx);
@@ -121,8 +129,9 @@ impl Engine {
         self.cx.accepted = self.cx.placeholder();
         self.rebuild_peers();
         self.leadership.hasten_first_election(&self.cx, &self.subscription, primary);
-        if self.learner.is_learning() {
-            // The transfer continues. Its end decides the next role [HARD-340] [HARD-341].
+
+        if self.learner.is_fetching_votes() {
+            // The fetch continues. Its end decides the next role [HARD-340] [HARD-341].
             self.set_role(Role::Initializing);
         } else if self.cx.is_member() {
             self.initialize();
@@ -140,6 +149,7 @@ impl Engine {
         self.leadership.set_timer(&self.cx, &self.subscription, Reason::Removed);
     }
 
+    /// Derives the peers and the voters from the current configuration, and tells the driver.
     pub(super) fn rebuild_peers(&mut self) {
         let me = self.cx.settings.member;
         let nodes = self.cx.configuration.members.nodes.iter().filter(|node| node.id != me);
@@ -147,10 +157,11 @@ impl Engine {
         self.cx.is_voting = self.cx.configuration.members.get(me).is_some_and(Node::is_voting);
         self.cx.voting_peers = self.cx.voters().count();
         self.apply_links();
-        self.admission.forget_answers(&self.cx);
+        self.admission.on_configuration_change(&self.cx);
         self.out.push(Effect::Peers(self.cx.configuration.clone()));
     }
 
+    /// Copies the last reported state of each connection to its peer.
     pub(super) fn apply_links(&mut self) {
         for link in self.membership.links() {
             if let Some(peer) = self.cx.peers.get_mut(&link.member) {
@@ -176,9 +187,10 @@ impl Engine {
         // The report concerns the configuration in which this replica is active, or a later one.
         let claim = Claim::Defunct(number);
         if matches!(self.cx.role, Role::Primary | Role::Preparing) {
-            self.on_objection(header.member, claim);
-        } else if self.claims.may_act_on(&self.cx, header.member, Subject::Defunct) && !self.learner.is_busy()
-        {
+            return self.on_objection(header.member, claim);
+        }
+        let is_trusted = self.claims.may_act_on(&self.cx, header.member, Subject::Defunct);
+        if is_trusted && !self.learner.is_fetching() {
             self.claims.back_off(&self.cx, &mut self.out, header.member, Subject::Defunct, claim);
             self.initialize();
         }
@@ -206,7 +218,7 @@ impl Engine {
         if is_primary && !self.membership.is_known_address(&self.cx, from) {
             return;
         }
-        // If a download from a member has timed out, ignore that member's invitations (Join messages) for a
+        // If a fetch from a member has timed out, ignore that member's invitations (Join messages) for a
         // while. Otherwise they might always arrive first, and this replica would never try another
         // member [XFER-53].
         if !self.learner.takes_invitation(&self.cx, join.header.member) {
@@ -220,10 +232,8 @@ impl Engine {
         let source = Source { member: join.header.member, learn_address, log: join.log };
         let first_needed = self.window.first_decree_to_fetch(&self.cx);
         // Prefer the sender's log. A replica without a configuration (number 0) needs a checkpoint.
-        if has_configuration
-            && first_needed >= join.log.min_decree_in_log
-            && self.prefers_log_of_inviter(join)
-        {
+        let can_use_log = has_configuration && join.log.min_decree_in_log <= first_needed;
+        if can_use_log && self.prefers_log_of_inviter(join) {
             self.start_learning(source);
         } else if join.log.checkpointed_decree >= first_needed {
             self.copy_state(source);
@@ -233,8 +243,9 @@ impl Engine {
     /// Returns true if this replica should fetch the log of the member that sent `join`. Returns false if
     /// earlier fetches made no progress and that member's checkpoint is recent enough to copy instead.
     fn prefers_log_of_inviter(&self, join: &Join) -> bool {
-        self.learner.may_have_log(join.header.member)
-            || join.log.checkpointed_decree < self.window.first_decree_to_fetch(&self.cx).max(Decree(1))
+        // A member without a checkpoint reports decree 0.
+        let min_useful_checkpoint = self.window.first_decree_to_fetch(&self.cx).max(Decree(1));
+        self.learner.may_have_log(join.header.member) || join.log.checkpointed_decree < min_useful_checkpoint
     }
 
     /// Whether this member should catch up from the sender of `join`, which is an invitation to a later
@@ -253,6 +264,7 @@ impl Engine {
             return false;
         }
         self.claims.back_off(&self.cx, &mut self.out, member, Subject::Configuration, claim);
+
         // If the invitation (the Join message) is correct, the current configuration has no votes at or after
         // decree `first_of_next` [PROTO-23].
         let first_of_next = Decree(join.header.decree.0.wrapping_add(1));

@@ -114,7 +114,7 @@ impl Engine {
     /// Whether the replica is fetching votes from another member.
     #[must_use]
     pub fn is_fetching(&self) -> bool {
-        self.learner.is_learning()
+        self.learner.is_fetching_votes()
     }
 
     /// Whether this replica has gained its right to vote as a founder since it started.
@@ -230,7 +230,7 @@ impl Engine {
                 acceptor_reason
             }
             Role::Preparing => Some(Unready::Election),
-            Role::Initializing if self.learner.is_busy() || self.admission.trails_non_voter(&self.cx) => {
+            Role::Initializing if self.learner.is_fetching() || self.admission.trails_non_voter(&self.cx) => {
                 Some(Unready::CatchesUp)
             }
             Role::Initializing if acceptor_reason == Some(Unready::HigherPromise) => acceptor_reason,

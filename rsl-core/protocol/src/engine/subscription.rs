@@ -110,6 +110,7 @@ impl Subscription {
         Some(if is_new_term { cx.now } else { self.subscribe_at })
     }
 
+    /// Sends `Subscribe` to the primary if that is due.
     pub(super) fn run(&mut self, cx: &Context, out: &mut Emitter, forwarder: &Forwarder) {
         if cx.stopped || self.deadline(cx, forwarder).is_none_or(|at| cx.now < at) {
             return;

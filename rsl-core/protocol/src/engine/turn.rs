@@ -47,7 +47,7 @@ impl Engine {
         output.lease = self.lease_until();
         let has_appended = self.cx.log.last() > last_append;
         if has_appended {
-            output.progress = self.admission.progress_to_note(&self.cx).or(output.progress);
+            output.progress = self.admission.progress_to_write(&self.cx).or(output.progress);
         }
     }
 
@@ -115,7 +115,7 @@ impl Engine {
         self.run_timers();
         self.membership.invite_members(&self.cx, &mut self.out, &self.admission, &self.checkpoints);
         self.watch_lagging_members();
-        self.request_save();
+        self.start_save_if_due();
         // A due checkpoint may have held back the newest chosen vote until now.
         self.pass_chosen();
 
@@ -133,14 +133,15 @@ impl Engine {
         match event {
             Event::Read(read) => self.reads.begin(read),
             Event::ReadInterval(interval) => self.reads.set_interval(interval),
-            Event::CopyCheckpoint(decree) => self.checkpoints.want_copy(&self.cx, decree),
-            Event::SourceSilent(fetch) => self.learner.on_silence(&self.cx, fetch),
+            Event::CopyCheckpoint(decree) => self.checkpoints.want_checkpoint(&self.cx, decree),
+            Event::SourceSilent(fetch) => self.learner.on_fetch_timeout(&self.cx, fetch),
             Event::ServesFrom(decree) => self.cx.log.serve_from(decree),
-            Event::FilesDamaged => self.cx.log.end_file(),
+            Event::FilesDamaged => self.cx.log.on_damage(),
             Event::MayPipeline(yes) => self.window.permit_pipelining(yes),
             Event::Vouched => self.admission.vouch(&self.cx),
             Event::Founding(founding) => self.admission.on_founding(founding),
             Event::Newcomer(answer) => {
+                // An answer to an inquiry travels in the form of a status answer.
                 if let Named::InquiryResponse(answer) = Message::StatusResponse(*answer).into() {
                     self.admission.on_newcomer(&self.cx, &self.proposer, &answer);
                 }
@@ -149,7 +150,7 @@ impl Engine {
             Event::HandOver(member) => self.handover.name_successor(member, Cause::Ordered),
             Event::SaveCheckpoint(decree) => self.checkpoints.order(decree),
             Event::OrderCheckpoint(decree) => self.checkpoints.order_for_operator(&self.cx, decree),
-            Event::Substitutes(offer) => self.checkpoints.set_substitute(&self.cx, offer),
+            Event::Substitutes(offer) => self.checkpoints.set_offer_despite_damage(&self.cx, offer),
             Event::DiskFull => self.lagging.on_disk_full(),
             Event::Forward(writes) => self.forwarder.add(writes),
             Event::Closed(member) => self.leadership.note_closed(member),
@@ -158,7 +159,7 @@ impl Engine {
             Event::FastFailoverOff => self.cx.settings.fast_failover = false,
             Event::HeartbeatInterval(interval) => self.cx.settings.heartbeat_interval = interval,
             Event::AwaitsIdentity(yes) => self.proposer.set_awaits_identity(&self.cx, yes),
-            Event::Offers(offered) => self.checkpoints.set_offered(offered),
+            Event::Offers(offered) => self.checkpoints.set_offer_for_older_builds(offered),
             Event::SavesItself(yes) => self.checkpoints.set_saves_itself(&self.cx, yes),
             Event::ExcusesLag(yes) => self.cx.excuses_lag = yes,
             Event::FreeSpace(bytes) => self.checkpoints.set_free_space(bytes),
@@ -179,7 +180,7 @@ impl Engine {
                 self.cx.log.appended(through);
                 // A checkpoint that is due may have been waiting for this append to become durable. Request
                 // the checkpoint now, before the next proposal adds another record to the log [XFER-34].
-                self.request_save();
+                self.start_save_if_due();
                 self.check_promises();
                 self.check_majority();
             }
@@ -200,8 +201,8 @@ impl Engine {
         }
     }
 
-    fn request_save(&mut self) {
-        self.checkpoints.request_save(
+    fn start_save_if_due(&mut self) {
+        self.checkpoints.start_save_if_due(
             &self.cx,
             &mut self.out,
             &self.membership,
@@ -245,9 +246,8 @@ impl Engine {
     fn on_answered(&mut self, question: QuestionId, answer: Answer) {
         match answer {
             Answer::Accept(accept) => {
-                if self.acceptor.on_consent(&self.cx, &mut self.out, question, accept)
-                    == AfterReply::StartElection
-                {
+                let after_reply = self.acceptor.on_consent(&self.cx, &mut self.out, question, accept);
+                if after_reply == AfterReply::StartElection {
                     self.schedule_election_after_relinquish();
                 }
             }
@@ -303,6 +303,7 @@ impl Engine {
         }
     }
 
+    /// Handles the reports that a long message to or from a member is making progress.
     fn on_traffic(&mut self) {
         while let Some(member) = self.leadership.take_traffic() {
             let Some(peer) = self.cx.peers.get_mut(&member) else { continue };
@@ -356,10 +357,11 @@ impl Engine {
                 }
             }
             Role::Primary => {
-                if self.leadership.check_quorum(&self.cx, &mut self.out, &self.proposer) == Tenure::StepsDown
-                    || self.proposer.run_resend_timer(&self.cx, &mut self.out, &self.claims)
-                        == Tenure::StepsDown
-                {
+                let mut tenure = self.leadership.check_quorum(&self.cx, &mut self.out, &self.proposer);
+                if tenure == Tenure::Continues {
+                    tenure = self.proposer.run_resend_timer(&self.cx, &mut self.out, &self.claims);
+                }
+                if tenure == Tenure::StepsDown {
                     self.initialize();
                 }
             }

@@ -3,26 +3,31 @@
 //! and then fetches it in the background.
 
 use std::net::SocketAddrV4;
+use std::time::Duration;
 
-use super::{Checkpointing, MAX_COPY_BACKOFF, PendingSave};
+use super::{Checkpointing, PendingSave};
 use crate::engine::context::{Context, Role};
-use crate::engine::effect::FetchId;
+use crate::engine::effect::{Destination, FetchId};
 use crate::engine::emitter::Emitter;
 use crate::engine::input::FetchOutcome;
 use crate::engine::recovered::CheckpointInfo;
 use crate::types::Decree;
 use crate::wire::LogRange;
 
+/// The maximum backoff after failed checkpoint copies. The backoff starts at one query interval, and doubles
+/// after each failure [HARD-390].
+const MAX_COPY_BACKOFF: Duration = Duration::from_secs(60);
+
 impl Checkpointing {
     pub(in crate::engine) const fn copy_decree(&self) -> Option<Decree> {
         self.copy_decree
     }
 
-    pub(in crate::engine) fn set_saves_itself(&mut self, cx: &Context, yes: bool) {
-        self.saves_itself = yes;
-        if yes && let Some(decree) = self.copy_decree.take() {
+    pub(in crate::engine) fn set_saves_itself(&mut self, cx: &Context, saves_itself: bool) {
+        self.saves_itself = saves_itself;
+        if saves_itself && let Some(decree) = self.copy_decree.take() {
             // This turns the wanted copy into a save.
-            self.want_copy(cx, decree);
+            self.want_checkpoint(cx, decree);
         }
     }
 
@@ -35,7 +40,7 @@ impl Checkpointing {
 
     /// Requests a checkpoint at `decree`. A primary copies it from another member, so that its own
     /// execution need not pause. Any other replica saves the checkpoint itself.
-    pub(in crate::engine) fn want_copy(&mut self, cx: &Context, decree: Decree) {
+    pub(in crate::engine) fn want_checkpoint(&mut self, cx: &Context, decree: Decree) {
         if self.copies_checkpoints(cx) {
             // Shorten the retry delay if there is no checkpoint yet, because a new member may be waiting for
             // one.
@@ -53,10 +58,27 @@ impl Checkpointing {
             self.oldest_copy_decree = decree;
         }
         self.copy_decree = Some(decree);
-        self.query_at = Some(cx.now.max(self.copy_not_before));
+        self.copy_query_at = Some(cx.now.max(self.copy_not_before));
     }
 
-    /// Copies a wanted checkpoint from a peer in the background [XFER-9] [XFER-30].
+    /// Asks the other members for their status, to find a checkpoint to copy. A replica that is not primary
+    /// any more gives the copy up [PROTO-176].
+    pub(super) fn query_for_copy(&mut self, cx: &Context, out: &mut Emitter) {
+        if cx.role != Role::Primary || self.copy_decree.is_none() {
+            self.copy_decree = None;
+            self.copy_query_at = None;
+            return;
+        }
+        if cx.now >= self.copy_not_before + cx.settings.checkpoint_query_interval {
+            // No other member has replied, so allow another copy from the source that was tried last.
+            self.copy_source = None;
+        }
+        out.query_status(cx, Destination::AllPeers);
+        self.copy_query_at = Some(cx.now + cx.settings.checkpoint_query_interval);
+    }
+
+    /// Handles the offer `log` in a peer's status answer. If it has the wanted checkpoint, begins to copy it
+    /// in the background [XFER-9] [XFER-30].
     pub(in crate::engine) fn copy_wanted_checkpoint(
         &mut self,
         cx: &Context,
@@ -71,10 +93,10 @@ impl Checkpointing {
         let is_new_enough = log.checkpointed_decree >= newest_request.min(oldest_request);
         // After a failure, wait, and then prefer another source.
         let backs_off = cx.now < self.copy_not_before || self.copy_source == Some(from);
-        if is_new_enough && !backs_off && self.copying.is_none() {
-            self.query_at = None;
+        if is_new_enough && !backs_off && self.copy_fetch.is_none() {
+            self.copy_query_at = None;
             self.copy_source = Some(from);
-            self.copying = Some(out.fetch_checkpoint(cx, from, log));
+            self.copy_fetch = Some(out.fetch_checkpoint(cx, from, log));
         }
     }
 
@@ -86,10 +108,10 @@ impl Checkpointing {
         fetch: FetchId,
         outcome: FetchOutcome,
     ) -> Option<CheckpointInfo> {
-        if self.copying != Some(fetch) {
+        if self.copy_fetch != Some(fetch) {
             return None;
         }
-        self.copying = None;
+        self.copy_fetch = None;
 
         // Clear the request even if the copy failed. The next vote schedules a retry, which waits until
         // `copy_not_before`.

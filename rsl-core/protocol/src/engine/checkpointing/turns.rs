@@ -1,12 +1,14 @@
-//! Secondaries take turns saving checkpoints. The primary's heartbeat gives one of them the turn, which is
-//! the permission to save.
+//! Makes the secondaries save their checkpoints one at a time, because a save pauses the application.
+//!
+//! The primary's heartbeat gives one secondary the *turn*, which is the permission to save. Each secondary
+//! answers whether it wants the turn. It gives the turn back when its save has ended, or seems to hang.
 
 use std::time::Duration;
 
 use super::Checkpointing;
 use crate::engine::context::{Context, Role};
 use crate::engine::subscription::Subscription;
-use crate::types::RareBranch;
+use crate::types::{ProtocolVersion, RareBranch};
 
 /// A secondary gives up its permission to save a checkpoint if it is not saving and its execution has made no
 /// progress for this long. It also does so if a write to its log takes this long.
@@ -35,8 +37,9 @@ impl Checkpointing {
         self.has_turn = (is_granted || order_timed_out) && !gives_turn_back;
         self.track_progress(cx);
 
-        let is_due = !gives_turn_back && self.wanted_save(cx.now).is_some_and(|decree| decree <= cx.passed);
-        let needs_turn = is_due || self.is_saving();
+        let has_save_due = self.wanted_save(cx.now).is_some_and(|decree| decree <= cx.passed);
+        let asks_for_next_turn = has_save_due && !gives_turn_back;
+        let needs_turn = asks_for_next_turn || self.is_saving();
         cx.settings.takes_turns_to_save() && needs_turn && !self.is_stalled(cx)
     }
 
@@ -72,13 +75,14 @@ impl Checkpointing {
             return false;
         }
         // The permission comes with a heartbeat, which not every primary sends and version 1 cannot carry.
-        if subscription.primary_gives_no_heartbeats(cx) || !cx.version.has_primary_cookie() {
+        if subscription.primary_gives_no_heartbeats(cx) || cx.version < ProtocolVersion::V2 {
             return false;
         }
-        // A member without an intact checkpoint needs no permission from the primary, because an election may
-        // be impossible until another member has copied one.
+        // A member that follows no primary may carry out an order at once if it has no intact checkpoint. An
+        // election may be impossible until another member has copied one from it.
         let lacks_checkpoint = !self.exists() || self.newest_is_damaged();
-        if lacks_checkpoint && self.ordered.is_some() && cx.role != Role::Secondary {
+        let follows_primary = cx.role == Role::Secondary;
+        if lacks_checkpoint && self.ordered.is_some() && !follows_primary {
             return false;
         }
 

@@ -70,7 +70,8 @@ impl CatchUp {
         self.executed = self.executed.max(Some(executed));
 
         // One decree may take long. The successor does not count as hung while this primary is no faster.
-        if newly_applied > 0 || cx.executed < self.round_target {
+        let primary_is_no_faster = cx.executed < self.round_target;
+        if newly_applied > 0 || primary_is_no_faster {
             self.progress_at = cx.now;
             if !is_short && self.throttle.is_none() {
                 RareBranch::SlowedForSuccessor.reached();

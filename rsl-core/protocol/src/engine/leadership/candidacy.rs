@@ -1,4 +1,8 @@
 //! A candidate collects promises, and resends its Prepare until it wins or gives up (phase 1).
+//!
+//! Each promise reports the member's newest vote. Without pipelining, the winner must propose the *freshest*
+//! of these again. With pipelining (*linked* votes), only a candidate with an up-to-date log gets promises,
+//! as in Raft, so it keeps its own newest vote.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -167,7 +171,8 @@ impl Leadership {
         if cx.now < candidate.resend_at {
             return Candidacy::Continues;
         }
-        if cx.now > candidate.gives_up_at || claims.objections_are_confirmed(cx, None) {
+        let vote_proposed_at = None;
+        if cx.now > candidate.gives_up_at || claims.objections_are_confirmed(cx, vote_proposed_at) {
             return Candidacy::Failed;
         }
 

@@ -55,6 +55,7 @@ impl Leadership {
         proposer: &Proposer,
         subscription: &Subscription,
     ) -> Duration {
+        // A working primary reports itself as alive, so that it supports no pre-vote.
         if cx.settings.fast_failover && cx.role == Role::Primary && proposer.should_signal_liveness() {
             return Duration::ZERO;
         }
@@ -113,7 +114,10 @@ impl Leadership {
     /// Returns true if the pre-vote fails, because too few voters have lost contact with the primary. The
     /// round of status queries before an election serves as the pre-vote.
     pub(in crate::engine) fn pre_vote_fails(&self, cx: &Context, learner: &Learner) -> bool {
-        let leaderless = learner.leaderless(cx.election_delay / 2).filter(|member| cx.is_voter(*member));
-        cx.settings.fast_failover && !self.is_forced && leaderless.count() < cx.others_needed()
+        if !cx.settings.fast_failover || self.is_forced {
+            return false;
+        }
+        let without_primary = learner.members_without_primary(cx.election_delay / 2);
+        without_primary.filter(|member| cx.is_voter(*member)).count() < cx.others_needed()
     }
 }

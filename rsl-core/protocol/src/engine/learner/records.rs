@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use super::Learner;
+use super::{Learner, VoteFetch};
 use crate::engine::acceptor::{Acceptor, MAX_BALLOT_ID};
 use crate::engine::context::Context;
 use crate::engine::window::LogWindow;
@@ -14,16 +14,19 @@ use crate::format::Record;
 use crate::types::{Ballot, Decree, Position, RareBranch};
 use crate::wire::{EncodeError, Header, Vote, VoteContent};
 
+/// The reason for ending a fetch when the local log and the set's history cannot be reconciled.
 const FORGOTTEN_ELECTION: &str = "this log holds an election that the set has never known, because an old directory took part in \
     it. This member has to start with an empty directory (see docs/RECOVERY.md#an-old-directory)";
 
 /// The result of handling one log record that was fetched from another member.
 pub(in crate::engine) enum Learned {
+    /// The fetch continues with the next record.
     Continue,
     /// The fetch is complete, because it has closed the gap between the log and the cached votes.
     Done,
     /// This replica needs the source's checkpoint before it can use the rest of the source's log.
     NeedsCheckpoint,
+    /// The record is invalid or out of order. The text goes to the diagnostic log.
     Failed(&'static str),
 }
 
@@ -40,62 +43,81 @@ impl Learner {
         if record.header().configuration != cx.configuration.number {
             return Err("a record of another configuration");
         }
+
         // Check only a Prepare for an implausibly high ballot, because it may come from a faulty candidate,
         // whereas a vote comes from an elected primary. Skip the check if this replica has no ballot to
         // compare with [HARD-306].
-        let needs_check = matches!(record, Record::Prepare(_)) && cx.promised != Ballot::EMPTY;
+        let is_prepare = matches!(record, Record::Prepare(_));
+        let needs_check = is_prepare && cx.promised != Ballot::EMPTY;
         let is_implausible = needs_check && !acceptor.is_plausible(cx, position.ballot);
         if position.ballot.id > MAX_BALLOT_ID || is_implausible {
             return Err("an implausible ballot");
         }
-        if !self.resolves_conflict(cx, record) {
+
+        // While the source and the local log disagree on the newest vote, a further vote or a decision could
+        // commit the wrong value. A Prepare commits nothing [DEC-21].
+        self.clear_conflict_if_replaced(cx, record);
+        if self.has_conflict() && !is_prepare {
             return Err("two values under one ballot");
         }
         Ok(())
     }
 
-    /// Clears a conflict between a fetched vote and the locally accepted vote, if `record` replaces both with
-    /// a higher ballot. Returns false if a conflict remains and `record` is not a Prepare. Accepting `record`
-    /// would then commit the wrong value [DEC-21].
-    fn resolves_conflict(&mut self, cx: &Context, record: &Record) -> bool {
-        let Some(learning) = &mut self.learning else { return true };
-        if let Record::Vote(vote) = record
-            && vote.decree() == cx.accepted.decree()
-            && vote.ballot() > cx.accepted.ballot()
-        {
-            learning.conflicting_proposer = None;
+    /// Whether the source has sent another value for the decree and the ballot of the newest local vote.
+    fn has_conflict(&self) -> bool {
+        self.vote_fetch.as_ref().is_some_and(|fetch| fetch.conflicting_proposer.is_some())
+    }
+
+    /// Clears the conflict if `record` replaces both values, as a vote with a higher ballot does.
+    fn clear_conflict_if_replaced(&mut self, cx: &Context, record: &Record) {
+        let Some(fetch) = &mut self.vote_fetch else { return };
+        let Record::Vote(vote) = record else { return };
+        if vote.decree() == cx.accepted.decree() && vote.ballot() > cx.accepted.ballot() {
+            fetch.conflicting_proposer = None;
         }
-        learning.conflicting_proposer.is_none() || matches!(record, Record::Prepare(_))
     }
 
     /// Records that the fetch has delivered the log record that commits a configuration change. The next
     /// fetched vote must follow the newest accepted vote.
     pub(in crate::engine) fn note_decision(&mut self, cx: &Context) {
-        if let Some(learning) = &mut self.learning {
-            learning.last_unlinked = Some(cx.accepted.position());
+        if let Some(fetch) = &mut self.vote_fetch {
+            fetch.last_unlinked = Some(cx.accepted.position());
         }
     }
 
-    /// Handles a fetched vote, and returns the votes to accept. An `Err` means that nothing is accepted, and
-    /// says whether the transfer continues.
+    /// Handles a fetched vote. Returns the votes to accept now, which may be none, or the reason for ending
+    /// the fetch.
     pub(in crate::engine) fn take_vote(
         &mut self,
         cx: &Context,
         window: &LogWindow,
         vote: Vote,
     ) -> Result<VecDeque<Vote>, Learned> {
+        let Some(fetch) = &mut self.vote_fetch else { return Ok(VecDeque::new()) };
         if vote.is_linked() {
-            let learning = self.learning.as_mut().ok_or(Learned::Continue)?;
-            learning.follow_stream(cx, window, vote)
+            fetch.take_linked(cx, window, vote)
         } else if cx.accepted.is_linked() {
-            // This vote is not linked to its predecessor, but the newest accepted vote is. Unlinked votes
-            // always come first in a log, so this vote is old and is skipped.
-            Err(Learned::Continue)
+            // Unlinked votes always come first in a log, so this vote is old and is skipped.
+            Ok(VecDeque::new())
         } else {
-            self.take_unlinked(cx, vote)
+            fetch.take_unlinked(cx, vote)
         }
     }
 
+    /// Records that `decree` has been fetched. Returns `Done` once the fetch has closed the gap between the
+    /// log and the cached votes.
+    pub(in crate::engine) fn check_goal(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
+        let Some(fetch) = &mut self.vote_fetch else { return Learned::Continue };
+        if fetch.goal.is_some_and(|goal| decree < goal) {
+            return Learned::Continue;
+        }
+        // The cache may have dropped its oldest votes during the fetch, so the goal is read again.
+        fetch.goal = acceptor.cache().first_decree();
+        if fetch.goal.is_some_and(|goal| goal <= decree) { Learned::Done } else { Learned::Continue }
+    }
+}
+
+impl VoteFetch {
     /// Handles a vote of versions 1 to 6 in three steps:
     ///
     /// 1. The fetch fails unless the vote continues both the fetched votes and the local log.
@@ -104,20 +126,19 @@ impl Learner {
     fn take_unlinked(&mut self, cx: &Context, vote: Vote) -> Result<VecDeque<Vote>, Learned> {
         let position = vote.position();
         let current = cx.accepted.position();
-        let Some(learning) = &mut self.learning else { return Err(Learned::Continue) };
-        check_unlinked(cx, learning.last_unlinked, position)?;
-        learning.last_unlinked = Some(position);
+        check_unlinked(cx, self.last_unlinked, position)?;
+        self.last_unlinked = Some(position);
 
         if position.ballot < current.ballot {
             // The vote belongs to an older history than the local log.
             let matches_own = position.decree == current.decree && vote.same_value(&cx.accepted);
-            learning.matching_decree = if matches_own { Some(position.decree) } else { None };
-            return Err(Learned::Continue);
+            self.matching_decree = if matches_own { Some(position.decree) } else { None };
+            return Ok(VecDeque::new());
         }
-        learning.matching_decree = Some(position.decree);
+        self.matching_decree = Some(position.decree);
         if position == current && !vote.same_value(&cx.accepted) {
-            learning.conflicting_proposer = Some(vote.header().member);
-            return Err(Learned::Continue);
+            self.conflicting_proposer = Some(vote.header().member);
+            return Ok(VecDeque::new());
         }
 
         let mut votes = VecDeque::with_capacity(2);
@@ -129,18 +150,6 @@ impl Learner {
         }
         votes.push_back(vote);
         Ok(votes)
-    }
-
-    /// Records that `decree` has been fetched. Returns `Done` once the fetch has closed the gap between the
-    /// log and the cached votes.
-    pub(in crate::engine) fn check_goal(&mut self, acceptor: &Acceptor, decree: Decree) -> Learned {
-        let Some(learning) = &mut self.learning else { return Learned::Continue };
-        if learning.goal.is_some_and(|goal| decree < goal) {
-            return Learned::Continue;
-        }
-        // The cache may have dropped its oldest votes during the fetch, so the goal is read again.
-        learning.goal = acceptor.cache().first_decree();
-        if learning.goal.is_some_and(|goal| goal <= decree) { Learned::Done } else { Learned::Continue }
     }
 }
 
@@ -155,8 +164,8 @@ fn check_unlinked(cx: &Context, previous: Option<Position>, position: Position) 
         if !position.is_next(&previous) {
             return Err(OUT_OF_ORDER);
         }
-        // Detect whether the source has committed the decree after this replica's newest vote, but under a
-        // lower ballot than that vote has.
+        // This vote proves that the set has committed the decree after this replica's newest vote, under a
+        // lower ballot than that vote has. So the set has never known the election of that higher ballot.
         if position.ballot < own.ballot && position.decree > own.decree.next() {
             return Err(Learned::Failed(FORGOTTEN_ELECTION));
         }

@@ -5,9 +5,8 @@
 //! member with a hung disk, for example, answers status queries at once but sends no log. If the replica
 //! always chose the quickest answer, it would never catch up.
 //!
-//! The silent sources therefore form a queue, and a member's *rank* is its index there. A lower rank is
-//! better, and a member outside the queue (rank `None`) is best. If A and then B have timed out, the replica
-//! prefers C, then A, then B.
+//! The silent sources therefore form a queue, which gives each member a [`Rank`]. If A and then B have timed
+//! out, the replica prefers C, then A, then B.
 
 use std::time::Duration;
 
@@ -15,13 +14,23 @@ use super::MemberStatus;
 use crate::engine::context::Context;
 use crate::types::{Instant, MemberId};
 
-/// After a transfer has timed out, the replica waits at least this long for a better source. The first status
+/// After a fetch has timed out, the replica waits at least this long for a better source. The first status
 /// rounds can be shorter than one write to a disk, and asking the same source again may cost another timeout.
 const MIN_WAIT: Duration = Duration::from_millis(250);
+
+/// How good a member is as a source. A lower rank is better.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    #[default]
+    NotSilent,
+    /// The member's index in the queue of silent sources.
+    Silent(usize),
+}
 
 #[derive(Clone, Copy, Debug)]
 struct SilentSource {
     member: MemberId,
+    /// Until this time, a status round that has a majority without this member ignores that it is ahead.
     avoided_until: Instant,
 }
 
@@ -33,17 +42,18 @@ pub(super) struct SilentSources {
     added_at: Option<Instant>,
     /// The last source whose fetch was cancelled for an election.
     last_cancelled: Option<MemberId>,
-    wait: Wait,
+    wait: WaitForBetter,
 }
 
 /// Limits the wait for a better source. Suppose that only the silent source B has answered so far. The
 /// replica then lets this status round pass, because C may still answer. If C does not, the replica accepts
 /// B, or any better source, in the next round.
 #[derive(Clone, Copy, Debug, Default)]
-struct Wait {
-    /// The best rank that was on offer in the previous status round, and in the current one.
-    last_round: Option<usize>,
-    this_round: Option<usize>,
+struct WaitForBetter {
+    /// The best rank on offer in the last round that the replica has let pass. It accepts that rank now.
+    accepted: Rank,
+    /// The best rank on offer in this round, if the replica has declined it. Otherwise `NotSilent`.
+    declined: Rank,
 }
 
 impl SilentSources {
@@ -62,12 +72,16 @@ impl SilentSources {
         }
         self.queue.push(SilentSource { member, avoided_until });
         self.added_at = Some(cx.now);
+        self.limit_non_members(cx);
+    }
 
-        // This replica may also fetch from a non-member that has invited it to join a configuration. Limit
-        // the number of entries for such non-members.
+    /// Drops the first non-members from the queue if it has too many. A non-member becomes a source by
+    /// inviting this replica to join a configuration.
+    fn limit_non_members(&mut self, cx: &Context) {
         let is_non_member = |source: &SilentSource| !cx.peers.contains_key(&source.member);
         let non_members = self.queue.iter().filter(|source| is_non_member(source)).count();
-        for _ in cx.settings.limits.non_members..non_members {
+        let excess = non_members.saturating_sub(cx.settings.limits.non_members);
+        for _ in 0..excess {
             if let Some(index) = self.queue.iter().position(is_non_member) {
                 self.queue.remove(index);
             }
@@ -110,16 +124,19 @@ impl SilentSources {
         self.reset_wait();
     }
 
-    /// Resets the wait for a better member to fetch from, after that wait has succeeded. The next round of
-    /// status queries may then wait again.
+    /// Ends the wait for a better source. The next status round may then wait again.
     pub(super) const fn reset_wait(&mut self) {
-        self.wait = Wait { last_round: None, this_round: None };
+        self.wait = WaitForBetter { accepted: Rank::NotSilent, declined: Rank::NotSilent };
     }
 
     pub(super) fn start_round(&mut self) {
-        if let Some(rank) = self.wait.this_round.take() {
-            self.wait.last_round = Some(rank);
+        if self.wait.declined != Rank::NotSilent {
+            self.wait = WaitForBetter { accepted: self.wait.declined, declined: Rank::NotSilent };
         }
+    }
+
+    fn rank(&self, member: MemberId) -> Rank {
+        self.queue.iter().position(|source| source.member == member).map_or(Rank::NotSilent, Rank::Silent)
     }
 
     /// Returns the `candidates` with the best rank, or `None` if the caller should wait for a better source.
@@ -130,17 +147,16 @@ impl SilentSources {
         mut candidates: Vec<MemberStatus>,
         more_may_answer: bool,
     ) -> Option<Vec<MemberStatus>> {
-        let rank =
-            |answer: &MemberStatus| self.queue.iter().position(|source| source.member == answer.member);
-        let best_rank = candidates.iter().map(rank).min().flatten();
-        candidates.retain(|answer| rank(answer) == best_rank);
+        let best_rank = candidates.iter().map(|answer| self.rank(answer.member)).min().unwrap_or_default();
+        candidates.retain(|answer| self.rank(answer.member) == best_rank);
 
         // The replica waits one round for each worsening of the offer, and at least `MIN_WAIT` before it
         // returns to a silent source.
-        let is_worse_than_last_round = best_rank > self.wait.last_round;
-        let is_too_early = best_rank.is_some() && self.added_at.is_some_and(|at| cx.now.since(at) < MIN_WAIT);
-        if more_may_answer && (is_worse_than_last_round || is_too_early) {
-            self.wait.this_round = best_rank;
+        let is_worse_than_accepted = best_rank > self.wait.accepted;
+        let has_just_timed_out = self.added_at.is_some_and(|at| cx.now.since(at) < MIN_WAIT);
+        let is_too_early = best_rank != Rank::NotSilent && has_just_timed_out;
+        if more_may_answer && (is_worse_than_accepted || is_too_early) {
+            self.wait.declined = best_rank;
             return None;
         }
         Some(candidates)

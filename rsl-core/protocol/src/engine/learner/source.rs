@@ -1,7 +1,9 @@
-//! Chooses the member to catch up from (the *source*), given the answers of a status round [XFER-10].
+//! Chooses the member to catch up from (the *source*), given the members' status answers [XFER-10].
 //!
-//! In order of preference, the replica fetches a log that reaches its cached votes, any other log that is
-//! ahead, or a checkpoint.
+//! While a replica is behind, the votes that the primary sends wait in a *cache*, because a gap separates
+//! them from the log. In order of preference, the replica fetches a log that closes this gap, any other log
+//! that is ahead, or a checkpoint. A member that claims to be ahead but cannot supply anything is ignored for
+//! a while (`Claims`), and so is one whose last fetch has timed out (`silent.rs`).
 
 use super::{Learner, MemberStatus, RoundOutcome};
 use crate::engine::claims::{Claim, Claims, Subject};
@@ -20,7 +22,7 @@ enum Choice {
 
 /// The answers of a status round, divided by whether the replica acts on them.
 #[derive(Default)]
-struct SortedAnswers {
+struct PartitionedAnswers {
     counted: Vec<MemberStatus>,
     /// The members that claim to be ahead, but have recently failed as a source.
     ignored: Vec<MemberStatus>,
@@ -46,12 +48,12 @@ impl Learner {
         first_cached: Option<Decree>,
     ) -> RoundOutcome {
         loop {
-            let unproved = match self.choose_source(cx, prng, claims, window, first_cached) {
+            let unusable = match self.choose_source(cx, prng, claims, window, first_cached) {
                 Choice::Made(outcome) => return outcome,
                 Choice::NoUsableSource(answers) => answers,
             };
-            // Ignore these members for a while, and choose again [HARD-391].
-            for answer in unproved {
+            // Ignore these members for a while, and choose again from the others [HARD-391].
+            for answer in unusable {
                 let claim = Claim::Position(answer.newest.position);
                 claims.back_off(cx, out, answer.member, Subject::Position, claim);
             }
@@ -69,19 +71,20 @@ impl Learner {
         // The logs of any majority together hold all chosen votes. So this replica need not wait for a member
         // that timed out in a fetch, if the other members that answered form a majority with this
         // replica [XFER-53].
-        let mut answers = self.sort_answers(cx, claims, window, SilentMembers::Ignore);
+        let mut answers = self.partition_answers(cx, claims, window, SilentMembers::Ignore);
         if !is_majority(cx, &answers.counted) {
             // The majority needs the members that have timed out, so they count after all.
-            answers = self.sort_answers(cx, claims, window, SilentMembers::Count);
+            answers = self.partition_answers(cx, claims, window, SilentMembers::Count);
         } else if answers.ignored.iter().any(|answer| self.avoids(cx, answer.member)) {
+            // A majority has answered without a member that timed out, so the wait for others has succeeded.
             self.silent.reset_wait();
         }
-        if self.is_busy() || !is_majority(cx, &answers.counted) {
+        if self.is_fetching() || !is_majority(cx, &answers.counted) {
             return Choice::Made(RoundOutcome::Undecided);
         }
 
         let own = cx.accepted.position();
-        // A cached vote that the log lacks shows that a primary is sending votes.
+        // The first cached decree, if the log lacks it.
         let gap_end = first_cached.filter(|first| *first > own.decree);
         // Prefer the logs that close the whole gap before the cached votes.
         let mut logs = Vec::new();
@@ -103,28 +106,29 @@ impl Learner {
             return self.choose_checkpoint(cx, prng, claims, window, ahead, &answers.counted);
         }
 
+        // A cached vote that the log lacks shows that a primary is sending votes.
         let primary_is_active = !answers.ignored.is_empty() && gap_end.is_some();
         Choice::Made(RoundOutcome::UpToDate { primary_is_active })
     }
 
-    fn sort_answers(
+    fn partition_answers(
         &self,
         cx: &Context,
         claims: &Claims,
         window: &LogWindow,
         silent: SilentMembers,
-    ) -> SortedAnswers {
-        let mut sorted = SortedAnswers::default();
+    ) -> PartitionedAnswers {
+        let mut answers = PartitionedAnswers::default();
         for answer in self.answers.values() {
             let is_distrusted = !claims.may_act_on(cx, answer.member, Subject::Position);
             let is_avoided = silent == SilentMembers::Ignore && self.avoids(cx, answer.member);
             if window.is_ahead(cx, &answer.newest) && (is_distrusted || is_avoided) {
-                sorted.ignored.push(*answer);
+                answers.ignored.push(*answer);
             } else {
-                sorted.counted.push(*answer);
+                answers.counted.push(*answer);
             }
         }
-        sorted
+        answers
     }
 
     /// The members that are ahead of `reference`, and still serve the first decree that this replica needs.
@@ -179,20 +183,21 @@ impl Learner {
         ahead: Vec<MemberStatus>,
         all: &[MemberStatus],
     ) -> Choice {
+        // A member without a checkpoint reports decree 0.
         let min_decree = window.first_decree_to_fetch(cx).max(Decree(1));
         let is_usable = |answer: &MemberStatus| {
             let has_failed = self.failed_copies.contains(&answer.member)
                 || !claims.may_act_on(cx, answer.member, Subject::Checkpoint);
             answer.log.checkpointed_decree >= min_decree && !has_failed
         };
-        let uses_member_ahead = ahead.iter().any(is_usable);
-        let pool = if uses_member_ahead { &ahead[..] } else { all };
+        let chooses_among_ahead = ahead.iter().any(is_usable);
+        let pool = if chooses_among_ahead { &ahead[..] } else { all };
         let usable = pool.iter().copied().filter(is_usable).collect();
 
         let Some(mut best) = self.silent.best_or_wait(cx, usable, self.more_answers_may_come(cx)) else {
             return Choice::Made(RoundOutcome::Undecided);
         };
-        if uses_member_ahead {
+        if chooses_among_ahead {
             let newest = best.iter().map(|answer| answer.log.checkpointed_decree).max();
             best.retain(|answer| Some(answer.log.checkpointed_decree) == newest);
         }
@@ -200,7 +205,7 @@ impl Learner {
         match prng.choose(&best) {
             Some(answer) => Choice::Made(RoundOutcome::CopyState(answer.source())),
             None => {
-                // No member has a suitable checkpoint. Forget which members' log transfers came back empty,
+                // No member has a suitable checkpoint. Forget which members' log fetches came back empty,
                 // so that a later status round tries those members again [HARD-372].
                 self.empty_fetches.clear();
                 Choice::NoUsableSource(ahead)

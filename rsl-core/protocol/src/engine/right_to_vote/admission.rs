@@ -6,6 +6,11 @@
 //! promised or accepted there.** `admission/rule.rs` lists the ways to prove this condition, and ADR 0023
 //! explains why they are safe. Until the condition is proved, the replica only catches up.
 //!
+//! There are two degrees of loss. If the replica knows which vote it lacks (`Admission::lost_vote`), it only
+//! has to fetch that vote again. If anything may be missing (a [`Loss`]), it sends *inquiries*, which ask the
+//! other members for their newest vote and their promise. As a last resort, an operator can *vouch* for the
+//! directory, which lets it vote without a proof.
+//!
 //! After a restart, the votes that the replica has learned must not be mistaken for votes that it held before
 //! the loss. A legacy program must not vote with the directory either. So the driver marks the directory at
 //! its first start (`promise.dat`), and the replica votes only after the mark is gone.
@@ -14,6 +19,7 @@ mod inquiry;
 mod newcomers;
 mod progress;
 mod rule;
+mod sole_voter;
 mod wait;
 
 use std::collections::BTreeMap;
@@ -31,7 +37,7 @@ use crate::engine::report::Report;
 use crate::engine::window::{LogWindow, Newest};
 use crate::format::{Progress, Promise};
 use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
-use crate::wire::{Doubt, Header, Prepare, PrimaryCookie, StatusResponse};
+use crate::wire::{Doubt, Header, Prepare, PrimaryCookie};
 
 pub(in crate::engine) use rule::Circumstances;
 pub use rule::Founding;
@@ -41,9 +47,6 @@ pub use wait::Wait;
 /// `REPORT_INTERVAL`.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// How long the only voting member of a set waits at startup for answers from the non-voting members, as a
-/// multiple of the election delay.
-const NON_VOTER_WAIT_DELAYS: u32 = 5;
 
 /// The answer of another member to an inquiry that this replica has sent since it started.
 #[derive(Clone, Copy, Debug)]
@@ -74,46 +77,56 @@ struct Vouched {
 /// A `Duration` whose name ends in `_at` is a reading of `waited`.
 #[derive(Debug)]
 struct Loss {
+    // What the replica knows about the loss.
     /// How far the log once reached, according to the directory's own files.
     recorded: Progress,
-    /// The first configuration that started after the data loss, as reported by a primary.
+    /// The first configuration that began after the loss, as a primary has confirmed. From that configuration
+    /// on, nothing can be missing.
     known_from: Option<u32>,
     vouched: Option<Vouched>,
+
+    // The clocks.
+    /// How long this replica has been able to receive messages in `configuration`.
+    listened: Duration,
+    /// How long this replica has waited for answers in `configuration`. The clock stands still during a
+    /// fetch from another member, because the replica sends no inquiries then.
+    waited: Duration,
+    /// When the two clocks were last advanced.
+    clocks_updated: Option<Instant>,
+
+    // The inquiries and their answers.
+    /// The number of the configuration to which the answers apply.
+    configuration: u32,
+    /// The number of the last inquiry that this replica has sent.
+    last_inquiry: u64,
+    /// A member with a complete log must answer this inquiry or a later one. Its earlier answers are stale.
+    first_valid_inquiry: u64,
+    answers: BTreeMap<MemberId, InquiryAnswer>,
+    /// The primary's newest vote, as given in its first answer. Set only if that vote has the primary's own
+    /// ballot.
+    primary_vote: Option<Position>,
+    /// When `primary_vote` was set.
+    primary_answered_at: Duration,
+
+    // Signs that a set exists already, so that this replica must not found a new one.
     founding: Founding,
     /// The highest configuration number that this replica has heard of. It is stored in `promise.dat`.
     highest_configuration: u32,
-    /// When a replica of a later configuration last answered or invited this one, measured on the `waited`
-    /// clock.
-    later_heard_at: Option<Duration>,
-    /// The number of the configuration to which `answers` applies.
-    configuration: u32,
-    /// How long this replica has listened for other replicas in `configuration`.
-    listened: Duration,
-    /// When `listened` was last updated.
-    listened_at: Option<Instant>,
-    /// The total time spent waiting for replies from the other members. It excludes time spent fetching from
-    /// another member, because the replica sends no queries then.
-    waited: Duration,
-    answers: BTreeMap<MemberId, InquiryAnswer>,
-    /// The primary's newest vote, as given in its first reply. Set only if that vote has the primary's own
-    /// ballot.
-    primary_vote: Option<Position>,
-    /// The value that `waited` had when `primary_vote` was set.
-    primary_answered_at: Duration,
-    /// The sequence number of the last `Inquiry` message that this replica sent.
-    last_inquiry: u64,
-    /// A reply is stale if the number of its inquiry is below this value. This applies only to replies from
-    /// members with a complete log.
-    first_valid_inquiry: u64,
+    /// When a replica of a later configuration last answered or invited this one.
+    later_configuration_heard_at: Option<Duration>,
     /// The time of the last message from each replica. If the table is full, any further non-members share
     /// one entry under the empty member id, so that their messages still count.
-    callers: BTreeMap<MemberId, Instant>,
+    senders: BTreeMap<MemberId, Instant>,
+
+    // The end of the wait.
     /// The last Prepare received in this configuration. It is kept until this replica may vote, because the
     /// candidate would take seconds to resend it.
     prepare: Option<(Origin, Prepare)>,
     /// The append that must be durable before the replica may vote. Set once all missing data has been
     /// recovered.
     admitting_append: Option<AppendSeq>,
+
+    // The diagnostic log.
     /// The next time at which this replica logs why it may not vote.
     report_at: Instant,
     /// The most recently logged reason why this replica may not vote.
@@ -121,8 +134,8 @@ struct Loss {
 }
 
 impl Loss {
-    /// Returns a `Loss` if the recovered directory is empty or has a data-loss marker. Removes that marker
-    /// from `disk.relearn`.
+    /// Returns a `Loss` if the recovered directory is empty or has a data-loss marker. `disk.relearn` holds
+    /// either such a marker, which this call removes, or the position of a lost vote, which stays.
     fn recover(disk: &mut Recovered, run: u64, now: Instant) -> Option<Loss> {
         let mark = disk.relearn.take_if(|mark| Promise::lost_in(*mark).is_some());
         // A new set starts with a checkpoint for decree 0, which contains only the member list.
@@ -133,11 +146,13 @@ impl Loss {
         if !is_empty && mark.is_none() {
             return None;
         }
+        // Inquiries are numbered from `run`, the random id of this process, so that no answer to an earlier
+        // process matches.
         Some(Loss::new(mark, disk.voting_configuration.number, run, now))
     }
 
-    /// Starts to track a possible loss of data. The numbering of this replica's `Inquiry` messages starts
-    /// from `last_inquiry`.
+    /// Starts to track a possible loss of data. `mark` is the data-loss marker, if there is one. The
+    /// inquiries get the numbers after `last_inquiry`.
     fn new(mark: Option<Position>, configuration: u32, last_inquiry: u64, now: Instant) -> Loss {
         Loss {
             recorded: Progress::default(),
@@ -147,15 +162,15 @@ impl Loss {
             configuration,
             listened: Duration::ZERO,
             waited: Duration::ZERO,
-            listened_at: None,
+            clocks_updated: None,
             highest_configuration: mark.and_then(Promise::lost_in).unwrap_or(0),
-            later_heard_at: None,
+            later_configuration_heard_at: None,
             answers: BTreeMap::new(),
             primary_vote: None,
             primary_answered_at: Duration::ZERO,
             last_inquiry,
             first_valid_inquiry: last_inquiry,
-            callers: BTreeMap::new(),
+            senders: BTreeMap::new(),
             prepare: None,
             admitting_append: None,
             report_at: now + REPORT_AFTER,
@@ -170,10 +185,11 @@ impl Loss {
 pub(in crate::engine) struct Admission {
     /// The newest vote that this replica is known to have accepted. Set only if part of the log was lost. The
     /// replica must fetch that decree again before it votes.
-    relearn: Option<Position>,
+    lost_vote: Option<Position>,
     /// Set while any of this replica's promises or votes may have been lost. The replica does not vote during
     /// that time.
     loss: Option<Loss>,
+    /// What this replica, as primary, knows about the members that a configuration change adds.
     newcomers: Newcomers,
     last_progress_write: Option<ProgressWrite>,
     /// Whether this replica's most recent right to vote came from being a founder of the set.
@@ -193,7 +209,7 @@ impl Admission {
         Admission {
             unconfirmed_since: if looks_complete { Some(now) } else { None },
             members_ahead: BTreeMap::new(),
-            relearn: disk.relearn,
+            lost_vote: disk.relearn,
             loss,
             newcomers: Newcomers::default(),
             last_progress_write: None,
@@ -203,65 +219,7 @@ impl Admission {
 
     /// Whether the directory may lack promises or votes, so that this replica does not vote yet.
     pub(in crate::engine) const fn is_pending(&self) -> bool {
-        self.loss.is_some() || self.relearn.is_some()
-    }
-
-    /// Returns true if this replica is the sole voter and must query the non-voting members before it becomes
-    /// primary. Only those members can detect that its directory is a stale copy [V7-46].
-    pub(in crate::engine) fn asks_non_voters(&self, cx: &Context) -> bool {
-        let is_recent = |since| cx.now.since(since) < NON_VOTER_WAIT_DELAYS * cx.settings.election_delay;
-        let has_just_started = self.unconfirmed_since.is_some_and(is_recent);
-        (cx.decides_alone() && has_just_started) || self.trails_non_voter(cx)
-    }
-
-    /// Returns true if this replica is the sole voter and a non-voting member is ahead of it. The replica
-    /// then waits without a timeout, because the missing entries may have been acknowledged to clients.
-    pub(in crate::engine) fn trails_non_voter(&self, cx: &Context) -> bool {
-        if !cx.decides_alone() || self.unconfirmed_since.is_none() {
-            return false;
-        }
-        self.members_ahead
-            .iter()
-            .any(|(member, newest)| cx.peers.contains_key(member) && cx.newest().is_behind(newest))
-    }
-
-    /// Records whether `member` is ahead. `ahead` is the member's newest vote, if the member offers entries
-    /// that this replica lacks.
-    pub(in crate::engine) fn note_position(&mut self, cx: &Context, member: MemberId, ahead: Option<Newest>) {
-        if let Some(newest) = ahead
-            && self.asks_non_voters(cx)
-        {
-            self.members_ahead.insert(member, newest);
-        } else {
-            self.members_ahead.remove(&member);
-        }
-    }
-
-    /// Records whether a member that answers from a later configuration is ahead. The status round never sees
-    /// such an answer.
-    pub(in crate::engine) fn note_later_position(
-        &mut self,
-        cx: &Context,
-        from: &Origin,
-        response: &StatusResponse,
-    ) {
-        let header = &response.header;
-        if header.configuration <= cx.configuration.number || !cx.is_peer(header.member, from) {
-            return;
-        }
-        // An ordinary crash can leave the member one decree ahead, because the decision of a change is sent
-        // before it is logged.
-        let is_ahead = response.state != Role::Inactive as u32 && header.decree > cx.accepted.decree().next();
-        // Compare only the decrees, because the header names the owner of a linked ballot by its place in
-        // another list of members.
-        let newest = Newest { position: header.position(), is_linked: false };
-        self.note_position(cx, header.member, is_ahead.then_some(newest));
-    }
-
-    /// Records that the replica has finished querying the other members at startup, and now participates in
-    /// the set.
-    pub(in crate::engine) const fn on_participating(&mut self) {
-        self.unconfirmed_since = None;
+        self.loss.is_some() || self.lost_vote.is_some()
     }
 
     /// Returns the data-loss marker to persist in the data directory, if any. The marker is encoded as a
@@ -284,10 +242,10 @@ impl Admission {
 
     /// The highest decree that the directory is known to have lost.
     pub(in crate::engine) fn highest_lost_decree(&self) -> Decree {
-        let relearn = self.relearn.map_or(Decree::ZERO, |vote| vote.decree);
-        let Some(loss) = &self.loss else { return relearn };
+        let lost = self.lost_vote.map_or(Decree::ZERO, |vote| vote.decree);
+        let Some(loss) = &self.loss else { return lost };
         let newest = loss.recorded.newest.map_or(Decree::ZERO, |vote| vote.decree);
-        relearn.max(newest).max(loss.recorded.chosen)
+        lost.max(newest).max(loss.recorded.chosen)
     }
 
     /// Suspends the right to vote, because this directory has lost data and once held the decree `held`.
@@ -316,10 +274,10 @@ impl Admission {
         self.has_founded
     }
 
-    /// Handles an operator's vouch. A gap in the log becomes an ordinary loss, so that the replica still asks
-    /// the other members, and copies what they have before it votes.
+    /// Handles an operator's vouch. A `lost_vote` becomes a full `Loss`, so that the replica still asks the
+    /// other members, and copies what they have before it votes.
     pub(in crate::engine) fn vouch(&mut self, cx: &Context) {
-        if let Some(missing) = self.relearn {
+        if let Some(missing) = self.lost_vote {
             self.begin_loss(cx, missing.decree);
         }
         self.record_vouch();
@@ -327,7 +285,7 @@ impl Admission {
 
     /// Stops requiring the lost vote, and notes the moment of the first vouch.
     pub(in crate::engine) const fn record_vouch(&mut self) {
-        self.relearn = None;
+        self.lost_vote = None;
         if let Some(loss) = &mut self.loss
             && loss.vouched.is_none()
         {
@@ -343,17 +301,20 @@ impl Admission {
         }
     }
 
-    /// Records who sent a message, and when. This is needed only while this replica might still become a
-    /// founder of a new set.
-    pub(in crate::engine) fn note_caller(&mut self, cx: &Context, from: &Origin, header: &Header) {
+    /// Records who sent a message, and when, because a message from outside the member list shows that a set
+    /// exists already. Anonymous messages and requests on the learn port do not count.
+    pub(in crate::engine) fn note_sender(&mut self, cx: &Context, from: &Origin, header: &Header) {
         let Some(loss) = &mut self.loss else { return };
-        if from.direction != Direction::Learn && !header.member.is_empty() {
-            let has_own_entry = loss.callers.len() < cx.settings.limits.non_members
-                || loss.callers.contains_key(&header.member)
-                || cx.configuration.members.contains(header.member);
-            loss.callers.insert(if has_own_entry { header.member } else { MemberId::EMPTY }, cx.now);
-            loss.highest_configuration = loss.highest_configuration.max(header.configuration);
+        if from.direction == Direction::Learn || header.member.is_empty() {
+            return;
         }
+
+        let has_own_entry = loss.senders.len() < cx.settings.limits.non_members
+            || loss.senders.contains_key(&header.member)
+            || cx.configuration.members.contains(header.member);
+        let entry = if has_own_entry { header.member } else { MemberId::EMPTY };
+        loss.senders.insert(entry, cx.now);
+        loss.highest_configuration = loss.highest_configuration.max(header.configuration);
     }
 
     /// Records that the sender of an answer or an invitation is running, if it is ahead in a later
@@ -365,12 +326,12 @@ impl Admission {
         if let Some(loss) = self.loss.as_mut()
             && is_ahead
         {
-            loss.later_heard_at = Some(loss.waited);
+            loss.later_configuration_heard_at = Some(loss.waited);
         }
     }
 
-    /// Discards the members' replies to earlier inquiries if the configuration has changed.
-    pub(in crate::engine) fn forget_answers(&mut self, cx: &Context) {
+    /// Discards the answers and resets the clocks, if the configuration has changed since they were gathered.
+    pub(in crate::engine) fn on_configuration_change(&mut self, cx: &Context) {
         let number = cx.configuration.number;
         let Some(loss) = &mut self.loss else { return };
         if loss.configuration == number {
@@ -379,7 +340,7 @@ impl Admission {
 
         loss.configuration = number;
         loss.answers.clear();
-        loss.later_heard_at = None;
+        loss.later_configuration_heard_at = None;
         loss.prepare = None;
         loss.primary_vote = None;
         loss.waited = Duration::ZERO;
@@ -402,8 +363,8 @@ impl Admission {
     }
 
     /// Checks whether this replica has recovered all data that it may have lost. When the check first
-    /// succeeds, returns the reason why voting is safe again. Until then, logs what the replica is waiting
-    /// for.
+    /// succeeds, returns the `RareBranch` that names the evidence. Until then, logs what the replica is
+    /// waiting for.
     pub(in crate::engine) fn review(
         &mut self,
         cx: &Context,
@@ -411,11 +372,11 @@ impl Admission {
         circumstances: Circumstances,
     ) -> Option<RareBranch> {
         if let Some(loss) = &mut self.loss {
-            loss.advance_clocks(cx, circumstances.is_learning);
+            loss.advance_clocks(cx, circumstances.is_fetching);
         }
         let durable = cx.durable_acceptor_state().newest;
-        if self.relearn.is_some_and(|missing| durable.covers(missing)) {
-            self.relearn = None;
+        if self.lost_vote.is_some_and(|missing| durable.covers(missing)) {
+            self.lost_vote = None;
         }
 
         let loss = self.loss.as_ref()?;
@@ -423,7 +384,7 @@ impl Admission {
             // The decision is made, and only the log has to become durable.
             return None;
         }
-        match self.judge_loss(cx, window, circumstances) {
+        match self.find_evidence(cx, window, circumstances) {
             Ok(reason) => {
                 if reason == RareBranch::Vouched {
                     loss.log_given_up_decrees(cx, window);
@@ -451,8 +412,9 @@ impl Admission {
         out: &mut Emitter,
         acceptor: &Acceptor,
     ) -> Option<Prepare> {
+        let loss = self.loss.as_ref()?;
         let mut highest: Option<&InquiryAnswer> = None;
-        for (member, answer) in &self.loss.as_ref()?.answers {
+        for (member, answer) in &loss.answers {
             // Skip ballots without a member id. They come from a configuration change, and belong to no
             // candidate.
             if answer.promised <= cx.promised || answer.promised.member.is_empty() {
@@ -485,6 +447,7 @@ impl Admission {
         ended?.prepare
     }
 
+    /// Logs why this replica may not vote: at intervals, and soon after the reason has changed.
     fn report_wait(&mut self, cx: &Context, wait: Wait) {
         let Some(loss) = &mut self.loss else { return };
         if wait.ends_by_itself() {

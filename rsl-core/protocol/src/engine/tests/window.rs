@@ -289,7 +289,7 @@ fn old_votes_of_a_source_are_limited() {
         let record = Record::Vote(before.clone());
         replica.give(vec![Event::Fetched { fetch, records: vec![record] }]);
         // The limit is a window and two votes: 3 MB.
-        assert_eq!(replica.engine.learner.is_busy(), decree < 9, "{decree}");
+        assert_eq!(replica.engine.learner.is_fetching(), decree < 9, "{decree}");
     }
 }
 
@@ -366,7 +366,7 @@ fn a_longer_log_learns_from_a_newer_one() {
         response.header = replica.engine.cx.with_newest(response.header, &Newest::of(&newer));
     }
     replica.receive(2, answer);
-    assert!(replica.engine.learner.is_learning());
+    assert!(replica.engine.learner.is_fetching_votes());
 }
 
 /// The loss of one record must not bring replaced votes back [V7-21].

@@ -1,5 +1,9 @@
-//! Inquiries, with which a replica that may have lost data asks the other members for their newest vote and
-//! their promise [HARD-395].
+//! Sends *inquiries*, with which a replica that may have lost data asks the other members for their newest
+//! vote and their promise, and records the answers. `rule.rs` decides from them when it may vote [HARD-395].
+//!
+//! Inquiries are numbered, so that the replica can tell whether an answer was given before or after some
+//! event. An answer has a `Doubt` if its sender may have lost data too. Otherwise the sender's log is
+//! *complete*. A *run* is the random id that a replica draws at each start.
 
 use super::{Admission, InquiryAnswer, Loss};
 use crate::engine::context::{Context, Role};
@@ -25,7 +29,7 @@ impl Admission {
         let has_history = match &self.loss {
             Some(loss) if loss.has_recovered_all_votes(cx) => return None,
             Some(loss) => loss.has_history(cx),
-            None if self.relearn.is_some() => true,
+            None if self.lost_vote.is_some() => true,
             None => return None,
         };
         Some(Doubt { run: cx.run, has_history })
@@ -41,7 +45,7 @@ impl Admission {
         from: &Origin,
         query: &Header,
     ) {
-        self.note_caller(cx, from, query);
+        self.note_sender(cx, from, query);
         let lacks_answer = self.loss.as_ref().is_some_and(|loss| !loss.answers.contains_key(&query.member));
         if lacks_answer && cx.role == Role::Initializing && cx.peers.contains_key(&query.member) {
             self.inquire(cx, out, Destination::Peer(query.member));
@@ -71,6 +75,7 @@ impl Admission {
             heard_at: loss.waited,
         };
 
+        // A primary counts only once its newest vote has its own ballot.
         let is_primary = status.state == Role::Primary as u32 && answer.promised.member == member;
         if is_primary && answer.newest.position.ballot == answer.promised {
             loss.note_primary(answer.newest.position);
@@ -79,10 +84,13 @@ impl Admission {
         }
 
         if let Some(earlier) = loss.earlier_answer_to_keep(member, &answer) {
+            // The new answer only shows that the member is still running.
             earlier.heard_at = answer.heard_at;
             return;
         }
-        if doubt.is_none() && number < loss.first_valid_inquiry {
+        let is_stale = doubt.is_none() && number < loss.first_valid_inquiry;
+        if is_stale {
+            // The member has answered an inquiry from before `inquire_again`.
             return self.inquire(cx, out, Destination::Peer(member));
         }
 
@@ -114,7 +122,8 @@ impl Loss {
     ///
     /// A member with a complete log keeps its first answer. The answers determine the decree that this
     /// replica must catch up to. If each one raised that target, this replica might never catch up with a
-    /// busy primary.
+    /// busy primary. The new answer does count if an operator has vouched since the earlier one, or if the
+    /// member's log has become older.
     fn earlier_answer_to_keep(
         &mut self,
         member: MemberId,

@@ -20,6 +20,7 @@ use crate::wire::{Header, InquiryResponse, Message, Named};
 /// The answer of an added member whose data directory is new.
 #[derive(Clone, Copy, Debug)]
 struct NewcomerReply {
+    /// The random id of the member's process.
     run: u64,
     /// This replica's newest decree when the reply arrived.
     own_decree: Decree,
@@ -70,8 +71,8 @@ impl Admission {
         self.replies_of_this_term(cx).any(|(_, reply)| reply.own_decree == cx.accepted.decree())
     }
 
-    /// Returns the messages that let added members vote in the next configuration. See
-    /// [`Engine::introductions`](crate::engine::Engine::introductions).
+    /// Returns the introductions for the added members, or `None` until a vote has been committed since each
+    /// of their replies. See [`Engine::introductions`](crate::engine::Engine::introductions).
     pub(in crate::engine) fn introductions(&self, cx: &Context) -> Option<Vec<(MemberId, Message)>> {
         let header = Header {
             configuration: cx.configuration.number.saturating_add(1),
@@ -83,6 +84,7 @@ impl Admission {
             if !has_committed_since {
                 return None;
             }
+            // An introduction is an `Inquiry` that has the receiver's run number in place of its own number.
             introductions.push((*member, Named::Inquiry(header, reply.run).into()));
         }
         Some(introductions)

@@ -22,7 +22,7 @@ pub(super) struct ProgressWrite {
 impl Admission {
     /// Returns the new contents of the progress file (which records how far the log has reached), if an
     /// update is due. The driver writes the file once all pending appends are durable.
-    pub(in crate::engine) fn progress_to_note(&mut self, cx: &Context) -> Option<Progress> {
+    pub(in crate::engine) fn progress_to_write(&mut self, cx: &Context) -> Option<Progress> {
         // Do not overwrite the progress file while the log is incomplete, because the file shows how much is
         // missing.
         if self.is_pending() {

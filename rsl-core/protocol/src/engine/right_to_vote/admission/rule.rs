@@ -1,13 +1,19 @@
-//! The evidence that lets a replica vote although its data directory may have lost promises or
-//! votes [HARD-395].
+//! Decides whether a replica may vote although its data directory may have lost promises or votes [HARD-395].
 //!
-//! | evidence | why nothing is missing |
-//! |---|---|
-//! | a primary knew this process before the configuration began | nobody voted in that configuration before the loss |
-//! | a primary has answered, and has then got two more decrees chosen | a majority without this member rejects all pre-loss proposals |
-//! | all other voting members have answered, and every majority has a complete log | the answers cover all that was or can be chosen |
-//! | nobody has a history | the set or the configuration is new |
-//! | an operator vouches | |
+//! The replica asks the other members for their newest vote and their promise, and collects their answers in
+//! a `Loss`. It may vote once it has one of the following kinds of evidence. The functions here return the
+//! evidence as a `RareBranch`, and otherwise a `Wait` that says what is missing.
+//!
+//! | `RareBranch` | evidence | why nothing is missing |
+//! |---|---|---|
+//! | `AdmittedAsKnown` | a primary knew this process before the configuration began | nobody voted in that configuration before the loss |
+//! | `AdmittedAsServed` | a primary has answered, and has then got two more decrees chosen | a majority without this member rejects all pre-loss proposals |
+//! | `Returned`, `RelearnedAll` | all other voting members have answered, and every majority has a member with a complete log | the answers cover all that was or can be chosen |
+//! | `BeganWithAll`, `BeganWithMajority` | nobody has a *history*, which is a vote accepted since the initial state | the set or the configuration is new, and this replica is one of its *founders* |
+//! | `Vouched` | an operator *vouches* for the directory | nothing proves it |
+//!
+//! A *stranger* is a replica outside this replica's member list. A member of a later configuration *invites*
+//! this replica with a Join message.
 
 use std::time::Duration;
 
@@ -22,7 +28,7 @@ use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
 const LISTENING_TIME: Duration = Duration::from_millis(500);
 /// The maximum that one call of `advance_clocks` adds to the time spent listening for other replicas. A
 /// longer gap between calls does not count in full, because the process may have been suspended.
-const LISTENING_STEP: Duration = Duration::from_millis(125);
+const MAX_LISTENING_STEP: Duration = Duration::from_millis(125);
 /// The election delays after which a member without a primary invites a replica of an earlier configuration.
 /// It needs one to miss the primary, and then waits two more in `Membership::invite_again`.
 const INVITATION_DELAYS: u32 = 3;
@@ -52,39 +58,38 @@ pub enum Founding {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct Circumstances {
     /// True if the log has no entry after the directory's initial state.
-    pub(in crate::engine) is_at_start: bool,
+    pub(in crate::engine) is_at_initial_state: bool,
     /// True if votes are waiting in the cache, which shows that there is a primary.
     pub(in crate::engine) has_cached_votes: bool,
     /// True while this replica is fetching from another member.
-    pub(in crate::engine) is_learning: bool,
+    pub(in crate::engine) is_fetching: bool,
     /// The longest time that a healthy primary may go without sending a message.
     pub(in crate::engine) election_timeout: Duration,
 }
 
 impl Loss {
     /// Adds the time since the last call to `listened` and `waited`.
-    pub(super) fn advance_clocks(&mut self, cx: &Context, is_learning: bool) {
-        let step = cx.now.since(self.listened_at.unwrap_or(cx.now));
-        self.listened_at = Some(cx.now);
-        self.listened += step.min(LISTENING_STEP);
-        if !is_learning {
+    pub(super) fn advance_clocks(&mut self, cx: &Context, is_fetching: bool) {
+        let step = cx.now.since(self.clocks_updated.unwrap_or(cx.now));
+        self.clocks_updated = Some(cx.now);
+        self.listened += step.min(MAX_LISTENING_STEP);
+        if !is_fetching {
             self.waited += step.min(cx.settings.initialize_retry_interval);
         }
     }
 
-    /// Whether a member has been silent for so long that this replica stops waiting for it. `heard_at` is the
-    /// value of `waited` at the member's last answer.
-    fn has_timed_out(&self, cx: &Context, heard_at: Duration) -> bool {
+    /// Whether a wait for another member has lasted so long that this replica gives up. The wait begins at
+    /// `start`, which is a reading of the clock `waited` and may lie in the future.
+    fn has_timed_out(&self, cx: &Context, start: Duration) -> bool {
         let timeout = cx.settings.receive_timeout.max(3 * cx.settings.initialize_retry_interval);
-        self.waited.saturating_sub(heard_at) >= timeout
+        self.waited.saturating_sub(start) >= timeout
     }
 
     /// Whether a member of a later configuration may be running, and has not had the time to invite this
     /// replica. This replica cannot ask a member that its list lacks. `since` is the value of `waited` at
     /// which the wait began.
     fn awaits_invitation(&self, cx: &Context, since: Duration) -> bool {
-        let has_stranger = cx.configuration.number <= 1
-            && self.callers.keys().any(|member| !cx.configuration.members.contains(*member));
+        let has_stranger = self.senders.keys().any(|member| suggests_existing_set(cx, *member));
         let later_member_may_run = has_stranger || self.highest_configuration > cx.configuration.number;
         let invitation_due_at = since + INVITATION_DELAYS * cx.settings.election_delay;
         later_member_may_run && !self.has_timed_out(cx, invitation_due_at)
@@ -117,6 +122,7 @@ impl Loss {
     /// Returns true if a primary has replied recently. Unless that primary lacks a majority, it will probably
     /// soon commit the two new decrees that `primary_has_committed_twice` waits for.
     fn primary_may_commit_soon(&self, cx: &Context) -> bool {
+        // Even an idle primary proposes an empty vote in each heartbeat interval.
         self.primary_vote.is_some()
             && !self.has_timed_out(cx, self.primary_answered_at + 3 * cx.settings.heartbeat_interval)
     }
@@ -151,7 +157,7 @@ impl Loss {
         if remaining.is_zero() {
             return None;
         }
-        Some(self.listened_at? + remaining.min(LISTENING_STEP))
+        Some(self.clocks_updated? + remaining.min(MAX_LISTENING_STEP))
     }
 
     /// The other voters that have answered that they may have lost data.
@@ -162,7 +168,7 @@ impl Loss {
     }
 
     /// Those of `members` that have not answered.
-    fn silent_among(&self, members: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
+    fn unanswered_among(&self, members: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
         members.filter(|member| !self.answers.contains_key(member)).collect()
     }
 
@@ -172,7 +178,7 @@ impl Loss {
     }
 
     /// Returns true if the local files show that this member was already active in this configuration, or
-    /// that its log was once longer.
+    /// that its log was once longer. A damaged progress file may have shown either.
     pub(super) fn has_history(&self, cx: &Context) -> bool {
         self.log_is_short(cx)
             || self.recorded.is_damaged
@@ -189,14 +195,16 @@ impl Loss {
     /// That state is either the start of a new configuration or a state prepared by an operator. An idle
     /// member whose log ends at a checkpoint can look as if it were in the initial state, but it reports
     /// explicitly that it has accepted votes.
-    fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_start: bool) -> bool {
+    fn sees_no_history(&self, cx: &Context, window: &LogWindow, is_at_initial_state: bool) -> bool {
         let shows_history = |answer: &InquiryAnswer| {
             answer.doubt.is_some_and(|doubt| doubt.has_history) || window.is_ahead(cx, &answer.newest)
         };
-        let is_in_initial_state = match self.founding {
-            Founding::Open | Founding::ByAll => is_at_start,
+        let is_at_founding_state = match self.founding {
+            Founding::Open | Founding::ByAll => is_at_initial_state,
+            // A replica that has fetched all that the founder holds is at the founder's initial state.
             Founding::From(founder) => {
-                is_at_start || self.answers.get(&founder).is_some_and(|answer| answer.newest == cx.newest())
+                is_at_initial_state
+                    || self.answers.get(&founder).is_some_and(|answer| answer.newest == cx.newest())
             }
             Founding::Over | Founding::ListsDiffer => false,
         };
@@ -204,12 +212,12 @@ impl Loss {
         // would know.
         let may_have_served = cx.decides_alone() && self.recorded.configuration > 0;
         let has_own_history = may_have_served || self.has_history(cx);
-        is_in_initial_state && !has_own_history && !self.answers.values().any(shows_history)
+        is_at_founding_state && !has_own_history && !self.answers.values().any(shows_history)
     }
 
     /// Returns true if enough founders have replied to start the set without the others.
     fn founders_suffice(&self, cx: &Context) -> bool {
-        let is_new_set = cx.configuration.number <= 1 && cx.accepted.ballot() == Ballot::EMPTY;
+        let is_new_set = is_in_first_configuration(cx) && cx.accepted.ballot() == Ballot::EMPTY;
         let needs_all_founders = cx.settings.waits_for_all_founders || self.founding == Founding::ByAll;
         if !is_new_set || needs_all_founders {
             return false;
@@ -233,14 +241,22 @@ impl Loss {
         })
     }
 
-    /// Returns true if a non-member has recently sent a message. Always false after the first configuration,
-    /// because messages from former members are normal then.
+    /// Returns true if a recent message from a stranger suggests that the set exists already.
     fn is_called_by_stranger(&self, cx: &Context, election_timeout: Duration) -> bool {
-        let is_recent = |at: Instant| cx.now.since(at) < 2 * election_timeout;
-        let is_stranger = |member: MemberId| !cx.configuration.members.contains(member);
-        cx.configuration.number <= 1
-            && self.callers.iter().any(|(member, at)| is_recent(*at) && is_stranger(*member))
+        let is_recent = |sent_at: Instant| cx.now.since(sent_at) < 2 * election_timeout;
+        self.senders.iter().any(|(member, sent_at)| is_recent(*sent_at) && suggests_existing_set(cx, *member))
     }
+}
+
+/// Whether this replica is in the first configuration of a set (number 1), or in none yet (number 0).
+const fn is_in_first_configuration(cx: &Context) -> bool {
+    cx.configuration.number <= 1
+}
+
+/// Whether a message from `sender` suggests a set that this replica does not know. After the first
+/// configuration a stranger proves nothing, because messages from former members are normal then.
+fn suggests_existing_set(cx: &Context, sender: MemberId) -> bool {
+    is_in_first_configuration(cx) && !cx.configuration.members.contains(sender)
 }
 
 impl Admission {
@@ -252,14 +268,18 @@ impl Admission {
         circumstances: Circumstances,
     ) -> Option<Wait> {
         match &self.loss {
-            Some(_) => Some(self.judge_loss(cx, window, circumstances).err().unwrap_or(Wait::Learning)),
-            None => self.relearn.map(|missing| Wait::History { decree: missing.decree }),
+            Some(_) => match self.find_evidence(cx, window, circumstances) {
+                // The evidence is there, and the replica only has to make its log durable.
+                Ok(_) => Some(Wait::Learning),
+                Err(wait) => Some(wait),
+            },
+            None => self.lost_vote.map(|missing| Wait::History { decree: missing.decree }),
         }
     }
 
     /// Decides whether this replica may vote again after a possible data loss. Returns the reason why voting
     /// is safe, or else the reason why the replica must wait.
-    pub(super) fn judge_loss(
+    pub(super) fn find_evidence(
         &self,
         cx: &Context,
         window: &LogWindow,
@@ -295,7 +315,7 @@ impl Loss {
         window: &LogWindow,
         circumstances: Circumstances,
     ) -> Result<RareBranch, Wait> {
-        let silent = self.silent_among(cx.voters());
+        let silent = self.unanswered_among(cx.voters());
 
         // Step 1: Catch up with every member that is ahead.
         if self.trails_a_member(cx, window) {
@@ -306,7 +326,7 @@ impl Loss {
 
         // Step 2: An operator's vouch is enough, once the others have had the time to answer or to invite.
         if let Some(vouched) = self.vouched {
-            let is_done = self.has_waited_since(cx, vouched) && !circumstances.is_learning;
+            let is_done = self.others_had_time_since(cx, vouched) && !circumstances.is_fetching;
             return if is_done { Ok(RareBranch::Vouched) } else { Err(Wait::Learning) };
         }
 
@@ -321,8 +341,9 @@ impl Loss {
         }
         let lost = self.voters_in_doubt(cx);
         let has_all_votes = self.has_recovered_all_votes(cx);
-        let counts_as_lost = cx.is_voting && !has_all_votes;
-        if silent.is_empty() && lost.len() + usize::from(counts_as_lost) < cx.quorum() {
+        let is_itself_in_doubt = cx.is_voting && !has_all_votes;
+        let in_doubt = lost.len() + usize::from(is_itself_in_doubt);
+        if silent.is_empty() && in_doubt < cx.quorum() {
             return Ok(if has_all_votes { RareBranch::RelearnedAll } else { RareBranch::Returned });
         }
 
@@ -330,7 +351,7 @@ impl Loss {
         if self.founding == Founding::ListsDiffer {
             return Err(Wait::OtherMembers);
         }
-        if !self.sees_no_history(cx, window, circumstances.is_at_start) {
+        if !self.sees_no_history(cx, window, circumstances.is_at_initial_state) {
             return Err(if silent.is_empty() {
                 Wait::SoundMembers { lost }
             } else {
@@ -341,7 +362,7 @@ impl Loss {
     }
 
     /// Whether a member has answered with a log that is ahead. A member that has since timed out does not
-    /// count if it has no vote, or if an operator has vouched.
+    /// count if it is non-voting, or if an operator has vouched.
     fn trails_a_member(&self, cx: &Context, window: &LogWindow) -> bool {
         self.answers.iter().any(|(member, answer)| {
             let is_dispensable = self.vouched.is_some() || !cx.is_voter(*member);
@@ -352,17 +373,18 @@ impl Loss {
 
     /// Whether, since the operator has vouched, the other members have had the time to answer or to invite
     /// this replica.
-    fn has_waited_since(&self, cx: &Context, vouched: Vouched) -> bool {
+    fn others_had_time_since(&self, cx: &Context, vouched: Vouched) -> bool {
         let has_answered_again =
             |member| self.answers.get(member).is_some_and(|answer| answer.number > vouched.last_inquiry);
         let has_asked_all = cx.peers.keys().all(has_answered_again) || self.has_timed_out(cx, vouched.waited);
-        let may_be_invited = match self.later_heard_at {
+        let may_be_invited = match self.later_configuration_heard_at {
             Some(heard_at) => !self.has_timed_out(cx, heard_at),
             None => self.awaits_invitation(cx, vouched.waited),
         };
         has_asked_all && self.has_listened() && !may_be_invited
     }
 
+    /// Whether a running set has had the time to contact this replica.
     fn has_listened(&self) -> bool {
         self.listened >= LISTENING_TIME
     }
@@ -380,15 +402,15 @@ impl Loss {
 
         // A non-voting member may be the only one that still has the set's history, so include non-voting
         // members among those whose reply is missing.
-        let silent = self.silent_among(cx.peers.keys().copied());
+        let silent = self.unanswered_among(cx.peers.keys().copied());
         if silent.is_empty() {
             Ok(RareBranch::BeganWithAll)
         } else if !circumstances.has_cached_votes && self.founders_suffice(cx) {
             Ok(RareBranch::BeganWithMajority)
-        } else if cx.configuration.number > 1 {
-            Err(Wait::Answers { silent })
-        } else {
+        } else if is_in_first_configuration(cx) {
             Err(Wait::Founders { silent })
+        } else {
+            Err(Wait::Answers { silent })
         }
     }
 }

@@ -1,4 +1,10 @@
-//! Decides from whom a replica may adopt the identity of a set, if it has none or is outvoted [V7-45].
+//! Decides from whom a replica may adopt the *identity* of a set, the random id that tells it from other
+//! sets [V7-45].
+//!
+//! A replica with an empty directory knows only a list of members, and replicas of another set may run at
+//! some of these addresses. So one member's report is normally not enough. A member announces the identity as
+//! `settled`, and `ports` has an entry for each other member in this replica's list. A *founder* is a member
+//! from whose directory a new set was started.
 
 use super::{Caller, SetIdentity};
 use crate::engine::{Direction, Origin};
@@ -24,6 +30,7 @@ impl SetIdentity {
 
         match message {
             Message::StatusResponse(_) => {
+                // This replica has dialed the member's address, so the sender really runs there.
                 let is_from_peer = from.direction == Direction::Outbound && self.is_peer(sender.member);
                 is_from_peer && (sender.is_founder || self.is_reported_by_majority(sender.settled))
             }
@@ -48,7 +55,8 @@ impl SetIdentity {
     }
 
     fn is_peer_at_its_address(&self, from: &Origin, member: MemberId) -> bool {
-        self.is_peer(member) && self.is_at_its_address(from, member, None)
+        let announcement = None;
+        self.is_peer(member) && self.is_at_its_address(from, member, announcement)
     }
 
     /// Returns true if this replica may adopt the set identity of `inviter`, the sender of a Join message. An
@@ -59,8 +67,8 @@ impl SetIdentity {
         if self.is_peer_at_its_address(from, inviter.member) {
             return true;
         }
-        if self.is_asking_list && self.ports.keys().any(|member| !self.sender_filter.has_heard_from(*member))
-        {
+        let has_heard_all = self.ports.keys().all(|member| self.sender_filter.has_heard_from(*member));
+        if self.awaits_listed_members && !has_heard_all {
             return false;
         }
         let claims_this_replica = |peer: &Caller| {
@@ -99,8 +107,10 @@ impl SetIdentity {
         let supporters = other_voters
             .clone()
             .filter_map(|member| self.sender_filter.last_caller(*member))
-            .filter(|peer| self.confirms(peer, Some(set)) && peer.lists(self.member));
-        2 * supporters.count() > other_voters.count() + 1
+            .filter(|peer| self.confirms(peer, Some(set)) && peer.lists(self.member))
+            .count();
+        let voters_with_this_replica = other_voters.count() + 1;
+        2 * supporters > voters_with_this_replica
     }
 
     /// Whether `peer` has reported the identity `set` from its configured address, and without another list

@@ -1,5 +1,8 @@
-//! How the members of a set agree on its identity: single-decree Paxos with the ballots of the engine. Its
-//! messages are the trailers of status messages [V7-26].
+//! Lets the members of a set agree on its *identity*, a random id that tells it from other sets [V7-26].
+//!
+//! The algorithm is single-decree Paxos with the ballots of the engine. It has no messages of its own. Each
+//! member appends its *claim* to every status query and answer: the proposal that it knows, and the identity
+//! once that is *settled*. A member stores a new claim on disk before it announces it.
 //!
 //! The proposer is a primary, so a majority has promised its ballot. It proceeds as follows:
 //! 1. It asks the members what they have accepted, and waits for members that have promised its ballot or a
@@ -26,9 +29,9 @@ use super::{Step, View};
 use crate::engine::Prng;
 use crate::types::{Ballot, Instant, MemberId, Node, SetClaim, SetId, SetProposal};
 
-/// The pause after the first status query to the members. It doubles up to `MAX_PAUSE`.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The time between the first two status queries to the members. It doubles up to `MAX_QUERY_INTERVAL`.
+const FIRST_QUERY_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_QUERY_INTERVAL: Duration = Duration::from_secs(30);
 /// How long the member that proposes the set's identity waits for members that do not answer, if the set has
 /// legacy members.
 const SILENT_MEMBER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,8 +60,8 @@ pub(super) enum MessageKind {
 struct Round {
     /// The primary's ballot.
     ballot: Ballot,
-    /// When this attempt to agree on the set's identity started.
-    since: Instant,
+    /// When the current step (1 or 3) began.
+    step_began_at: Instant,
     /// Whether this replica has accepted its own proposal for the set's identity.
     has_proposed: bool,
     /// The reply of each member that has promised `ballot`. A reply holds the proposed set identity that the
@@ -73,21 +76,22 @@ pub(super) struct Agreement {
     prng: Prng,
     /// This replica's persisted view of the set's identity.
     claim: SetClaim,
-    /// The other members of the configuration, with their last announcements.
+    /// The other members of the configuration, with their last claims. `None` for a member that has announced
+    /// none.
     members: BTreeMap<MemberId, Option<SetClaim>>,
     /// The members that do not vote.
     non_voting: BTreeSet<MemberId>,
     /// The members whose last status message had no `Announcement`.
     legacy: BTreeSet<MemberId>,
     /// True if the set's identity was agreed before this replica started, or if a majority has adopted it.
-    is_widely_known: bool,
+    is_known_to_majority: bool,
     /// This replica's attempt to get the members to agree on the set's identity. Set only if this replica is
     /// primary.
     round: Option<Round>,
     /// When to send the next status query to the members.
-    ask_at: Instant,
-    /// The time between the status query at `ask_at` and the next query.
-    pause: Duration,
+    query_at: Instant,
+    /// The time between the status query at `query_at` and the next query.
+    query_interval: Duration,
     /// True if this replica has accepted a proposed set identity or adopted the agreed one, and has yet to
     /// tell the member that proposed it.
     must_tell_proposer: bool,
@@ -102,10 +106,10 @@ impl Agreement {
             members: BTreeMap::new(),
             non_voting: BTreeSet::new(),
             legacy: BTreeSet::new(),
-            is_widely_known: claim.settled.is_some(),
+            is_known_to_majority: claim.settled.is_some(),
             round: None,
-            ask_at: Instant::default(),
-            pause: FIRST_PAUSE,
+            query_at: Instant::default(),
+            query_interval: FIRST_QUERY_INTERVAL,
             must_tell_proposer: false,
         }
     }
@@ -123,18 +127,20 @@ impl Agreement {
         );
         self.claim = claim;
         let has_accepted = claim.settled.is_some() || claim.proposal.is_some_and(|own| own.accepted);
-        self.must_tell_proposer = has_accepted && self.round.is_none();
-        self.check_if_widely_known();
+        let is_proposer = self.round.is_some();
+        self.must_tell_proposer = has_accepted && !is_proposer;
+        self.update_known_to_majority();
+
         if let Some(round) = &mut self.round {
             if has_accepted_in(&claim, round.ballot) && !round.has_proposed {
                 // Step 3 begins, in which the members must answer anew.
                 round.has_proposed = true;
-                round.since = now;
+                round.step_began_at = now;
                 round.answers.clear();
             }
             // Announce the newly stored state to the other members at once.
-            self.ask_at = now;
-            self.pause = FIRST_PAUSE;
+            self.query_at = now;
+            self.query_interval = FIRST_QUERY_INTERVAL;
         }
     }
 
@@ -155,18 +161,18 @@ impl Agreement {
         2 * supporters > voters
     }
 
-    fn check_if_widely_known(&mut self) {
+    fn update_known_to_majority(&mut self) {
         let has_adopted =
             |claim: &Option<SetClaim>| claim.is_some_and(|claim| claim.settled == self.claim.settled);
         let adopters = self.members.iter().filter(|(_, claim)| has_adopted(claim)).map(|(member, _)| member);
         if self.claim.settled.is_some() && self.is_majority(adopters) {
-            self.is_widely_known = true;
+            self.is_known_to_majority = true;
         }
     }
 
-    /// Whether a primary has to hold its requests.
+    /// Whether a primary has to hold back its requests until a majority knows the identity.
     pub(super) fn is_awaited(&self) -> bool {
-        !self.is_widely_known && self.legacy.is_empty()
+        !self.is_known_to_majority && self.legacy.is_empty()
     }
 
     pub(super) fn is_voter(&self, member: MemberId) -> bool {
@@ -186,7 +192,8 @@ impl Agreement {
     ) -> Option<SetClaim> {
         match self.members.get_mut(&announced.member) {
             Some(claim) => *claim = announced.claim,
-            None if matches!(announced.kind, MessageKind::Invitation) => {}
+            // An inviter may be outside this replica's member list, and still tell it of a proposal.
+            None if announced.kind == MessageKind::Invitation => {}
             None => return None,
         }
         if announced.claim.is_none() && self.is_member(announced.member) {
@@ -194,7 +201,7 @@ impl Agreement {
         } else {
             self.legacy.remove(&announced.member);
         }
-        self.check_if_widely_known();
+        self.update_known_to_majority();
 
         self.count_as_proposer(announced);
         self.respond_as_acceptor(announced, promised)
@@ -239,6 +246,7 @@ impl Agreement {
         let asks_to_accept = is_from_proposer && announced.kind == MessageKind::Query;
         let is_new = match self.claim.proposal {
             Some(known) if known.accepted => proposal.ballot > known.ballot,
+            // This replica has only heard of `known`, so it can still accept that same proposal.
             Some(known) => proposal.ballot >= known.ballot,
             None => true,
         };
@@ -268,7 +276,7 @@ impl Agreement {
 
     /// When [`next_step`](Self::next_step) has to be called next.
     pub(super) fn deadline(&self, view: View) -> Option<Instant> {
-        if self.proposes(view) && self.wants_answers() { Some(self.ask_at) } else { None }
+        if self.proposes(view) && self.wants_answers() { Some(self.query_at) } else { None }
     }
 
     /// Whether this replica proposes the set's identity. It does so while it is primary and its promised
@@ -294,28 +302,41 @@ impl Agreement {
             let must_tell = std::mem::take(&mut self.must_tell_proposer);
             return if must_tell { Some(Step::Ask) } else { None };
         }
+
         if self.claim.settled.is_none() {
             if self.round.as_ref().is_none_or(|round| round.ballot != view.promised) {
-                let ballot = view.promised;
-                let answers = BTreeMap::new();
-                self.round = Some(Round { ballot, since: now, has_proposed: false, answers });
-                self.ask_at = now;
-                self.pause = FIRST_PAUSE;
+                self.start_round(now, view.promised);
             }
             if let Some(claim) = self.decide(now) {
                 return Some(Step::Store(claim));
             }
         }
+        self.query_if_due(now)
+    }
+
+    fn start_round(&mut self, now: Instant, ballot: Ballot) {
+        self.round =
+            Some(Round { ballot, step_began_at: now, has_proposed: false, answers: BTreeMap::new() });
+        self.query_at = now;
+        self.query_interval = FIRST_QUERY_INTERVAL;
+    }
+
+    /// Returns `Step::Ask` if the proposer must query the members now, and schedules the next query.
+    fn query_if_due(&mut self, now: Instant) -> Option<Step> {
         if self.is_awaited() {
-            // Requests are waiting for the set's identity, so send the next query soon. A long pause may have
-            // been scheduled before the last legacy member left.
-            self.ask_at = self.ask_at.min(now + FIRST_PAUSE);
+            // Requests are waiting for the set's identity, so send the next query soon. A long interval may
+            // have been scheduled before the last legacy member left.
+            self.query_at = self.query_at.min(now + FIRST_QUERY_INTERVAL);
         }
-        if !self.wants_answers() || now < self.ask_at {
+        if !self.wants_answers() || now < self.query_at {
             return None;
         }
-        self.ask_at = now + self.pause;
-        self.pause = if self.is_awaited() { FIRST_PAUSE } else { (2 * self.pause).min(MAX_PAUSE) };
+        self.query_at = now + self.query_interval;
+        self.query_interval = if self.is_awaited() {
+            FIRST_QUERY_INTERVAL
+        } else {
+            (2 * self.query_interval).min(MAX_QUERY_INTERVAL)
+        };
         Some(Step::Ask)
     }
 
@@ -337,7 +358,7 @@ impl Agreement {
 
         // A majority is always needed. While no request is held back, wait for the other members too.
         let all_have_replied = legacy_members + supporters.len() == self.members.len();
-        let has_timed_out = now.since(round.since) >= SILENT_MEMBER_TIMEOUT;
+        let has_timed_out = now.since(round.step_began_at) >= SILENT_MEMBER_TIMEOUT;
         let stops_waiting = all_have_replied || has_timed_out || self.is_awaited();
         if !stops_waiting || !self.is_majority(supporters.into_iter()) {
             return None;

@@ -14,9 +14,11 @@ impl SetIdentity {
         // Ignore members of another set. A set that is restored from a backup may be founded while members of
         // the old set are still running.
         let peers = || self.announced_peers().filter(|peer| self.is_known(peer.member));
+        // `voted_in` is 0 for a member that has never voted, so it must not match configuration 0.
+        let configuration = self.configuration.max(1);
         if peers().any(|peer| peer.contradicts(self.own_list())) {
             Founding::ListsDiffer
-        } else if peers().any(|peer| peer.voted_in >= self.configuration.max(1)) {
+        } else if peers().any(|peer| peer.voted_in >= configuration) {
             Founding::Over
         } else if let Some(founder) = peers().find(|peer| peer.is_founder) {
             Founding::From(founder.member)

@@ -1,6 +1,12 @@
 //! Tracks which set this replica belongs to, and decides which other replicas may send messages to its
 //! engine.
 //!
+//! Member ids and addresses get reused, so each set has a random *identity*. It is *settled* once the members
+//! have agreed on it (`agreement.rs`). A replica's *claim* is what it knows of that agreement. Each replica
+//! sends its claim, its port and its member list in an `Announcement`, and the receiver remembers them as a
+//! [`Caller`] and checks them (`sender_filter.rs`). A replica whose directory is empty or has lost its
+//! identity is *adrift*, until it adopts the identity from a member that it can trust (`adoption.rs`).
+//!
 //! This state machine runs beside the engine and, like the engine, uses no clock, file or socket. The driver
 //! passes it every status message and invitation (Join message) before the engine gets them, and asks it
 //! whether to admit any other message. The driver also attaches this replica's `Announcement` to every
@@ -26,7 +32,7 @@ use crate::types::{Ballot, Configuration, DirectoryId, Instant, MemberId, Member
 use crate::wire::{Announcement, Message, Refusal, Statement, Supplement, VotingStatus};
 
 /// How long to wait before retrying a failed write of the identity file.
-const STORE_PAUSE: Duration = Duration::from_secs(1);
+const STORE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The part of the engine's state that the state machine for the set's identity needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,12 +91,12 @@ pub struct SetIdentity {
     /// enough to adopt an identity.
     belongs_to_no_set: bool,
     /// True while this replica is still waiting for replies from the members in its list.
-    is_asking_list: bool,
+    awaits_listed_members: bool,
     /// A new `SetClaim` (this replica's view of the set's identity) that the driver must persist before it
     /// performs any other `Step`.
-    unstored: Option<SetClaim>,
+    claim_to_store: Option<SetClaim>,
     /// True while the driver is storing this replica's view of the set's identity (`SetClaim`).
-    storing: bool,
+    is_storing: bool,
     /// After a failure to store a `SetClaim`, the earliest time for the next attempt.
     store_after: Instant,
 }
@@ -109,9 +115,9 @@ impl SetIdentity {
             ports: MemberMap::default(),
             addresses: MemberMap::default(),
             belongs_to_no_set: false,
-            is_asking_list: false,
-            unstored: None,
-            storing: false,
+            awaits_listed_members: false,
+            claim_to_store: None,
+            is_storing: false,
             store_after: Instant::default(),
         }
     }
@@ -172,7 +178,7 @@ impl SetIdentity {
     /// replies is pending, it does not adopt the set's identity from a [source](Self::is_source) that is not
     /// in its member list.
     pub const fn set_asking_list(&mut self, yes: bool) {
-        self.is_asking_list = yes;
+        self.awaits_listed_members = yes;
     }
 
     /// Returns true if the directory is empty or has lost its set identity, and no identity has been adopted
@@ -251,7 +257,7 @@ impl SetIdentity {
     /// Makes this replica belong to `set`. The caller stores the identity before it writes the first log
     /// record.
     pub fn adopt(&mut self, now: Instant, set: SetId) {
-        self.unstored = None;
+        self.claim_to_store = None;
         self.announcement.claim = SetClaim { settled: Some(set), proposal: None };
         self.agreement.stored(now, self.announcement.claim);
     }
@@ -259,7 +265,8 @@ impl SetIdentity {
     /// Makes this replica belong to no set. The caller must call [`enter`](Self::enter) next.
     pub fn leave(&mut self) {
         self.announcement.claim = SetClaim::default();
-        self.agreement = Agreement::new(self.member, self.announcement.claim, self.announcement.incarnation);
+        let seed = self.announcement.incarnation;
+        self.agreement = Agreement::new(self.member, self.announcement.claim, seed);
     }
 
     /// Records that the engine has switched to `configuration`.
@@ -326,12 +333,14 @@ impl SetIdentity {
         message: &Message,
         announcement: Option<&Announcement>,
     ) -> Result<(), Refusal> {
+        // The id in the header is empty in an anonymous message, whose sender is known by its connection.
         let member = message.header().member;
-        let (sender, claimed_configuration) = self.claimed_sender(from, message);
-        let configured_address = self.address_of(sender);
+        let (claimed_member, claimed_configuration) = self.claimed_sender(from, message);
+        let configured_address = self.address_of(claimed_member);
         if Announcement::fits(message) {
             self.sender_filter.record_announcement(from, member, announcement, configured_address);
         }
+        // The checks compare the sender with one of the other members, which this id does not name.
         if member == self.member {
             return Ok(());
         }
@@ -382,6 +391,7 @@ impl SetIdentity {
         let header = message.header();
         let is_current = header.configuration == self.configuration;
         match message {
+            // A query can carry a proposal, so its sender must really be the member that it names.
             Message::StatusQuery(_)
                 if is_current && self.is_at_its_address(from, header.member, announcement) =>
             {
@@ -410,13 +420,15 @@ impl SetIdentity {
         if may_be_other_set && new_claim.settled.is_none() {
             return;
         }
-        if !self.storing && self.unstored.is_none() {
-            self.unstored = Some(new_claim);
+        // Only one claim is stored at a time. A dropped one arises again from the member's next announcement.
+        if !self.is_storing && self.claim_to_store.is_none() {
+            self.claim_to_store = Some(new_claim);
         }
     }
 
     /// Returns true if the sender runs at the configured address of `member`. The member id alone proves
     /// nothing, because a replica of another set or a replica on a copied directory may use the same id.
+    /// Without `word`, which is the message's own announcement, the sender's last announcement is used.
     #[must_use]
     pub fn is_at_its_address(&self, from: &Origin, member: MemberId, word: Option<&Announcement>) -> bool {
         // This replica has dialed the member's address, so the process that answers really runs there.
@@ -466,7 +478,7 @@ impl SetIdentity {
     /// used.
     #[must_use]
     pub fn is_known(&self, member: MemberId) -> bool {
-        self.sender_filter.is_known(member, self.settled())
+        self.sender_filter.may_belong_to(member, self.settled())
     }
 
     /// Whether `member` has announced the same set identity as this replica. A state on disk may be copied
@@ -479,7 +491,7 @@ impl SetIdentity {
     /// The time by which [`step`](Self::step) must be called again, even if no message arrives.
     #[must_use]
     pub fn deadline(&self, view: View) -> Option<Instant> {
-        if self.storing {
+        if self.is_storing {
             return None;
         }
         Some(self.agreement.deadline(view)?.max(self.store_after))
@@ -488,20 +500,20 @@ impl SetIdentity {
     /// The next action for the driver. The driver calls this after every message and every call of the
     /// engine, until it returns `None`.
     pub fn step(&mut self, now: Instant, view: View) -> Option<Step> {
-        if self.storing || now < self.store_after {
+        if self.is_storing || now < self.store_after {
             return None;
         }
-        let step = match self.unstored.take() {
+        let step = match self.claim_to_store.take() {
             Some(claim) => Some(Step::Store(claim)),
             None => self.agreement.next_step(now, view),
         };
-        self.storing = matches!(step, Some(Step::Store(_)));
+        self.is_storing = matches!(step, Some(Step::Store(_)));
         step
     }
 
     /// Records that `claim` is now on stable storage.
     pub fn stored(&mut self, now: Instant, claim: SetClaim) {
-        self.storing = false;
+        self.is_storing = false;
         // Ignore `claim` if this replica adopted a set identity while `claim` was being written. The adopted
         // identity was persisted later, and takes precedence.
         if self.settled().is_none() {
@@ -513,8 +525,8 @@ impl SetIdentity {
     /// Records that this replica's new view of the set's identity (`SetClaim`) could not be stored. That view
     /// has not been announced yet, so nothing is lost. A later call of `step` tries again.
     pub fn not_stored(&mut self, now: Instant) {
-        self.storing = false;
-        self.store_after = now + STORE_PAUSE;
+        self.is_storing = false;
+        self.store_after = now + STORE_RETRY_DELAY;
     }
 
     /// The alerts for the operator. Each one appears at most once a minute.

@@ -1,6 +1,10 @@
 //! Remembers what the process at the other end of each connection has announced, and checks that the process
 //! is the member that it claims to be. The process must belong to this set, run at that member's address, and
 //! have the same list of members [V7-27].
+//!
+//! Only status messages and invitations carry an `Announcement`, so any other message is checked by the last
+//! one on its connection. A process is told from another with the same member id by its *incarnation*, a
+//! random number. A legacy replica announces nothing, and passes every check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,7 +16,7 @@ use crate::types::{DirectoryId, Instant, MemberId, SetId};
 use crate::wire::{Announcement, ListHash, Refusal, Statement, Supplement, VotingStatus};
 
 /// The shortest time between two alerts about the same replica.
-const ALERT_PAUSE: Duration = Duration::from_secs(60);
+const ALERT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A condition that the operator has to correct.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +118,7 @@ impl MemberList {
     }
 
     /// Whether the members are known. Protocol versions 1 and 2 announce none.
-    fn is_known(self) -> bool {
+    fn has_members(self) -> bool {
         self.hash != ListHash::default()
     }
 }
@@ -140,10 +144,13 @@ pub struct Caller {
     /// The port on which the process says that it listens.
     pub(super) port: u16,
     ip: Ipv4Addr,
-    /// Earlier releases send neither this field nor the next three.
+    /// This field and the next three come from the `Statement`, which earlier releases do not send.
     pub(super) list: Option<MemberList>,
+    /// The last configuration in which the member has accepted a log entry, or 0.
     pub(super) voted_in: u32,
+    /// A new set was started from the member's directory, which has accepted no log entry since.
     pub(super) is_founder: bool,
+    /// The member knows of another one that has had log entries or a different member list.
     pub(super) has_met_history: bool,
 }
 
@@ -175,14 +182,15 @@ impl Caller {
 
     /// Whether `member` is in the process's list of members. Also true if the process has announced no list.
     pub(super) fn lists(&self, member: MemberId) -> bool {
-        self.list.is_none_or(|list| !list.is_known() || list.hash.has(member))
+        self.list.is_none_or(|list| !list.has_members() || list.hash.has(member))
     }
 
     /// Returns true if the process has announced the same configuration number as `own`, but a different
     /// member list.
     pub(super) fn contradicts(&self, own: Option<MemberList>) -> bool {
         let (Some(theirs), Some(own)) = (self.list, own) else { return false };
-        let are_comparable = theirs.configuration == own.configuration && theirs.is_known() && own.is_known();
+        let are_comparable =
+            theirs.configuration == own.configuration && theirs.has_members() && own.has_members();
         are_comparable && theirs.hash != own.hash
     }
 }
@@ -208,7 +216,7 @@ pub(super) struct SenderFilter {
     connections: BTreeMap<ConnectionId, Option<Caller>>,
     /// The member id and set identity from the last closed connection that announced an identity. They are
     /// kept as evidence that the set has an identity.
-    former_caller: Option<(MemberId, SetId)>,
+    identity_of_closed_connection: Option<(MemberId, SetId)>,
     /// For each member id, the last process that sent messages under that id. This is the fallback for
     /// connections on which no status message has arrived.
     last_callers: BTreeMap<MemberId, Option<Caller>>,
@@ -216,8 +224,8 @@ pub(super) struct SenderFilter {
     answering_processes: BTreeMap<MemberId, u64>,
     /// The alerts that the driver has not taken yet.
     alerts: Vec<IdentityAlert>,
-    /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_PAUSE`, and
-    /// suppresses repeats of that alert.
+    /// When the last alert of each kind about each replica was raised. An entry stays for `ALERT_INTERVAL`,
+    /// and suppresses repeats of that alert.
     alerted: BTreeMap<(MemberId, AlertKind), Instant>,
 }
 
@@ -233,7 +241,9 @@ impl SenderFilter {
     /// Forgets a connection on which nothing more arrives.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         let caller = self.connections.remove(&connection).flatten();
-        self.former_caller = caller.as_ref().and_then(Caller::identity).or(self.former_caller);
+        if let Some(identity) = caller.as_ref().and_then(Caller::identity) {
+            self.identity_of_closed_connection = Some(identity);
+        }
     }
 
     pub(super) fn connections(&self) -> impl Iterator<Item = ConnectionId> {
@@ -250,7 +260,8 @@ impl SenderFilter {
         address: Option<SocketAddrV4>,
     ) {
         let sender = announcement.map(|announcement| Caller::of(member, announcement));
-        let has_changed = self.connections.insert(from.connection, sender) != Some(sender);
+        let previous = self.connections.insert(from.connection, sender);
+        let has_changed = previous != Some(sender);
         // A changed announcement also applies to the other connections of the same process.
         if has_changed && let Some(updated) = sender {
             for other in self.connections.values_mut().flatten() {
@@ -260,10 +271,8 @@ impl SenderFilter {
             }
         }
 
-        let is_member = address.is_some();
-        if !is_member {
-            return;
-        }
+        // The other tables hold only members.
+        let Some(address) = address else { return };
         // This replica has dialed the member's address, so the process that answers really runs there.
         if from.direction == Direction::Outbound {
             match sender {
@@ -271,6 +280,7 @@ impl SenderFilter {
                 None => self.answering_processes.remove(&member),
             };
         }
+        // A process at another address must not displace the real member. A legacy sender cannot be checked.
         if sender.is_none_or(|sender| self.listens_at(from, &sender, address)) {
             self.last_callers.insert(member, sender);
         }
@@ -279,8 +289,7 @@ impl SenderFilter {
     /// Returns true if the sending process listens at the member's configured address. Port mapping can make
     /// a process announce a different port, so this also returns true if the process has replied at the
     /// configured address.
-    fn listens_at(&self, from: &Origin, sender: &Caller, address: Option<SocketAddrV4>) -> bool {
-        let Some(address) = address else { return true };
+    fn listens_at(&self, from: &Origin, sender: &Caller, address: SocketAddrV4) -> bool {
         if from.direction == Direction::Outbound || self.answers_at_address(sender.member, sender.incarnation)
         {
             return true;
@@ -295,14 +304,18 @@ impl SenderFilter {
 
     /// The process that sent a message as `member`. `None` if it has announced nothing.
     pub(super) fn caller(&self, from: &Origin, member: MemberId) -> Option<&Caller> {
-        self.connections.get(&from.connection).or_else(|| self.last_callers.get(&member))?.as_ref()
+        match self.connections.get(&from.connection) {
+            Some(caller) => caller.as_ref(),
+            // No status message has arrived on this connection.
+            None => self.last_caller(member),
+        }
     }
 
     /// The id of a replica that has announced a set identity, and that identity. Members are preferred to
     /// other replicas.
     pub(super) fn any_identity(&self) -> Option<(MemberId, SetId)> {
         let mut callers = self.last_callers.values().chain(self.connections.values()).flatten();
-        callers.find_map(Caller::identity).or(self.former_caller)
+        callers.find_map(Caller::identity).or(self.identity_of_closed_connection)
     }
 
     /// Whether a status message has arrived on this connection.
@@ -349,7 +362,7 @@ impl SenderFilter {
         {
             (Refusal::OtherSet, IdentityAlert::OtherSet { member, address: from.address, theirs, own })
         } else if let Some(configured) = expected.address
-            && !self.listens_at(from, sender, expected.address)
+            && !self.listens_at(from, sender, configured)
         {
             (Refusal::Elsewhere, IdentityAlert::Elsewhere { member, listens, configured: configured.port() })
         } else if sender.contradicts(expected.list) {
@@ -367,11 +380,12 @@ impl SenderFilter {
     }
 
     /// Returns true unless there is evidence that `member` belongs to another set.
-    pub(super) fn is_known(&self, member: MemberId, own: Option<SetId>) -> bool {
+    pub(super) fn may_belong_to(&self, member: MemberId, own: Option<SetId>) -> bool {
         let settled = self.last_caller(member).and_then(|known| known.settled);
         own.is_none() || settled.is_none() || settled == own
     }
 
+    /// Queues `alert`, unless one of the same kind about `member` was raised recently.
     fn alert(&mut self, now: Instant, member: MemberId, alert: IdentityAlert) {
         let kind = match alert {
             IdentityAlert::OtherSet { .. } => AlertKind::OtherSet,
@@ -379,12 +393,16 @@ impl SenderFilter {
             IdentityAlert::Elsewhere { .. } => AlertKind::Elsewhere,
             IdentityAlert::OtherMembers { .. } => AlertKind::OtherMembers,
         };
-        self.alerted.retain(|_, last| now.since(*last) < ALERT_PAUSE);
-        let non_members = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
-        let has_room = self.peers.contains(&member) || non_members.count() < self.limits.non_members;
+        self.alerted.retain(|_, last| now.since(*last) < ALERT_INTERVAL);
+
         // Raise no alert for an anonymous query, because it has no member id. The sender's other messages
         // will raise the alert.
-        if has_room && !member.is_empty() && !self.alerted.contains_key(&(member, kind)) {
+        if member.is_empty() || self.alerted.contains_key(&(member, kind)) {
+            return;
+        }
+        let non_members = self.alerted.keys().filter(|(other, _)| !self.peers.contains(other));
+        let has_room = self.peers.contains(&member) || non_members.count() < self.limits.non_members;
+        if has_room {
             self.alerted.insert((member, kind), now);
             self.alerts.push(alert);
         }
