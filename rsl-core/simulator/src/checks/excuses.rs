@@ -86,7 +86,7 @@ excuses! {
         "The newest records of a log or a journal are cut off cleanly",
     ];
     /// Ends when the empty members have met the history, or have caught up with it.
-    BlindFounders: Safety, waives [ONE_HISTORY, NO_FORK, &["ready and different"]], rows [
+    BlindFounders: Safety, waives [ONE_HISTORY, NO_FORK, &["ready and different", "old directory stays out"]], rows [
         "A new set begins to serve although some of its first members have never been in touch",
         "A majority starts on empty directories, while the members with the data are down",
         "You wipe every member that has voted since the member list last changed",

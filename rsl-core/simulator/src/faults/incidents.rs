@@ -247,6 +247,10 @@ impl World<'_> {
                 self.repair_machine(node);
             }
         }
+        if self.incident_state.is_calm {
+            // The incident cannot end while the set waits for an operator.
+            self.vouch_where_needed();
+        }
         self.upgrade_where_needed();
 
         self.incident_state.position = self.checker.population.planted.first().copied();

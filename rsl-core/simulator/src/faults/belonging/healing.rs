@@ -247,7 +247,7 @@ impl World<'_> {
                 continue;
             }
             if self.cannot_rejoin(host, primary, is_overdue) {
-                self.wipe_forked_member(host)?;
+                self.wipe_forked_member(host, primary)?;
             } else if is_overdue && self.is_outrun_by_log_deletion(host) {
                 self.excuse(Excuse::ShortRetention, "old directory stays out");
             } else if is_overdue {
@@ -280,7 +280,10 @@ impl World<'_> {
             .checker
             .histories
             .fork_decree(machine.observed.position(), self.nodes[primary].observed.position());
-        if fork.is_some() || (is_overdue && self.has_saved_wrong_list(host)) {
+        if fork.is_some() {
+            return true;
+        }
+        if is_overdue && (self.has_saved_wrong_list(host) || self.is_of_replaced_set(host, primary)) {
             return true;
         }
         // Empty decrees of the member's own are a fork too. No state shows that fork, but the member stops
@@ -290,6 +293,13 @@ impl World<'_> {
         // it has to fetch.
         let has_outbid = is_overdue && machine.observed.first_election_at.is_some();
         (has_stopped || has_outbid) && self.could_go_unnoticed(host)
+    }
+
+    /// Whether empty members have founded another set without this host. No state shows that as a fork if the
+    /// first set has never executed a request.
+    fn is_of_replaced_set(&self, host: usize, primary: usize) -> bool {
+        let has_other_identity = self.nodes[host].set_identity() != self.nodes[primary].set_identity();
+        has_other_identity && self.excuse_for_fork(primary) == Some(Excuse::BlindFounders)
     }
 
     /// Whether the others delete the log after each checkpoint before this host has loaded its copy. That
@@ -310,9 +320,15 @@ impl World<'_> {
             && own.members != account.members
     }
 
-    fn wipe_forked_member(&mut self, host: usize) -> Check {
+    fn wipe_forked_member(&mut self, host: usize, primary: usize) -> Check {
         self.trace.note(self.now, &[53, host as u64], || format!("node {host} has forked, and is wiped"));
-        let excuse = if self.has_saved_wrong_list(host) { Excuse::WrongList } else { Excuse::MisledElection };
+        let excuse = if self.has_saved_wrong_list(host) {
+            Excuse::WrongList
+        } else if self.is_of_replaced_set(host, primary) {
+            Excuse::BlindFounders
+        } else {
+            Excuse::MisledElection
+        };
         self.excuse(excuse, "old directory stays out");
         self.wipe_machine(host, ListAfterWipe::OnlyIfContested);
         self.start_machine(host)
