@@ -30,7 +30,7 @@ pub(crate) struct Examination {
     /// The token of the last write that the member was given.
     token: u64,
     /// The fewest open requests that the member has had during the task.
-    backlog: usize,
+    smallest_backlog: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl World<'_> {
             given_at: None,
             chosen: self.checker.history.last_chosen(),
             token: 0,
-            backlog: usize::MAX,
+            smallest_backlog: usize::MAX,
         });
     }
 
@@ -178,8 +178,11 @@ impl World<'_> {
         let queued_at = if task == Task::BeReady { 0..self.nodes.len() } else { node..node + 1 };
         let backlog: usize = queued_at.map(|node| self.checker.open_requests(node).count()).sum();
         let awaits_backlog = matches!(task, Task::EndRequests | Task::BeReady);
-        if awaits_backlog && backlog < examination.backlog {
-            self.phase = Phase::Examination(Examination { since: self.now, backlog, ..examination });
+        if awaits_backlog && backlog < examination.smallest_backlog {
+            // The backlog has shrunk, so the time limit begins anew.
+            examination.since = self.now;
+            examination.smallest_backlog = backlog;
+            self.phase = Phase::Examination(examination);
             return Ok(());
         }
 

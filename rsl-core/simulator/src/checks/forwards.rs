@@ -96,9 +96,10 @@ impl World<'_> {
         let Some(process) = &mut self.nodes[pid.node].process else { return Ok(()) };
         let Some(engine) = process.node.engine() else { return Ok(()) };
         let forwards = &mut process.forwards;
-        let configuration = engine.reached().1;
+        let (_, configuration) = engine.reached();
         let term = (configuration, engine.promised());
         if forwards.term != term {
+            // No answer is owed across a change of the primary or of the members.
             *forwards = Forwards { term, ..Forwards::default() };
         }
         let committed = forwards.take_committed(engine.passed());

@@ -1,4 +1,10 @@
-//! What has been decided: the canonical history of a run [PROTO-11] [PROTO-12].
+//! Follows what the whole set has proposed, chosen and executed, and checks that there is only one such
+//! history [PROTO-11] [PROTO-12].
+//!
+//! The checker reports each proposal, acknowledgement and execution here as it happens. So this module knows
+//! that a vote is chosen as soon as a majority has acknowledged it, before any replica does. With pipelining,
+//! a vote is *linked*: it names the vote before it, and may be proposed before that one is chosen. Choosing a
+//! vote chooses the whole chain to which it is linked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,33 +51,67 @@ impl Key {
 struct Proposal {
     /// The result of [`value_of`], which is the same under every ballot.
     value: u64,
-    /// Fingerprint of all its bytes [PROTO-6].
-    bytes: u64,
+    /// The checksum of all its bytes [PROTO-6].
+    checksum: u64,
     /// The vote to which this one is linked. Choosing this vote chooses that one too [V7-14].
     linked_to: Option<Key>,
     /// The members that the vote proposes. Once chosen, such a vote ends its configuration [PROTO-23].
-    reconfigures: Option<Arc<MemberSet>>,
+    next_members: Option<Arc<MemberSet>>,
     /// The members that have acknowledged the vote. The proposer counts once its own copy is durable.
     acks: BTreeSet<MemberId>,
     /// Those of `acks` that have lost their disk since.
-    forgotten: BTreeSet<MemberId>,
+    lost_acks: BTreeSet<MemberId>,
     /// The proposer ended before its own copy was durable, or has lost its disk, so nobody counts
     /// acknowledgements any more.
-    abandoned: bool,
+    is_abandoned: bool,
 }
 
 impl Proposal {
+    fn new(vote: &Vote, linked_to: Option<Key>) -> Proposal {
+        Proposal {
+            value: value_of(vote),
+            checksum: checksum(vote.encoded()),
+            linked_to,
+            next_members: vote.reconfiguration().cloned(),
+            acks: BTreeSet::new(),
+            lost_acks: BTreeSet::new(),
+            is_abandoned: false,
+        }
+    }
+
+    /// Checks a vote that has the same key as this proposal. It must have the same bytes [PROTO-6].
+    fn check_repetition(&mut self, vote: &Vote, majority: usize) -> Result<(), Violation> {
+        let value = value_of(vote);
+        let checksum = checksum(vote.encoded());
+
+        // A sole voter may replace a proposal that it had not logged before it ended, because nobody has seen
+        // that proposal.
+        let is_unseen = self.is_abandoned && self.acks.is_empty();
+        if majority == 1 && is_unseen {
+            self.value = value;
+            self.checksum = checksum;
+            self.next_members = vote.reconfiguration().cloned();
+            self.is_abandoned = false;
+            return Ok(());
+        }
+
+        if self.value != value || self.checksum != checksum {
+            return Err(Violation::new("PROTO-6", format!("two votes for {:?}", Key::of(vote))));
+        }
+        Ok(())
+    }
+
     /// Whether a member has acknowledged the vote and not lost it since.
     fn is_held_by(&self, member: MemberId) -> bool {
-        self.acks.contains(&member) && !self.forgotten.contains(&member)
+        self.acks.contains(&member) && !self.lost_acks.contains(&member)
     }
 
     /// Drops the lost acknowledgements of an abandoned vote that is not chosen. Nobody knows of them, so they
     /// cannot complete a majority.
-    fn drop_forgotten(&mut self, majority: usize) {
+    fn drop_lost_acks(&mut self, majority: usize) {
         let is_chosen = self.acks.len() >= majority;
-        if self.abandoned && !is_chosen {
-            self.acks.retain(|member| !self.forgotten.contains(member));
+        if self.is_abandoned && !is_chosen {
+            self.acks.retain(|member| !self.lost_acks.contains(member));
         }
     }
 }
@@ -80,7 +120,19 @@ impl Proposal {
 #[derive(Debug)]
 struct Chosen {
     value: u64,
-    under: Key,
+    first_vote: Key,
+}
+
+impl Chosen {
+    /// Checks another vote that is chosen for the same decree [PROTO-11].
+    fn check_same_value(&self, key: Key, value: u64) -> Result<(), Violation> {
+        if self.value == value {
+            return Ok(());
+        }
+        let first = self.first_vote;
+        let text = format!("two values are chosen for {}: under {first:?} and under {key:?}", key.decree);
+        Err(Violation::new("PROTO-11", text))
+    }
 }
 
 /// What a decree did to the state.
@@ -90,7 +142,14 @@ struct Executed {
     digest: [u64; 4],
 }
 
-/// The canonical history.
+/// The consecutive decrees that a primary has proposed under one ballot.
+#[derive(Debug)]
+struct ProposedDecrees {
+    first: Decree,
+    last: Decree,
+}
+
+/// The one history of the set.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// Members of each configuration.
@@ -98,14 +157,14 @@ pub(crate) struct History {
     proposals: BTreeMap<Key, Proposal>,
     /// The proposals, indexed by the link with which a later vote refers to them.
     links: BTreeMap<Link, Key>,
-    /// The first and the last proposed decree, by configuration and ballot.
-    ballots: BTreeMap<(u32, Ballot), (Decree, Decree)>,
+    /// By configuration and ballot.
+    proposed_decrees: BTreeMap<(u32, Ballot), ProposedDecrees>,
     chosen: BTreeMap<Decree, Chosen>,
     executed: BTreeMap<Decree, Executed>,
     /// In which decree each request was executed.
     requests: BTreeMap<Vec<u8>, Decree>,
     /// The last decree of each configuration that has ended.
-    ends: BTreeMap<u32, Decree>,
+    configuration_ends: BTreeMap<u32, Decree>,
 }
 
 impl History {
@@ -122,14 +181,14 @@ impl History {
     /// The number, the first decree and the members of every configuration, oldest first.
     pub(crate) fn configurations(&self) -> impl DoubleEndedIterator<Item = (u32, Decree, &MemberSet)> {
         self.configurations.iter().map(|(number, members)| {
-            let first = self.ends.get(&(number - 1)).map_or(Decree(1), |end| end.next());
+            let first = self.configuration_ends.get(&(number - 1)).map_or(Decree(1), |end| end.next());
             (*number, first, &**members)
         })
     }
 
     /// The last chosen decree that a member has acknowledged.
     pub(crate) fn last_chosen_with(&self, member: MemberId) -> Decree {
-        let has_helped = |chosen: &Chosen| self.proposals[&chosen.under].acks.contains(&member);
+        let has_helped = |chosen: &Chosen| self.proposals[&chosen.first_vote].acks.contains(&member);
         self.chosen
             .iter()
             .rev()
@@ -137,6 +196,7 @@ impl History {
             .map_or(Decree::ZERO, |(decree, _)| *decree)
     }
 
+    /// The proposals at this position, in any configuration.
     fn proposals_at(&self, Position { decree, ballot }: Position) -> impl Iterator<Item = &Proposal> {
         self.configurations
             .keys()
@@ -150,7 +210,7 @@ impl History {
 
     /// Whether the vote at this position changes the members.
     pub(crate) fn is_change(&self, position: Position) -> bool {
-        self.proposals_at(position).any(|proposal| proposal.reconfigures.is_some())
+        self.proposals_at(position).any(|proposal| proposal.next_members.is_some())
     }
 
     /// Checks the claim that the vote at this position is chosen.
@@ -165,13 +225,13 @@ impl History {
     }
 
     /// Checks that a configuration which a replica enters was decided, with this number of members.
-    pub(crate) fn entered(&self, number: u32, members: usize) -> Result<(), Violation> {
-        let decided = self.configurations.get(&number).map(|members| members.nodes.len());
+    pub(crate) fn entered(&self, number: u32, size: usize) -> Result<(), Violation> {
+        let decided_size = self.configurations.get(&number).map(|members| members.nodes.len());
         // A replica that awaits its bootstrap has configuration 0 [PROTO-58].
-        if number == 0 || decided == Some(members) {
+        if number == 0 || decided_size == Some(size) {
             return Ok(());
         }
-        let text = format!("configuration {number} of {members} members, decided were {decided:?}");
+        let text = format!("configuration {number} of {size} members, decided were {decided_size:?}");
         Err(Violation::new("PROTO-141", text))
     }
 
@@ -195,56 +255,39 @@ impl History {
     /// Checks and records a vote that the owner of its ballot proposes, perhaps again.
     pub(crate) fn proposed(&mut self, vote: &Vote) -> Result<(), Violation> {
         let key = Key::of(vote);
-        let value = value_of(vote);
-        let bytes = checksum(vote.encoded());
-        let is_sole_member = self.majority(key.configuration) == 1;
+        let majority = self.majority(key.configuration);
         if let Some(earlier) = self.proposals.get_mut(&key) {
-            // A sole member may replace a proposal that it had not logged before it ended, because nobody has
-            // seen that proposal.
-            let is_unseen = earlier.abandoned && earlier.acks.is_empty();
-            if is_sole_member && is_unseen {
-                earlier.value = value;
-                earlier.bytes = bytes;
-                earlier.reconfigures = vote.reconfiguration().cloned();
-                earlier.abandoned = false;
-            }
-            if earlier.value != value || earlier.bytes != bytes {
-                return Err(Violation::new("PROTO-6", format!("two votes for {key:?}")));
-            }
-            return Ok(());
+            return earlier.check_repetition(vote, majority);
         }
 
         self.check_within_configuration(vote)?;
         self.extend_ballot(vote)?;
         let linked_to = self.linked_proposal(vote)?;
         self.links.insert(Link::to(vote), key);
-        let reconfigures = vote.reconfiguration().cloned();
-        let acks = BTreeSet::new();
-        let forgotten = BTreeSet::new();
-        let proposal = Proposal { value, bytes, linked_to, reconfigures, acks, forgotten, abandoned: false };
-        self.proposals.insert(key, proposal);
+        self.proposals.insert(key, Proposal::new(vote, linked_to));
         Ok(())
     }
 
     /// Checks that the decree of a new proposal belongs to its configuration [PROTO-23].
     fn check_within_configuration(&self, vote: &Vote) -> Result<(), Violation> {
         let key = Key::of(vote);
-        if let Some(end) = self.ends.get(&key.configuration)
+        if let Some(end) = self.configuration_ends.get(&key.configuration)
             && key.decree > *end
         {
-            // With several votes in flight, a deposed primary may propose past the decree at which a later
-            // primary has ended the configuration.
-            let is_deposed = self.chosen.get(end).is_some_and(|chosen| key.ballot < chosen.under.ballot);
+            // With pipelining, a deposed primary may propose past the decree at which a later primary has
+            // ended the configuration.
+            let is_deposed = self.chosen.get(end).is_some_and(|chosen| key.ballot < chosen.first_vote.ballot);
             let is_allowed = vote.is_linked() && is_deposed;
             if !is_allowed {
                 return Err(Violation::new("PROTO-23", format!("{key:?} is behind the end at {end}")));
             }
         }
+
         if let Some(previous) = key.configuration.checked_sub(1)
-            && let Some(end) = self.ends.get(&previous)
-            && key.decree <= *end
+            && let Some(previous_end) = self.configuration_ends.get(&previous)
+            && key.decree <= *previous_end
         {
-            return Err(Violation::new("PROTO-23", format!("{key:?} is not behind {end}")));
+            return Err(Violation::new("PROTO-23", format!("{key:?} is not behind {previous_end}")));
         }
         Ok(())
     }
@@ -253,8 +296,10 @@ impl History {
     /// the last is chosen [PROTO-5] [PROTO-20].
     fn extend_ballot(&mut self, vote: &Vote) -> Result<(), Violation> {
         let key = Key::of(vote);
-        let Some((first, last)) = self.ballots.get_mut(&(key.configuration, key.ballot)) else {
-            self.ballots.insert((key.configuration, key.ballot), (key.decree, key.decree));
+        let term = (key.configuration, key.ballot);
+        let Some(ProposedDecrees { first, last }) = self.proposed_decrees.get_mut(&term) else {
+            // A ballot may begin at any decree.
+            self.proposed_decrees.insert(term, ProposedDecrees { first: key.decree, last: key.decree });
             return Ok(());
         };
         if !key.decree.follows(*last) {
@@ -288,7 +333,7 @@ impl History {
             let is_own = key.ballot.member == owner;
             let is_logged = proposal.acks.contains(&owner);
             if is_own && !is_logged {
-                proposal.abandoned = true;
+                proposal.is_abandoned = true;
             }
         });
     }
@@ -297,10 +342,10 @@ impl History {
     pub(crate) fn lost_disk(&mut self, member: MemberId) {
         self.update_proposals(|key, proposal| {
             if key.ballot.member == member {
-                proposal.abandoned = true;
+                proposal.is_abandoned = true;
             }
             if proposal.acks.contains(&member) {
-                proposal.forgotten.insert(member);
+                proposal.lost_acks.insert(member);
             }
         });
     }
@@ -310,8 +355,8 @@ impl History {
         let configurations = &self.configurations;
         for (key, proposal) in &mut self.proposals {
             change(key, proposal);
-            if !proposal.forgotten.is_empty() {
-                proposal.drop_forgotten(majority_of(configurations.get(&key.configuration)));
+            if !proposal.lost_acks.is_empty() {
+                proposal.drop_lost_acks(majority_of(configurations.get(&key.configuration)));
             }
         }
     }
@@ -324,8 +369,9 @@ impl History {
     /// Whether a vote was in flight past the end of its configuration. It is never chosen, so a replica may
     /// forget it.
     pub(crate) fn is_void(&self, decree: Decree, ballot: Ballot) -> bool {
-        let mut ended = self.ends.iter().filter(|(_, end)| **end < decree);
-        ended.any(|(&configuration, _)| self.is_linked(&Key { configuration, decree, ballot }))
+        self.configuration_ends.iter().any(|(&configuration, &end)| {
+            decree > end && self.is_linked(&Key { configuration, decree, ballot })
+        })
     }
 
     /// Whether the member is known to have no vote in this configuration.
@@ -336,6 +382,7 @@ impl History {
             .is_some_and(|node| !node.is_voting())
     }
 
+    /// How many acknowledgements choose a vote in this configuration.
     pub(crate) fn majority(&self, configuration: u32) -> usize {
         majority_of(self.configurations.get(&configuration))
     }
@@ -345,9 +392,7 @@ impl History {
         self.proposals.get(key).is_some_and(|proposal| proposal.acks.len() >= majority)
     }
 
-    /// Records that a member has acknowledged a vote, or that its proposer holds it durably. This also counts
-    /// for the linked votes of the same ballot. It does not count for those of earlier ballots, which a later
-    /// primary may replace although a majority holds them [V7-14].
+    /// Checks and records that a member has acknowledged a vote, or that its proposer holds it durably.
     pub(crate) fn acked(&mut self, member: MemberId, key: Key, value: u64) -> Result<(), Violation> {
         let Some(proposal) = self.proposals.get(&key) else {
             return Err(Violation::new("PROTO-16", format!("{member} acknowledges {key:?}, never proposed")));
@@ -356,68 +401,70 @@ impl History {
             let text = format!("{member} acknowledges another value than proposed for {key:?}");
             return Err(Violation::new("PROTO-13", text));
         }
-        let majority = self.majority(key.configuration);
-        let mut next = Some(key);
-        while let Some(current) = next
-            && current.ballot == key.ballot
-            && let Some(proposal) = self.proposals.get_mut(&current)
+        self.count_ack_along_chain(member, key)
+    }
+
+    /// Counts an acknowledgement for the vote `newest`, and for the earlier votes of the same ballot to which
+    /// it is linked. It does not count for those of earlier ballots, which a later primary may replace
+    /// although a majority holds them [V7-14].
+    fn count_ack_along_chain(&mut self, member: MemberId, newest: Key) -> Result<(), Violation> {
+        let majority = self.majority(newest.configuration);
+        let mut cursor = Some(newest);
+        while let Some(key) = cursor
+            && key.ballot == newest.ballot
+            && let Some(proposal) = self.proposals.get_mut(&key)
         {
-            // Stop at an earlier vote that the member has already acknowledged. Otherwise the cost is
-            // quadratic in the length of the window.
-            if current != key && proposal.is_held_by(member) {
+            // The rest of the chain has been counted before. Walking it again would make the cost quadratic.
+            if key != newest && proposal.is_held_by(member) {
                 break;
             }
             proposal.acks.insert(member);
-            proposal.forgotten.remove(&member);
-            next = proposal.linked_to;
+            proposal.lost_acks.remove(&member);
+            cursor = proposal.linked_to;
             if proposal.acks.len() >= majority {
-                self.choose(current)?;
+                self.choose(key)?;
             }
         }
         Ok(())
     }
 
-    /// Marks a vote that a majority has acknowledged as chosen, together with the chain of votes to which it
-    /// is linked.
+    /// Marks a vote that a majority has acknowledged as chosen, together with the chain of earlier votes to
+    /// which it is linked.
     fn choose(&mut self, newest: Key) -> Result<(), Violation> {
-        let mut next = Some(newest);
-        while let Some(key) = next
+        let mut cursor = Some(newest);
+        while let Some(key) = cursor
             && let Some(proposal) = self.proposals.get(&key)
         {
-            if let Some(end) = self.ends.get(&key.configuration)
+            if let Some(end) = self.configuration_ends.get(&key.configuration)
                 && key.decree > *end
             {
                 return Err(Violation::new("PROTO-23", format!("{key:?} is chosen after the end at {end}")));
             }
-            if let Some(members) = &proposal.reconfigures {
-                self.ends.insert(key.configuration, key.decree);
+            if let Some(members) = &proposal.next_members {
+                self.configuration_ends.insert(key.configuration, key.decree);
                 self.configurations.insert(key.configuration + 1, Arc::clone(members));
             }
-            match self.chosen.get(&key.decree) {
-                None => self.chosen.insert(key.decree, Chosen { value: proposal.value, under: key }),
-                // The chain before this decree was marked when the decree was first chosen.
-                Some(chosen) if chosen.value == proposal.value => break,
-                Some(Chosen { under, .. }) => {
-                    let text = format!(
-                        "two values are chosen for {}: under {under:?} and under {key:?}",
-                        key.decree
-                    );
-                    return Err(Violation::new("PROTO-11", text));
-                }
-            };
-            next = proposal.linked_to;
+
+            if let Some(earlier) = self.chosen.get(&key.decree) {
+                // The rest of the chain was marked when this decree was first chosen.
+                return earlier.check_same_value(key, proposal.value);
+            }
+            self.chosen.insert(key.decree, Chosen { value: proposal.value, first_vote: key });
+            cursor = proposal.linked_to;
         }
         Ok(())
     }
 
-    /// Checks a decree that a replica has executed. `digest` is the replica's state after it.
+    /// Checks that a replica has executed the chosen value, with the same result as all others. `digest` is
+    /// that of its state afterwards.
     pub(crate) fn executed(&mut self, vote: &Vote, digest: [u64; 4]) -> Result<(), Violation> {
         let decree = vote.decree();
         let value = value_of(vote);
         match self.chosen.get(&decree) {
             Some(chosen) if chosen.value == value => {}
             Some(chosen) => {
-                let text = format!("decree {decree} is executed with another value than {:?}", chosen.under);
+                let text =
+                    format!("decree {decree} is executed with another value than {:?}", chosen.first_vote);
                 return Err(Violation::new("PROTO-12", text));
             }
             None => {
@@ -425,6 +472,7 @@ impl History {
                 return Err(Violation::new("PROTO-19", text));
             }
         }
+
         let result = Executed { value, digest };
         match self.executed.get(&decree) {
             None => self.record_first_execution(vote, result),

@@ -1,6 +1,10 @@
-//! Checks that a majority serves while the other members stay broken (an *outage*). The majority is connected
-//! and has lost no data. It must answer within ten election delays plus the time of its transfers, without an
-//! operator.
+//! Checks that a majority serves while the other members stay broken (an *outage*).
+//!
+//! The liveness phase begins here, when the random faults have ended. A few rounds follow each other. Each
+//! breaks as many members as the set can spare, watches the others answer clients, repairs the broken ones,
+//! and waits for one more answer. The majority is connected and *sound*: it has lost no data. So it needs no
+//! operator, and no pause between two answers may exceed the bound that `docs/GUARANTEES.md` promises. That
+//! bound is ten election delays plus the time of the transfers.
 
 use std::time::Duration;
 
@@ -28,6 +32,31 @@ const MAX_COPY_TIME: Duration = Duration::from_secs(2);
 /// The time bound grows for at most this many copies.
 const MAX_COUNTED_COPIES: u64 = 4;
 
+/// The fault of a broken member.
+#[derive(Clone, Copy)]
+enum LastingFault {
+    Down,
+    Frozen,
+    HungDisk,
+    HungApplication,
+    DecliningApplication,
+    SlowApplication,
+    OnlyBrokenLinks,
+}
+
+/// A fault is drawn from this list, so one that is listed twice is twice as likely.
+const LASTING_FAULTS: [LastingFault; 9] = [
+    LastingFault::Down,
+    LastingFault::Frozen,
+    LastingFault::HungDisk,
+    LastingFault::HungDisk,
+    LastingFault::HungApplication,
+    LastingFault::DecliningApplication,
+    LastingFault::SlowApplication,
+    LastingFault::OnlyBrokenLinks,
+    LastingFault::OnlyBrokenLinks,
+];
+
 /// One outage, or the time after its repair. No pause between two answers may exceed [`World::time_bound`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Outage {
@@ -36,10 +65,17 @@ pub(crate) struct Outage {
     /// The outage lasts for this many more answers, and at least until `until`.
     answers_left: u32,
     until: Instant,
-    /// When the present pause between two answers began.
+    /// When the present pause between two answers began. The first pause may begin in the future.
     pause_began_at: Instant,
-    /// The set's progress at that time.
+    /// The set's progress at that time. `None` until the first pause has begun.
     progress_at_pause: Option<ProgressSample>,
+}
+
+impl Outage {
+    const fn begin_pause(&mut self, now: Instant, progress: ProgressSample) {
+        self.pause_began_at = now;
+        self.progress_at_pause = Some(progress);
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +101,7 @@ impl World<'_> {
         !self.plan.has_legacy() && self.has_majority(can_serve)
     }
 
+    /// Draws the number of outages, and begins the first one.
     pub(crate) fn begin_outages(&mut self) {
         let outages_left = if self.plan.loses_minority { self.rng.below(MAX_OUTAGES) } else { 0 };
         self.begin_outage(outages_left);
@@ -75,11 +112,10 @@ impl World<'_> {
         self.choose_broken_members();
 
         // The time limit begins when the other members have started and finished their pending work.
-        let must_start =
-            |node: usize| self.nodes[node].process.is_none() && !self.broken_members.contains(&node);
+        let is_unbroken = |node: usize| !self.broken_members.contains(&node);
+        let must_start = |node: usize| is_unbroken(node) && self.nodes[node].process.is_none();
         let start_time = if (0..self.nodes.len()).any(must_start) { MAX_START_TIME } else { Duration::ZERO };
-        let begins_at =
-            self.pending_work_ends_at(|node| !self.broken_members.contains(&node)).max(self.now + start_time);
+        let begins_at = self.pending_work_ends_at(is_unbroken).max(self.now + start_time);
 
         for node in self.broken_members.clone() {
             self.counts.absent += 1;
@@ -97,6 +133,21 @@ impl World<'_> {
 
     /// Adds members to `self.broken_members` in a random order, as long as the others are a sound majority.
     fn choose_broken_members(&mut self) {
+        // The order is drawn even if the plan breaks nobody. Skipping that would change the run of each seed.
+        let candidates = self.draw_order_of_victims();
+        if !self.plan.loses_minority {
+            return;
+        }
+        for node in candidates {
+            self.broken_members.push(node);
+            let is_indispensable = !self.must_serve_in_time();
+            if is_indispensable {
+                self.broken_members.pop();
+            }
+        }
+    }
+
+    fn draw_order_of_victims(&mut self) -> Vec<usize> {
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
         // A broken primary is the hardest case, so the primary often comes first.
@@ -108,46 +159,61 @@ impl World<'_> {
             let comes_later = Some(*node) != first_victim;
             (comes_later, self.rng.bits())
         });
-        // A plan that breaks nobody has still made the random draws above.
-        if !self.plan.loses_minority {
+        members
+    }
+
+    /// Gives a node a random fault that lasts for the whole outage, and perhaps broken links too.
+    fn break_until_repair(&mut self, node: usize) {
+        let until = self.now + LASTING_FAULT_DURATION;
+        let drawn = self.rng.index(LASTING_FAULTS.len());
+        let fault = match LASTING_FAULTS[drawn] {
+            // GUARANTEES covers a hung application only if all members watch the primary's execution.
+            // Otherwise such a primary is not replaced.
+            LastingFault::HungApplication if !self.plan.all_watch_execution() => {
+                LastingFault::OnlyBrokenLinks
+            }
+            fault => fault,
+        };
+        let description = self.inject_lasting_fault(node, fault, until);
+        self.trace.note(self.now, &[30, node as u64, drawn as u64], || {
+            format!("node {node} {description} for good")
+        });
+
+        // Without the pre-vote of fast fail-over, a member that does not hear the primary deposes it once per
+        // election delay. A packet that takes longer than that may then never arrive.
+        // `docs/spec/differences.md` names this weakness of a ported service's defaults.
+        let may_break_links = self.plan.long_packet_takes.is_zero() || self.plan.all_have_fast_failover();
+        if !may_break_links {
             return;
         }
-        for node in members {
-            self.broken_members.push(node);
-            if !self.must_serve_in_time() {
-                self.broken_members.pop();
-            }
+        if matches!(fault, LastingFault::OnlyBrokenLinks) || self.rng.chance(500) {
+            self.break_links(node, until);
         }
     }
 
-    /// Gives a node a random fault that lasts for the whole outage.
-    fn break_until_repair(&mut self, node: usize) {
-        let until = self.now + LASTING_FAULT_DURATION;
-        let kind = self.rng.below(9);
+    /// Breaks the machine or the application of a node. Returns a description for the trace.
+    fn inject_lasting_fault(&mut self, node: usize, fault: LastingFault, until: Instant) -> &'static str {
         let conditions = &mut self.nodes[node].conditions;
-        let mut has_local_fault = true;
-        let description = match kind {
-            0 => {
+        match fault {
+            LastingFault::Down => {
                 self.absent.push(node);
                 let crash = self.rng.pick(&[Crash::Power, Crash::Kill]);
                 self.crash(node, crash, Duration::ZERO);
                 "is down"
             }
-            1 => {
+            LastingFault::Frozen => {
                 self.freeze(node, LASTING_FAULT_DURATION);
                 "is frozen"
             }
-            2 | 3 => {
+            LastingFault::HungDisk => {
                 conditions.hung_disk_until = until;
                 "has a disk that hangs"
             }
-            // GUARANTEES covers a hung application only with the switches of a new service. Without them,
-            // such a primary is not replaced.
-            4 if self.plan.all_watch_execution() => {
+            LastingFault::HungApplication => {
                 conditions.hung_execution_until = until;
                 "has an application that hangs"
             }
-            5 => {
+            LastingFault::DecliningApplication => {
                 conditions.gate_closed_until = until;
                 conditions.unelectable_until = until;
                 if let Some(pid) = self.pid_of(node) {
@@ -155,42 +221,27 @@ impl World<'_> {
                 }
                 "has an application that declines everything"
             }
-            6 => {
+            LastingFault::SlowApplication => {
                 conditions.slow_execution_until = until;
                 "has a slow application"
             }
-            _ => {
-                has_local_fault = false;
-                "runs"
-            }
-        };
-        self.trace.note(self.now, &[30, node as u64, kind], || format!("node {node} {description} for good"));
-
-        // Without a pre-vote, a member that does not hear the primary deposes it once per election delay, so
-        // a slower packet may never arrive. `docs/spec/differences.md` names this weakness of a ported
-        // service's defaults.
-        let may_break_links = self.plan.long_packet_takes.is_zero() || self.plan.all_have_fast_failover();
-        if !may_break_links {
-            return;
-        }
-        // Broken links are the only fault of a node that has no other one.
-        if !has_local_fault || self.rng.chance(500) {
-            self.break_links(node, until);
+            LastingFault::OnlyBrokenLinks => "runs",
         }
     }
 
+    /// Breaks some or all of a node's links, in one direction or in both.
     fn break_links(&mut self, node: usize, until: Instant) {
-        let stop = self.rng.pick(&[Stop::Lose, Stop::Lose, Stop::Large, Stop::Transfers]);
+        let stopped_traffic = self.rng.pick(&[Stop::Lose, Stop::Lose, Stop::Large, Stop::Transfers]);
         let outward_per_mille = self.rng.pick(&[500, 1000]);
-        let is_mutual = self.rng.chance(500);
+        let is_symmetric = self.rng.chance(500);
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
-            let outward = self.rng.chance(outward_per_mille);
-            let inward = if is_mutual { outward } else { self.rng.chance(500) };
-            if outward {
-                self.break_link(node, other, stop, until);
+            let breaks_outward = self.rng.chance(outward_per_mille);
+            let breaks_inward = if is_symmetric { breaks_outward } else { self.rng.chance(500) };
+            if breaks_outward {
+                self.break_link(node, other, stopped_traffic, until);
             }
-            if inward {
-                self.break_link(other, node, stop, until);
+            if breaks_inward {
+                self.break_link(other, node, stopped_traffic, until);
             }
         }
     }
@@ -220,10 +271,11 @@ impl World<'_> {
         let transfers =
             plan.long_packet_takes * 4 + plan.copy_takes + (MAX_COPY_TIME + plan.copy_takes) * copies;
 
+        // A member that catches up waits for each source that does not answer.
         let mut source_timeouts = Duration::ZERO;
         for (source, timeout) in &self.silent_sources {
-            // A sound source whose connection has died costs two timeouts: the learner avoids it for a second
-            // one, even if needed [XFER-53].
+            // A broken source costs one timeout. A sound one whose connection has died costs two, because the
+            // member then avoids it for that long again, even if it has no other source [XFER-53].
             let count = if self.broken_members.contains(source) { 1 } else { 2 };
             source_timeouts += *timeout * count;
         }
@@ -262,64 +314,73 @@ impl World<'_> {
         // A set that commits requests while its full queue refuses others also counts as serving.
         let is_saturated = current.refused > earlier.refused && current.requests > earlier.requests;
         let has_served = current.chosen > earlier.chosen && (has_acknowledged || is_saturated);
-        // While the clients pause, an answer belongs to the backlog of an overload, and does not count.
-        if !has_served || self.load == Load::Paused {
-            let is_overdue = self.now > outage.pause_began_at + bound;
-            if is_overdue {
-                let gets_more_time = self.adjust_load_for_overload(earlier.chosen);
-                if !gets_more_time {
-                    let text = format!("a sound majority without {:?} serves nothing", self.broken_members);
-                    return Err(self.stuck(&text, bound));
-                }
-                outage.pause_began_at = self.now;
-                outage.progress_at_pause = Some(current);
-            }
-            self.phase = Phase::Outage(outage);
-            return Ok(());
-        }
 
-        if !has_acknowledged {
-            self.excuse(Excuse::FullQueue, "liveness");
+        // While the clients submit nothing, an answer belongs to the backlog of an overload.
+        let is_pause_over = has_served && self.load != Load::Paused;
+        let is_pause_too_long = self.now > outage.pause_began_at + bound;
+        if is_pause_over {
+            if !has_acknowledged {
+                self.excuse(Excuse::FullQueue, "liveness");
+            }
+            outage.answers_left = outage.answers_left.saturating_sub(1);
+            outage.begin_pause(self.now, current);
+        } else if is_pause_too_long {
+            let gets_more_time = self.adjust_load_for_overload(earlier.chosen);
+            if !gets_more_time {
+                let text = format!("a sound majority without {:?} serves nothing", self.broken_members);
+                return Err(self.stuck(&text, bound));
+            }
+            outage.begin_pause(self.now, current);
         }
-        outage.answers_left = outage.answers_left.saturating_sub(1);
-        outage.pause_began_at = self.now;
-        outage.progress_at_pause = Some(current);
         self.phase = Phase::Outage(outage);
-        if outage.answers_left == 0 && self.now >= outage.until {
+
+        let has_lasted_long_enough = outage.answers_left == 0 && self.now >= outage.until;
+        if is_pause_over && has_lasted_long_enough {
             self.end_outage(outage, bound)?;
         }
         Ok(())
     }
 
-    /// If nobody is broken, the next outage or phase follows. Otherwise the broken members are repaired, once
-    /// the majority has admitted every member that waits for its vote. It has `bound` for that.
+    /// Moves on from an outage, or from the time after its repair, that has lasted long enough.
     fn end_outage(&mut self, outage: Outage, bound: Duration) -> Check {
         if self.broken_members.is_empty() {
+            // Nothing is left to repair, so the next outage or the next phase follows.
             match outage.outages_left.checked_sub(1) {
                 Some(outages_left) => self.begin_outage(outages_left),
                 None => self.demand_progress(),
             }
-        } else if let Some(node) = self.member_awaiting_admission() {
-            if self.now > outage.until + bound {
-                let text =
-                    format!("a sound majority without {:?} does not admit node {node}", self.broken_members);
-                return Err(self.stuck(&text, bound));
-            }
-        } else {
-            self.repair_broken_members();
-            let until = self.now + self.plan.settings.election_delay * self.rng.pick(&[0, 1, 4]);
-            self.phase = Phase::Outage(Outage { answers_left: 1, until, ..outage });
+            return Ok(());
         }
+
+        // The majority must give each waiting member the right to vote without the help of the broken ones.
+        // So the repair waits for that, for at most `bound`.
+        if let Some(node) = self.member_awaiting_admission() {
+            if self.now <= outage.until + bound {
+                return Ok(());
+            }
+            let text =
+                format!("a sound majority without {:?} does not admit node {node}", self.broken_members);
+            return Err(self.stuck(&text, bound));
+        }
+
+        // The set must also keep answering while the repaired members return.
+        self.repair_broken_members();
+        let until = self.now + self.plan.settings.election_delay * self.rng.pick(&[0, 1, 4]);
+        self.phase = Phase::Outage(Outage { answers_left: 1, until, ..outage });
         Ok(())
     }
 
-    /// Pauses the clients if their backlog explains why the set has answered nothing since `decree`, and
-    /// resumes them with a light load once it is gone. Returns whether the set gets more time.
+    /// Decides whether an overload explains why the set has answered nothing since `decree`. That is so if it
+    /// has executed a *backlog*: requests whose callers had given up. Returns whether the set gets more
+    /// time.
     fn adjust_load_for_overload(&mut self, decree: Decree) -> bool {
         let has_backlog = self.checker.has_executed_abandoned_after(decree);
         self.load = match self.load {
+            // The clients submit nothing until the backlog is gone.
             Load::Full | Load::Paused if has_backlog => Load::Paused,
+            // It is gone, so they resume.
             Load::Paused => Load::Light,
+            // There is no backlog, or the load is too light to excuse one.
             Load::Full | Load::Light => return false,
         };
         self.excuse(Excuse::Overload, "liveness");
@@ -342,7 +403,7 @@ impl World<'_> {
         self.absent.clear();
         for node in std::mem::take(&mut self.broken_members) {
             self.nodes[node].conditions = Conditions::default();
-            // Only a lasting fault postpones events this far.
+            // Events beyond this time can only have been postponed by the lasting fault.
             let horizon = self.now + LASTING_FAULT_DURATION / 2;
             self.end_freeze(node, horizon);
             self.end_expired_conditions(node);

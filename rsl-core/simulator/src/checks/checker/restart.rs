@@ -1,5 +1,10 @@
 //! Checks that a restarted replica still has every promise and vote that was durable. One that has lost its
 //! disk must instead wait long enough before it votes again.
+//!
+//! Pipelining makes two exceptions. Its votes are *linked*: each names the vote before it, and is proposed
+//! before that one is chosen. A linked vote of a later primary *replaces* the logged votes from its decree
+//! on. A linked vote is *void* if a change of the members was chosen before it, so that it can never be
+//! chosen. A replica may forget replaced and void votes.
 
 use super::{Check, Checker, PendingRecord, ReplicaFacts, Violation};
 use crate::checks::history::value_of;
@@ -10,38 +15,92 @@ use rsl_core_protocol::types::{Ballot, Decree, MemberId, Position};
 use rsl_core_protocol::wire::Vote;
 
 impl ReplicaFacts {
-    /// Whether the replica may rightly start with `accepted`, although that is not its last durable vote.
-    ///
-    /// With pipelining, a later primary's vote replaces the votes from its decree on. A crash may keep such a
-    /// vote although it was never synced. `accepted` is then either that vote, or the vote in the header of a
-    /// checkpoint. A copied checkpoint may supply any vote that is not older, and the replica's own
-    /// checkpoint the first of the replaced votes [V7-20] [V7-21].
-    fn has_replaced_votes(&self, accepted: &Vote, loaded: Decree) -> bool {
+    /// Forgets what was true only of the process that has ended.
+    fn end_process(&mut self) {
+        self.pending.clear();
+        self.entered = None;
+        self.has_voted = false;
+        self.tokens.clear();
+    }
+
+    /// Whether a record that was written but never synced explains a start with `accepted` as the newest
+    /// vote. A crash may keep such a record, and it may have replaced durable votes [V7-21].
+    fn unsynced_record_explains(&self, accepted: &Vote, checkpoint_decree: Decree) -> bool {
+        // Only pipelining replaces votes.
         if !accepted.is_linked() {
             return false;
         }
-        self.pending.iter().any(|PendingRecord { record, .. }| {
+        for PendingRecord { record, .. } in &self.pending {
+            // The start has found the unsynced record itself.
             if record.position() == accepted.position() {
                 return true;
             }
-            let Record::Vote(unsynced) = record else { return false };
-            self.allows_vote_of_checkpoint(unsynced, accepted, loaded)
-        })
+            if let Record::Vote(unsynced) = record
+                && self.replaces_durable_votes(unsynced)
+                && self.may_come_from_checkpoint(accepted, unsynced, checkpoint_decree)
+            {
+                return true;
+            }
+        }
+        false
     }
 
-    /// Whether `unsynced` has replaced durable votes, so that `accepted` may come from the header of the
-    /// checkpoint of `loaded`.
-    fn allows_vote_of_checkpoint(&self, unsynced: &Vote, accepted: &Vote, loaded: Decree) -> bool {
+    /// Whether `vote` is a linked vote of a later primary than that of the newest durable vote.
+    fn replaces_durable_votes(&self, vote: &Vote) -> bool {
         let Some((_, durable_ballot)) = self.unreplaced.last() else { return false };
-        let replaces_durable_votes = unsynced.is_linked() && unsynced.ballot() > *durable_ballot;
-        if !replaces_durable_votes || unsynced.decree() >= accepted.decree() {
+        vote.is_linked() && vote.ballot() > *durable_ballot
+    }
+
+    /// Whether `accepted` may come from a checkpoint, when `replacing` has become the end of the log. A
+    /// checkpoint holds the vote that follows its decree, and a start takes that vote if the log ends before
+    /// it [V7-20].
+    fn may_come_from_checkpoint(&self, accepted: &Vote, replacing: &Vote, checkpoint_decree: Decree) -> bool {
+        if accepted.decree() <= replacing.decree() {
             return false;
         }
-        let fits_copied_checkpoint = accepted.ballot() >= unsynced.ballot();
-        let fits_own_checkpoint = unsynced.decree() == loaded
-            && accepted.decree().follows(loaded)
-            && self.unreplaced.contains(&(accepted.decree(), accepted.ballot()));
+        // A checkpoint that was copied from another member may hold any vote that is not older.
+        let fits_copied_checkpoint = accepted.ballot() >= replacing.ballot();
+        // The replica's own checkpoint can only bring back the first of the replaced votes after it.
+        let was_durable = self.unreplaced.contains(&(accepted.decree(), accepted.ballot()));
+        let log_ends_at_checkpoint = replacing.decree() == checkpoint_decree;
+        let fits_own_checkpoint =
+            was_durable && log_ends_at_checkpoint && accepted.decree().follows(checkpoint_decree);
         fits_copied_checkpoint || fits_own_checkpoint
+    }
+
+    /// Checks that a start has found the newest durable vote. That vote may be missing only if the replica
+    /// knows that it must fetch the votes up to `must_fetch` before it votes again [HARD-374].
+    fn check_newest_vote(&self, node: usize, found: Position, must_fetch: Option<Position>) -> Check {
+        let (decree, ballot) = self.unreplaced.last().copied().unwrap_or_default();
+        let reaches_durable_vote = |end: Position| (end.decree, end.ballot) >= (decree, ballot);
+        if reaches_durable_vote(found) || must_fetch.is_some_and(reaches_durable_vote) {
+            return Ok(());
+        }
+        let text = format!("node {node} starts with {found}, durable was {decree} {ballot}");
+        Err(Violation::new("PROTO-26", text))
+    }
+
+    /// Records the promise that a start has found, unless its ballot has no owner.
+    ///
+    /// The record that ends a configuration (a Decision) leaves such a ballot, which binds the replica to
+    /// nobody. It is one too high if the Decision is replayed on a checkpoint that was saved after it, so a
+    /// later start may rightly find a lower one [STOR-59] [PROTO-73].
+    fn record_recovered_promise(&mut self, promised: Ballot) {
+        if promised.member != MemberId::EMPTY {
+            self.promised = promised;
+        }
+    }
+
+    /// Lowers the ballot of the last acknowledged vote if the replica starts beyond that vote, with nothing
+    /// uncommitted before `newest`.
+    ///
+    /// The vote in a copied checkpoint may have a lower ballot than the acknowledged one. That is safe: the
+    /// acknowledged vote is chosen and part of the state, so every log that reaches `newest` has it too.
+    fn allow_lower_ballot_after_copy(&mut self, newest: Position, uncommitted: &[Vote]) {
+        let is_acked_vote_in_state = uncommitted.is_empty() && newest.decree > self.acked.decree;
+        if self.is_acked_linked && is_acked_vote_in_state {
+            self.acked.ballot = self.acked.ballot.min(newest.ballot);
+        }
     }
 
     /// Records the votes that a start has found as durable. The newest must have the value that it had
@@ -49,6 +108,7 @@ impl ReplicaFacts {
     fn record_recovered_votes(&mut self, node: usize, accepted: &Vote, uncommitted: &[Vote]) -> Check {
         let position = accepted.position();
         self.last_appended = position;
+        // A configuration begins with a placeholder, which no primary has proposed.
         if position.ballot == Ballot::EMPTY {
             return Ok(());
         }
@@ -65,26 +125,24 @@ impl ReplicaFacts {
 }
 
 impl Checker {
-    /// Checks that a restart has found every durable promise and vote. `loaded` is the decree of the
-    /// checkpoint that the application has loaded, or 0. `accepted` is the newest vote that the start has
-    /// found, and `uncommitted` are the open votes before it [PROTO-14] [PROTO-17].
+    /// Checks that a restart has found every durable promise and vote [PROTO-14] [PROTO-17].
+    ///
+    /// `checkpoint_decree` is 0 if the application has loaded no checkpoint. `accepted` is the newest vote
+    /// that the start has found, and `uncommitted` are the open votes before it. `must_fetch` is the end of
+    /// the log that the replica knows it has lost.
     pub(crate) fn recovered(
         &mut self,
         node: usize,
-        loaded: Decree,
+        checkpoint_decree: Decree,
         accepted: &Vote,
         uncommitted: &[Vote],
         promised: Ballot,
-        relearn: Option<Position>,
+        must_fetch: Option<Position>,
     ) -> Check {
         let facts = &mut self.facts[node];
-        let has_replaced_votes = facts.has_replaced_votes(accepted, loaded);
-
-        // These facts end with a process.
-        facts.pending.clear();
-        facts.entered = None;
-        facts.has_voted = false;
-        facts.tokens.clear();
+        // This needs the unsynced records, which `end_process` drops.
+        let may_lack_durable_votes = facts.unsynced_record_explains(accepted, checkpoint_decree);
+        facts.end_process();
 
         if promised < facts.promised {
             let text = format!("node {node} starts with promise {promised}, durable was {}", facts.promised);
@@ -93,36 +151,17 @@ impl Checker {
 
         self.drop_void_votes(node, accepted.header().configuration);
         let facts = &mut self.facts[node];
-        let position = accepted.position();
-        let newest_durable = facts.unreplaced.last().copied().unwrap_or_default();
-        // A vote may be missing if the replica knows that it has to fetch it before it votes
-        // again [HARD-374].
-        let to_fetch = relearn.map(|relearn| (relearn.decree, relearn.ballot)).unwrap_or_default();
-        let lacks_durable_vote = (position.decree, position.ballot).max(to_fetch) < newest_durable;
-        if lacks_durable_vote && !has_replaced_votes {
-            let (decree, ballot) = newest_durable;
-            let text = format!("node {node} starts with {position}, durable was {decree} {ballot}");
-            return Err(Violation::new("PROTO-26", text));
+        if !may_lack_durable_votes {
+            facts.check_newest_vote(node, accepted.position(), must_fetch)?;
         }
 
-        // A Decision leaves a promised ballot without an owner, which binds the replica to nobody. Such a
-        // ballot is one too high if the Decision is replayed on a checkpoint that was saved after it, so it
-        // is not recorded [STOR-59] [PROTO-73].
-        if promised.member != MemberId::EMPTY {
-            facts.promised = promised;
-        }
-        // The next vote of a copied checkpoint may have a lower ballot than the last acknowledged vote. That
-        // is safe: the acknowledged vote is chosen and part of the state, so every log that reaches the next
-        // vote has it too.
-        let is_acked_vote_in_state = uncommitted.is_empty() && position.decree > facts.acked.decree;
-        if facts.is_acked_linked && is_acked_vote_in_state {
-            facts.acked.ballot = facts.acked.ballot.min(position.ballot);
-        }
+        facts.record_recovered_promise(promised);
+        facts.allow_lower_ballot_after_copy(accepted.position(), uncommitted);
         facts.record_recovered_votes(node, accepted, uncommitted)
     }
 
-    /// A replica may forget *void* votes, which were in flight past the end of their configuration. Once an
-    /// operator's mistake allows several histories, any linked vote of an earlier configuration may be void.
+    /// Stops expecting the void votes at the end of a log. Once an operator's mistake allows several
+    /// histories, any linked vote from before `configuration` may be void.
     fn drop_void_votes(&mut self, node: usize, configuration: u32) {
         let facts = &mut self.facts[node];
         while let Some(&(decree, ballot)) = facts.unreplaced.last() {
@@ -137,8 +176,8 @@ impl Checker {
         }
     }
 
-    /// Records that a replica with a journal starts as a voter: the journal has restored whatever its logs
-    /// had lost.
+    /// Records that a replica with a journal starts as a voter. The journal has restored whatever its logs
+    /// had lost, so its first vote needs no check.
     pub(crate) fn journal_has_all(&mut self, node: usize) {
         self.facts[node].lost_configuration = 0;
     }
@@ -148,11 +187,12 @@ impl Checker {
         self.facts[node].heard.insert(from);
     }
 
-    /// Checks the first vote of a replica that has forgotten a vote of this configuration. Any other member
-    /// may be a primary that still counts the forgotten vote. So the replica must have heard from all voters,
-    /// or two more decrees must be chosen [HARD-395].
+    /// Checks a vote in `configuration`, if it is the first since the replica has forgotten a vote of that
+    /// configuration. Any other member may be a primary that still counts the forgotten vote. So the replica
+    /// must have heard from all voters, or two more decrees must be chosen [HARD-395].
     pub(super) fn check_first_vote_after_loss(&mut self, node: usize, configuration: u32) -> Check {
         let facts = &mut self.facts[node];
+        // This leaves 0, which is no configuration, so later votes are not checked.
         let lost_configuration = std::mem::take(&mut facts.lost_configuration);
         let are_two_more_chosen = self.history.last_chosen() > facts.chosen_at_loss.next();
         if lost_configuration != configuration || are_two_more_chosen {
@@ -173,14 +213,15 @@ impl Checker {
     /// chosen a decree beyond that too.
     pub(crate) fn has_outgrown_loss(&self, node: usize) -> bool {
         let ReplicaFacts { acked, forgot_through, .. } = self.facts[node];
-        acked.ballot >= forgot_through.ballot
-            && acked.decree.min(self.history.last_chosen()) > forgot_through.decree
+        let supersedes_loss = acked.ballot >= forgot_through.ballot && acked.decree > forgot_through.decree;
+        supersedes_loss && self.history.last_chosen() > forgot_through.decree
     }
 
     /// Records that a replica has lost its disk, and with it its promises and acknowledgements. What was
     /// chosen with its help stays chosen.
     pub(crate) fn lost_disk(&mut self, node: usize) {
         let facts = &mut self.facts[node];
+        // The open requests belong to the process, and not to the disk.
         let tokens = std::mem::take(&mut facts.tokens);
         let helped_choose = self.history.last_chosen_with(member(node));
         // An earlier loss may not be overcome yet, so the higher of the old and the new value counts.
