@@ -1,4 +1,9 @@
-//! The threads of a process that call the application, and the checks of what they do.
+//! Simulates the two threads of a process that call the application, and checks what they do.
+//!
+//! The *execution thread* takes one step at a time, such as executing a decree or saving a checkpoint. The
+//! simulator draws a duration when a step begins, and performs the whole step when that time has passed
+//! (`worked`). The *callback thread* asks the application questions, and delivers notifications to it. Each
+//! call of the application is recorded as a `Call`, which `follow_calls` hands to the checks.
 
 use std::time::Duration;
 
@@ -31,6 +36,7 @@ fn next_work(node: usize, process: &mut Process, applies_on_loop: bool) -> Resul
         (Some(step), Due::Nothing) => Ok(Due::Step(step)),
         (None, Due::Nothing) => Ok(Due::Nothing),
         (None, work) if has_work => Ok(work),
+        // The thread has got work while the loop has a step, or although none was announced.
         (_, work) => Err(Violation::new("PROTO-136", format!("node {node} has {work:?} out of turn"))),
     }
 }
@@ -46,6 +52,7 @@ impl World<'_> {
                 return Ok(());
             }
             match next_work(pid.node, process, applies_on_loop)? {
+                // The callback thread has to deliver them before the execution thread can continue.
                 Due::Notifications => continue,
                 Due::Nothing | Due::End => {}
                 Due::CopyState => {
@@ -111,23 +118,15 @@ impl World<'_> {
             match process.callbacks.pop_front() {
                 None => break,
                 Some(CallbackTask::Ask(question, ask)) => self.ask(pid, question, &ask),
+                // All notifications of this task are delivered, so it is done.
                 Some(CallbackTask::Notify(last)) if process.state.order.lock().is_delivered(last) => {}
                 Some(waiting @ CallbackTask::Notify(_)) => {
                     // The task stays queued until all its notifications are delivered.
                     process.callbacks.push_front(waiting);
-                    let Some((notifications, last_delivered)) = process.state.order.lock().take_due() else {
+                    let has_delivered = self.deliver_notifications(pid)?;
+                    if !has_delivered {
                         break;
-                    };
-                    process.machine.executor().deliver(notifications);
-                    let duration = self.delay_of_call();
-                    let Some(process) = self.process(pid) else { break };
-                    if duration.is_zero() {
-                        process.state.order.lock().delivered(last_delivered);
-                    } else {
-                        process.callbacks.push_front(CallbackTask::Busy);
-                        self.after(duration, Event::Notified(pid, last_delivered));
                     }
-                    self.check_calls(pid)?;
                 }
                 Some(CallbackTask::Busy) => {
                     process.callbacks.push_front(CallbackTask::Busy);
@@ -136,6 +135,27 @@ impl World<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Delivers the notifications that are due. A slow call keeps the callback thread busy until
+    /// `end_notifications`. Returns false if there were none.
+    fn deliver_notifications(&mut self, pid: ProcessId) -> Result<bool, Violation> {
+        let Some(process) = self.process(pid) else { return Ok(false) };
+        let Some((notifications, last_delivered)) = process.state.order.lock().take_due() else {
+            return Ok(false);
+        };
+        process.machine.executor().deliver(notifications);
+
+        let duration = self.delay_of_call();
+        let Some(process) = self.process(pid) else { return Ok(false) };
+        if duration.is_zero() {
+            process.state.order.lock().delivered(last_delivered);
+        } else {
+            process.callbacks.push_front(CallbackTask::Busy);
+            self.after(duration, Event::Notified(pid, last_delivered));
+        }
+        self.check_calls(pid)?;
+        Ok(true)
     }
 
     /// The application returns from a slow notification.
@@ -199,15 +219,15 @@ impl World<'_> {
         let now = process.machine.now.get();
         let performed = process.machine.executor().perform(step, &*process.files, now);
         if process.machine.is_digesting() {
+            // The step ends only with its digest, in `end_digest`.
             return self.begin_digest(pid);
         }
         process.end_step();
-        if let Performed::Snapshot(save) = performed {
-            if process.snapshot.replace(save).is_some() {
-                return Err(Violation::new(
-                    "XFER-33",
-                    format!("node {} writes two snapshots at once", pid.node),
-                ));
+        if let Performed::Snapshot(snapshot) = performed {
+            let unsaved_snapshot = process.snapshot.replace(snapshot);
+            if unsaved_snapshot.is_some() {
+                let text = format!("node {} writes two snapshots at once", pid.node);
+                return Err(Violation::new("XFER-33", text));
             }
             let Durations { save, load, digest, .. } = self.plan.durations;
             let time_of_writing = self.rng.any_scale(self.plan.settings.election_delay * 3);
@@ -282,13 +302,13 @@ impl World<'_> {
                 }
                 Call::Notified(notification) => self.notified(pid, notification)?,
                 // Only an urgent event wakes the loop.
-                Call::Posted(event, true) => {
+                Call::Posted(event, is_urgent) if is_urgent => {
                     if let EngineEvent::Saved(outcome) = event {
                         self.saved(pid, outcome)?;
                     }
                     self.give_event(pid, event);
                 }
-                Call::Posted(event, false) => {
+                Call::Posted(event, _) => {
                     if let Some(process) = self.process(pid) {
                         process.mailbox.push(NodeEvent::Engine(event));
                     }

@@ -33,12 +33,14 @@ impl World<'_> {
                 self.begin_loading(node);
                 return Ok(());
             }
+            // An earlier event has begun the loading, and has scheduled its end.
             Some(loaded_at) if loaded_at > self.now => return Ok(()),
             Some(_) => self.nodes[node].loaded_at = None,
         }
 
         self.count_deleted_files(node);
-        if self.should_wait_for_primary(node) && self.rng.chance(if self.is_healed() { 950 } else { 700 }) {
+        let waiting_per_mille = if self.is_healed() { 950 } else { 700 };
+        if self.should_wait_for_primary(node) && self.rng.chance(waiting_per_mille) {
             // Before the healing no retry is needed, because the healing starts every node that is down.
             if self.is_healed() {
                 // The retry does not spend the time of loading again.

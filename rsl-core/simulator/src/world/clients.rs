@@ -85,11 +85,8 @@ impl World<'_> {
         let count = if self.rng.chance(100) { 1 + self.rng.below(20) } else { 1 };
         let node = self.rng.index(self.plan.size());
         let wants_forwarding = self.rng.chance(self.plan.service.forwards);
-        if let Some(pid) = self.pid_of(node)
-            && wants_forwarding
-            && self.can_forward(node)
-            && self.do_clients_call(node)
-        {
+        let forwards = wants_forwarding && self.can_forward(node) && self.do_clients_call(node);
+        if forwards && let Some(pid) = self.pid_of(node) {
             return self.write_anywhere(pid, count);
         }
 
@@ -262,7 +259,7 @@ impl World<'_> {
             let Some(request) = self.request(pid, Way::Plain)? else { break };
             requests.push((request, Cookie(self.requests)));
         }
-        let tokens: Vec<u64> = requests.iter().map(|(_, cookie)| cookie.0).collect();
+        let tokens: Vec<u64> = requests.iter().map(|(_, Cookie(token))| *token).collect();
         let Some(process) = self.process(pid) else { return Ok(()) };
         if process.state.request_queue.submit_all(requests).is_ok() {
             if process.state.request_queue.is_due() {
@@ -374,7 +371,8 @@ impl World<'_> {
             let (decree, digest) = process.machine.view().ok_or_else(|| {
                 Violation::new("PROTO-183", format!("node {node} lets a reader see a state that it lacks"))
             })?;
-            self.counts.reads += u64::from(self.checker.read(node, decree, digest)?);
+            let is_accepted = self.checker.read(node, decree, digest)?;
+            self.counts.reads += u64::from(is_accepted);
         }
         // A lease holder answers a consistent read at once.
         if process.state.progress.is_current(|| local) {
@@ -410,6 +408,7 @@ impl World<'_> {
     ) -> Check {
         let history_may_fork = self.history_may_fork();
         let Some(process) = self.process(pid) else { return Ok(()) };
+        // The reads up to `last` move from `reads` to `indexed_reads`.
         let later = process.reads.split_off(&ReadToken(last + 1));
         let indexed = std::mem::replace(&mut process.reads, later);
         for floor in indexed.into_values() {
@@ -438,10 +437,10 @@ impl World<'_> {
 
     /// Checks that a consistent read, answered now, sees at least `floor`.
     fn check_read(&mut self, node: usize, floor: ReadFloor) -> Check {
-        let process = self.nodes[node].process.as_ref();
-        let Some(process) = process.filter(|process| process.state.failure().is_none()) else {
+        let Some(process) = self.process_at(node) else { return Ok(()) };
+        if process.state.failure().is_some() {
             return Ok(());
-        };
+        }
         let executed = floor.decree;
         let checked = match process.machine.view() {
             Some(view) if self.history_may_fork() => {

@@ -55,6 +55,12 @@ impl World<'_> {
             }
             _ => return Err(Violation::new("needless stop", format!("node {node} stops: {reason:?}"))),
         }
+        self.end_in_order(pid, reason, down)
+    }
+
+    /// Ends the node, the log and the application of a process, in this order. The next start comes after
+    /// `down`.
+    fn end_in_order(&mut self, pid: ProcessId, reason: &StopReason, down: Duration) -> Check {
         let now = self.now;
         let mut actions = Vec::new();
         let Some(process) = self.process(pid) else { return Ok(()) };
@@ -64,6 +70,7 @@ impl World<'_> {
         }
         process.node.end(process.clock.shows(now), reason, &mut actions);
         self.perform(pid, actions)?;
+
         // A stop does not wait for a disk that hangs, so some stops leave their writes unfinished.
         if self.rng.chance(700) {
             while let Some(Ok(_)) = self.end_write(pid)? {
@@ -74,8 +81,10 @@ impl World<'_> {
                 let _ = process.log.close(process.files.directory());
             }
         }
+
         self.make_last_calls(pid)?;
-        self.crash(node, Crash::Kill, down);
+        // For the rest of the world, the exit of the process is the same as a kill.
+        self.crash(pid.node, Crash::Kill, down);
         Ok(())
     }
 
@@ -159,13 +168,15 @@ impl World<'_> {
         if crash == Crash::Power {
             machine.written = Written::default();
         }
+
         self.network.ended(pid);
         self.end_contacts(node);
         // After a kill, the system closes the connections. A power failure tells the peers nothing.
         if crash == Crash::Kill {
-            for other in (0..self.nodes.len()).filter_map(|other| self.pid_of(other)).collect::<Vec<_>>() {
+            for other in 0..self.nodes.len() {
+                let Some(peer) = self.pid_of(other) else { continue };
                 let pause = self.rng.millis(0, 20);
-                self.after(pause, Event::Closed(other, node));
+                self.after(pause, Event::Closed(peer, node));
             }
         }
         self.counts.crashes += 1;

@@ -1,4 +1,8 @@
-//! The messages of a process on their way out and in.
+//! Carries the messages of a process to and from the simulated network, as the real packet service does.
+//!
+//! `transmit` checks and encodes a message, and `deliver` decodes the bytes that arrive. A replica of this
+//! library begins each connection with a *greeting*, and adds an *announcement* of its set's identity to its
+//! messages. A legacy replica does neither.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
@@ -135,7 +139,9 @@ impl World<'_> {
         self.checker.sent(pid.node, message)?;
         self.check_offer(pid, message)?;
         let Some(message) = &self.misreported(pid, message) else { return Ok(()) };
-        let announcement = self.process(pid).and_then(|process| Some(process.identity.as_ref()?.0));
+        let identity = self.process(pid).and_then(|process| process.identity.as_ref());
+        let announcement = identity.map(|(announcement, _)| *announcement);
+        // The simulator itself plays the driver for the questions about new members.
         if let Destination::Connection(connection) = to
             && self.intercept_answer(pid, connection, message, announcement)
         {
@@ -190,10 +196,10 @@ impl World<'_> {
     /// lost, so nothing may follow. No greeting is needed if the peer is down or has one, or if the sender is
     /// a legacy replica.
     pub(crate) fn connect(&mut self, pid: ProcessId, to: usize) -> bool {
-        let Some(acceptor) = self.pid_of(to).filter(|acceptor| !self.network.is_greeted(pid, *acceptor))
-        else {
+        let Some(acceptor) = self.pid_of(to) else { return true };
+        if self.network.is_greeted(pid, acceptor) {
             return true;
-        };
+        }
         let Some((announcement, greeting)) = self.process(pid).and_then(|process| process.identity.as_ref())
         else {
             return true;

@@ -249,12 +249,10 @@ impl Network {
         bytes: Bytes,
     ) -> Vec<(Instant, Delivery)> {
         let Some(acceptor) = acceptor else { return Vec::new() };
-        let existing = self.outbound.get(&(from, to)).copied().filter(|id| {
-            self.connections
-                .get(id)
-                .is_some_and(|connection| !connection.closed && connection.acceptor == acceptor)
-        });
-        let id = existing.unwrap_or_else(|| self.open(from, acceptor, now));
+        // A connection to an earlier process of the node is of no use.
+        let is_reusable =
+            self.open_connection(from, to).is_some_and(|connection| connection.acceptor == acceptor);
+        let id = if is_reusable { self.outbound[&(from, to)] } else { self.open(from, acceptor, now) };
         let forward = true;
         self.transmit(now, rng, id, forward, bytes)
     }

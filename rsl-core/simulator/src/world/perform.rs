@@ -37,12 +37,24 @@ fn check_served(node: usize, process: &Process) -> Check {
     let status = process.node.status();
     let needed = status.log_range.checkpointed_decree.min(status.executed).next();
     let files = process.files.index().files();
-    match files.iter().find_map(|file| file.votes).map(|(first, _)| first) {
-        Some(first) if first > needed => {
-            Err(Violation::new("XFER-42", format!("node {node} serves from {first}, {needed} is needed")))
-        }
-        Some(_) | None => Ok(()),
+    let Some((first_served, _)) = files.iter().find_map(|file| file.votes) else { return Ok(()) };
+    if first_served > needed {
+        let text = format!("node {node} serves from {first_served}, {needed} is needed");
+        return Err(Violation::new("XFER-42", text));
     }
+    Ok(())
+}
+
+/// Puts the connections into a random order. The events of each connection keep their order.
+fn shuffle_connections(events: &mut [NodeEvent], random_bits: u64) {
+    // Multiplying by an odd number permutes the numbers of the connections.
+    let factor = random_bits | 1;
+    events.sort_by_key(|event| match event {
+        NodeEvent::Packet(from, ..) => from.connection.0.wrapping_mul(factor),
+        NodeEvent::ConnectionEnded(connection) => connection.0.wrapping_mul(factor),
+        // All other events stay together, as if they had one connection.
+        _ => factor,
+    });
 }
 
 impl World<'_> {
@@ -113,6 +125,7 @@ impl World<'_> {
         }
         let role_after = self.process(pid).map_or(role_before, |process| process.node.role());
 
+        // Check the node's state and actions.
         self.check_tables(pid)?;
         // These checks assume that no mistake of an operator has forked the history.
         if !self.history_may_fork() {
@@ -138,11 +151,13 @@ impl World<'_> {
             format!("node {node} turn: {event_count} events, {role}, {} actions", actions.len())
         });
 
-        // As the sole member, a legacy replica can propose a change and leave its configuration in the same
-        // turn.
+        // Both roles count: as the sole member, a legacy replica can propose a change and leave its
+        // configuration in the same turn.
         let was_primary = role_before == Role::Primary || role_after == Role::Primary;
         self.check_records(node, &actions, was_primary)?;
         self.perform(pid, actions)?;
+
+        // An action may have stopped the process, or a planned crash may have ended it.
         if self.process(pid).is_some() {
             self.update_observations(node);
             self.watch_slips(node)?;
@@ -160,18 +175,13 @@ impl World<'_> {
         let Process { node, sockets, peers, announced, last_send, clock, .. } = process;
         let read_at = clock.shows(self.now);
         let mut began_at = read_at;
-        if process.frozen_until == self.now {
+        let has_just_thawed = process.frozen_until == self.now;
+        if has_just_thawed {
             // The process froze just before it read its sockets. It then drains them one after the other, in
             // a random order.
             began_at = clock.shows(process.frozen_at);
             process.frozen_at = self.now;
-            // Multiplying by a random odd number permutes the numbers of the connections.
-            let order = self.rng.bits() | 1;
-            sockets.sort_by_key(|event| match event {
-                NodeEvent::Packet(from, ..) => from.connection.0.wrapping_mul(order),
-                NodeEvent::ConnectionEnded(connection) => connection.0.wrapping_mul(order),
-                _ => order,
-            });
+            shuffle_connections(sockets, self.rng.bits());
         }
         let has_messages = !sockets.is_empty();
         let network = &self.network;
@@ -298,9 +308,9 @@ impl World<'_> {
                 self.network.disconnect(pid, connection, is_flushed);
             }
             Action::Redial(peer) => {
-                let is_late = self.rng.chance(500);
+                let delivers_after_close = self.rng.chance(500);
                 if let Some(peer) = self.machine_of(pid, peer) {
-                    self.network.hang_up(pid, peer, is_late);
+                    self.network.hang_up(pid, peer, delivers_after_close);
                 }
             }
             Action::Flush => process.unflushed.clear(),
@@ -449,7 +459,9 @@ impl World<'_> {
         let now = self.now;
         let Some(process) = self.process(pid) else { return };
         let local = process.clock.shows(now);
-        let next = process.node.deadline().map(|at| if at <= local { now } else { process.clock.when(at) });
+        // The node's deadline is on its own clock.
+        let to_simulated_time = |deadline| if deadline <= local { now } else { process.clock.when(deadline) };
+        let next = process.node.deadline().map(to_simulated_time);
         // A replica that waits for a deadline or for a write is in no busy loop.
         let waits = next.is_none_or(|next| next > now);
         if waits || process.blocked_until > now {

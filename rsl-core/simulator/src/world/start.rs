@@ -99,16 +99,18 @@ impl Start<'_> {
     /// Restores the replica, and compares what it has found with what was durable before.
     pub(crate) fn run(self, rng: &mut Rng, checker: &mut Checker) -> Result<(Process, Vec<Action>), NoStart> {
         let found_by_legacy = if self.is_legacy { self.try_legacy_restore(rng, checker)? } else { None };
-        let found = match found_by_legacy {
-            Some(found) => Ok(found),
+        let attempt = match found_by_legacy {
+            Some(found) => Attempt::Started(found),
             None => self.attempt(None, rng, checker)?,
         };
         // A power failure during the start outweighs its result.
         if self.disk.is_off() {
             return Err(NoStart::Disk);
         }
-        let Found { mut started, machine, clock, mailbox } =
-            found.map_err(|error| self.explain_error(error, checker))?;
+        let Found { mut started, machine, clock, mailbox } = match attempt {
+            Attempt::Started(found) => *found,
+            Attempt::Failed(error) => return Err(self.explain_error(error, checker)),
+        };
 
         let now = clock.shows(self.now);
         let mut actions = Vec::new();
@@ -221,14 +223,13 @@ impl Start<'_> {
         }
     }
 
-    /// Runs one start and checks what it has found. The inner error says that the replica did not start, and
-    /// the outer one is a violation. `legacy_restore` replaces this library's procedure.
+    /// Runs one start and checks what it has found. `legacy_restore` replaces this library's procedure.
     fn attempt(
         &self,
         legacy_restore: Option<OtherRestore<'_>>,
         rng: &mut Rng,
         checker: &mut Checker,
-    ) -> Result<Result<Found, StartError>, Violation> {
+    ) -> Result<Attempt, Violation> {
         let plan = self.plan;
         let disk: Arc<dyn Disk> = Arc::new(ByPath(self.disk.clone()));
         if plan.journal_in_memory {
@@ -259,6 +260,7 @@ impl Start<'_> {
         machine.refused_loads.set(self.refused_loads);
         machine.start_digest.set(Some(rng.most_of(plan.durations.digest)));
 
+        // A checkpoint that the application refuses must not cost an undamaged directory any of its files.
         let must_keep_files = self.refused_loads > 0 && !self.was_ever_damaged;
         let needed_files = must_keep_files.then(|| self.needed_files());
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
@@ -290,13 +292,20 @@ impl Start<'_> {
         {
             self.check(started, &machine, checker)?;
         }
-        Ok(started.map(|started| Found { started, machine, clock, mailbox }))
+        match started {
+            Ok(started) => Ok(Attempt::Started(Box::new(Found { started, machine, clock, mailbox }))),
+            Err(error) => Ok(Attempt::Failed(error)),
+        }
     }
 
     /// Restarts with the legacy library's procedure. Returns `None` if that fails in a way that a HARD clause
     /// describes, or forgets a promise or a vote, which no set is sure to survive. The disk is then reset,
     /// except that an operator cuts off torn records, and this library's procedure does the restart instead.
-    fn try_legacy_restore(&self, rng: &mut Rng, checker: &mut Checker) -> Result<Option<Found>, Violation> {
+    fn try_legacy_restore(
+        &self,
+        rng: &mut Rng,
+        checker: &mut Checker,
+    ) -> Result<Option<Box<Found>>, Violation> {
         // The legacy library writes through, so all its writes are durable.
         self.disk.settle();
         let before = self.disk.keep();
@@ -315,7 +324,7 @@ impl Start<'_> {
             })
         };
         let outcome = self.attempt(Some(restore), rng, checker);
-        if let Ok(Ok(found)) = outcome {
+        if let Ok(Attempt::Started(found)) = outcome {
             self.disk.settle();
             return Ok(Some(found));
         }
@@ -323,19 +332,20 @@ impl Start<'_> {
         self.disk.put_back(before);
         match outcome {
             // The guard has an effect: it cuts off the torn records that have made the start fail.
-            Ok(Err(_)) if self.disk.cut_torn_records() => {
+            Ok(Attempt::Failed(_)) if self.disk.cut_torn_records() => {
                 checker.repaired += 1;
                 checker.excuses.add(Excuse::LegacyBug, "HARD-375");
             }
-            Ok(Err(_)) if has_failed_assertion.get() => {
+            Ok(Attempt::Failed(_)) if has_failed_assertion.get() => {
                 checker.forgotten += 1;
                 checker.excuses.add(Excuse::LegacyBug, "HARD-375");
             }
+            // The restart has forgotten a promise or a vote.
             Err(Violation { rule: rule @ ("PROTO-14" | "PROTO-26"), .. }) => {
                 checker.forgotten += 1;
                 checker.excuses.add(Excuse::LegacyBug, rule);
             }
-            Ok(Err(error)) if !self.is_disk_full => {
+            Ok(Attempt::Failed(error)) if !self.is_disk_full => {
                 return Err(Violation::new(
                     "HARD-375",
                     format!("node {} does not start: {error}", self.node),
@@ -348,13 +358,13 @@ impl Start<'_> {
         Ok(None)
     }
 
-    /// The logs and the checkpoints, each with the number of its file.
-    fn history_files(&self) -> Vec<(PathBuf, usize)> {
+    /// The logs and the checkpoints.
+    fn history_files(&self) -> Vec<HistoryFile> {
         let mut files = Vec::new();
-        for (path, file) in &self.disk.state().names {
+        for (path, inode) in &self.disk.state().names {
             let is_history = is_log(path) || is_checkpoint(path);
             if is_history && !path.ends_with(LEGACY_GUARD_FILE) {
-                files.push((path.clone(), *file));
+                files.push(HistoryFile { path: path.clone(), inode: *inode });
             }
         }
         files
@@ -362,14 +372,14 @@ impl Start<'_> {
 
     /// The logs and checkpoints that a start must keep. On a nearly full disk, it may delete those before the
     /// last two checkpoints.
-    fn needed_files(&self) -> Vec<(PathBuf, usize)> {
+    fn needed_files(&self) -> Vec<HistoryFile> {
         let mut files = self.history_files();
         let is_space_limited =
             Disk::free_space(self.disk, Path::new(DIRECTORY)).is_ok_and(|free| free < u64::MAX);
         if !is_space_limited {
             return files;
         }
-        let paths = || files.iter().map(|(path, _)| path.as_path());
+        let paths = || files.iter().map(|file| file.path.as_path());
         let mut checkpoints: Vec<u64> =
             paths().filter(|path| is_checkpoint(path)).filter_map(decree_in_name).collect();
         checkpoints.sort_unstable();
@@ -379,7 +389,7 @@ impl Start<'_> {
         let next = oldest_kept + 1;
         let has_next_log = paths().any(|path| is_log(path) && decree_in_name(path) == Some(next));
         let first_log = if has_next_log { next } else { oldest_kept };
-        files.retain(|(path, _)| {
+        files.retain(|HistoryFile { path, .. }| {
             let first = if is_log(path) { first_log } else { oldest_kept };
             decree_in_name(path).is_some_and(|decree| decree >= first)
         });
@@ -388,10 +398,10 @@ impl Start<'_> {
 
     /// Checks that a start keeps all history files for the next start, although the application has refused a
     /// sound checkpoint [HARD-374].
-    fn check_untouched(&self, before: &[(PathBuf, usize)]) -> Result<(), Violation> {
+    fn check_untouched(&self, before: &[HistoryFile]) -> Result<(), Violation> {
         let after = self.history_files();
         match before.iter().find(|file| !after.contains(file)) {
-            Some((path, _)) => {
+            Some(HistoryFile { path, .. }) => {
                 let text = format!(
                     "node {} gives up {} for a refusal of its application",
                     self.node,
@@ -448,6 +458,14 @@ impl Start<'_> {
     }
 }
 
+/// A log or a checkpoint.
+#[derive(PartialEq, Eq)]
+struct HistoryFile {
+    path: PathBuf,
+    /// Tells the file from another one that replaces it under the same name.
+    inode: usize,
+}
+
 fn is_log(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log")
 }
@@ -463,6 +481,12 @@ fn decree_in_name(path: &Path) -> Option<u64> {
 /// Whether a part of the history is missing. `relearn` is then a real position, and not a data-loss marker.
 fn is_gap(relearn: Option<Position>) -> bool {
     relearn.is_some_and(|relearn| Promise::lost_in(relearn).is_none())
+}
+
+/// The result of a start that has broken no rule so far.
+enum Attempt {
+    Started(Box<Found>),
+    Failed(StartError),
 }
 
 /// What a restart has found.

@@ -1,4 +1,8 @@
-//! A replica copies a state on disk from another member: its connections, their faults, and the waits.
+//! Simulates a replica that copies a state on disk from another member (the *source*).
+//!
+//! The copy is polled at intervals. The node's `Attempts` decides when to ask which source, so several
+//! connections may be open at once. Until the faults end (the *healing*), a connection may fall silent, hang
+//! or break off. The first complete state is loaded once the replica's log has caught up with it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +54,14 @@ enum Fault {
     Silence,
     /// The snapshot hangs, so only keep-alives arrive.
     Hang,
+}
+
+/// Who answers at the address of a source.
+#[derive(Clone, Copy)]
+enum Server {
+    Member(usize),
+    /// A member of another set has the address while the source is down.
+    OfOtherSet,
 }
 
 enum LoadAttempt {
@@ -166,7 +178,10 @@ impl World<'_> {
     fn let_source_send(&mut self, pid: ProcessId, connection: &mut Connection) -> Option<Vec<u8>> {
         let Connection { source, watch, server, sending, fault } = connection;
         let source = *source;
-        let fault = fault.filter(|(_, from)| *from <= self.now).map(|(fault, _)| fault);
+        let fault = match *fault {
+            Some((fault, begins_at)) if begins_at <= self.now => Some(fault),
+            Some(_) | None => None,
+        };
         let is_silent = fault == Some(Fault::Silence) || self.is_silent(source, pid.node);
         // A hang ends with the safety phase, unless the source stays broken. A repair has only one source,
         // and the healing waits for it.
@@ -181,35 +196,39 @@ impl World<'_> {
         if is_silent {
             return None;
         }
+
+        // The source accepts the connection at the first poll that reaches it.
         if server.is_none() {
             *server = self.pid_of(source);
         }
         if server.is_none() && self.other_set.is_some() {
-            return self.state_of(None, pid, watch);
+            return self.answer_of_server(Server::OfOtherSet, pid, watch);
         }
         // The source is down or has restarted, so the connection closes without an answer.
         if server.is_none() || *server != self.pid_of(source) {
             return Some(Vec::new());
         }
+
         watch.count(KEEP_ALIVE.len());
         watch.note_keep_alive();
         if hangs {
             return None;
         }
-        // A refusal arrives at once, and a state takes some time.
+
         let Some((_, time_left)) = sending else {
-            let bytes = self.state_of(Some(source), pid, watch)?;
-            match split_answer(bytes.clone()) {
-                Some((Answer::State(..) | Answer::RolledBackState(..), _)) => {}
-                Some((Answer::Failed(why), _)) if why.starts_with("it is primary") => {
-                    self.note_silence(source, SPARES_PRIMARY);
-                    return Some(bytes);
-                }
-                _ => return Some(bytes),
+            // The source makes its answer. A refusal arrives at once, and a state takes some time.
+            let bytes = self.answer_of_server(Server::Member(source), pid, watch)?;
+            let answer = split_answer(bytes.clone()).map(|(answer, _)| answer);
+            if matches!(answer, Some(Answer::State(..) | Answer::RolledBackState(..))) {
+                let duration = self.rng.between(Duration::ZERO, POLL_INTERVAL * 8 + self.plan.copy_takes);
+                *sending = Some((bytes, duration));
+                return None;
             }
-            *sending =
-                Some((bytes, self.rng.between(Duration::ZERO, POLL_INTERVAL * 8 + self.plan.copy_takes)));
-            return None;
+            if matches!(answer, Some(Answer::Failed(why)) if why.starts_with("it is primary")) {
+                // A primary's refusal delays the copy, so it counts like a silence.
+                self.note_silence(source, SPARES_PRIMARY);
+            }
+            return Some(bytes);
         };
         watch.count(BYTES_PER_POLL);
         *time_left = time_left.saturating_sub(POLL_INTERVAL);
@@ -219,27 +238,27 @@ impl World<'_> {
         sending.take().map(|(bytes, _)| bytes)
     }
 
-    /// The answer of `source` to the request of `pid`. With `None`, a member of another set answers at the
-    /// source's address.
-    fn state_of(&mut self, source: Option<usize>, pid: ProcessId, watch: &Watch) -> Option<Vec<u8>> {
+    /// What `server` answers to the request of `pid` for its state.
+    fn answer_of_server(&mut self, server: Server, pid: ProcessId, watch: &Watch) -> Option<Vec<u8>> {
         let process = self.process(pid)?;
         let request = process.machine.executor().state_request(process.node.receive_timeout(), watch);
         let has_identity = process.state.set_identity.lock().is_some();
         let recipient = Recipient::member(&request).expect("a state is asked for");
-        if let Some(source) = source {
+        if let Server::Member(source) = server {
             self.prepare_call(source);
         }
         let mut bytes = Vec::new();
-        let server = match source {
-            Some(source) => self.nodes[source].process.as_ref()?.machine.executor(),
-            None => self.other_set.as_ref()?.executor(),
+        let executor = match server {
+            Server::Member(source) => self.nodes[source].process.as_ref()?.machine.executor(),
+            Server::OfOtherSet => self.other_set.as_ref()?.executor(),
         };
-        if let Some(refusal) = server.refuse_member(&request) {
+        if let Some(refusal) = executor.refuse_member(&request) {
             return refusal.encode().ok().map(Vec::from);
         }
-        assert!(source.is_some() || !has_identity, "a member of another set offers its state [V7-45]");
+        let must_refuse = matches!(server, Server::OfOtherSet) && has_identity;
+        assert!(!must_refuse, "a member of another set offers its state [V7-45]");
         // An error is ignored here, because the receiver has to notice a truncated state.
-        let _ = server.serve_state(recipient, &mut bytes);
+        let _ = executor.serve_state(recipient, &mut bytes);
         if !self.is_healed() && self.rng.chance(100) {
             // A cut near the end leaves the state whole, and removes only the ballot that follows it.
             let longest_cut = self.rng.pick(&[bytes.len(), bytes.len().min(100)]);

@@ -1,4 +1,9 @@
-//! The learn port: votes and checkpoints on their way from one replica's files to another's [XFER-1].
+//! Simulates transfers through the learn port, by which a replica that lags (the *learner*) fetches votes or
+//! a checkpoint from the files of another one (the *source*) [XFER-1].
+//!
+//! `fetch` sends the request, `serve` makes the answer at the source, and `receive_piece` takes each of the
+//! few pieces in which that answer arrives. Until the faults end (the *healing*), an answer may break off or
+//! stall. The `pid` in this file is the learner's.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -36,8 +41,9 @@ pub(crate) const STALLS_PER_MILLE: u64 = 60;
 pub(crate) struct Transfer {
     pub(crate) kind: FetchKind,
     pub(crate) request: Bytes,
-    /// The address that was asked, and the machine that has it.
+    /// The address that was asked.
     from: SocketAddrV4,
+    /// The machine that has this address.
     pub(crate) source: usize,
     /// The receiver knew the identity of its set when it asked.
     had_identity: bool,
@@ -47,8 +53,7 @@ pub(crate) struct Transfer {
     pub(crate) received: Vec<u8>,
     /// Records received.
     pub(crate) records: u64,
-    /// Pieces received.
-    pieces: usize,
+    pieces_received: usize,
     /// The index of a piece that never arrives.
     lost_piece: Option<usize>,
     /// The receiver's clock when the source fell silent.
@@ -116,9 +121,9 @@ impl World<'_> {
     ) -> Check {
         let request = request.encode().map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
         // The machine may have moved since its last answer. Nobody listens at its old address then.
-        let found = self.network.addresses.find(pid.node, from);
+        let listener = self.network.addresses.find(pid.node, from);
         // Such a transfer only fails, and names the receiver as a placeholder for the source.
-        let source = found.unwrap_or(pid.node);
+        let source = listener.unwrap_or(pid.node);
         self.trace.note(self.now, &[11, pid.node as u64, source as u64], || {
             format!("node {} fetches {kind:?} from {source}", pid.node)
         });
@@ -132,7 +137,7 @@ impl World<'_> {
             server: None,
             received: Vec::new(),
             records: 0,
-            pieces: 0,
+            pieces_received: 0,
             lost_piece: None,
             silent_since: None,
         };
@@ -141,10 +146,9 @@ impl World<'_> {
         }
         process.transfers.insert(fetch, transfer);
         let pause = self.rng.millis(0, 30);
-        self.after(
-            pause,
-            if found.is_some() { Event::Serve(pid, fetch) } else { Event::TransferFails(pid, fetch) },
-        );
+        let event =
+            if listener.is_some() { Event::Serve(pid, fetch) } else { Event::TransferFails(pid, fetch) };
+        self.after(pause, event);
         Ok(())
     }
 
@@ -158,13 +162,13 @@ impl World<'_> {
         }
         let process = self.nodes[pid.node].process.as_ref()?;
         let status = process.node.status();
-        let chosen = records.iter().filter_map(|record| match record {
+        let proved_chosen = records.iter().filter_map(|record| match record {
             Record::Vote(vote) if vote.is_linked() && vote.header().configuration == status.configuration => {
                 Some(vote.chosen_before())
             }
             Record::Vote(_) | Record::Prepare(_) | Record::Decision(_) => None,
         });
-        let chosen = chosen.max()?;
+        let chosen = proved_chosen.max()?;
 
         // A source that lies, may have forked, or is damaged proves nothing.
         let source = &self.nodes[process.last_source];
@@ -241,12 +245,11 @@ impl World<'_> {
         let Some(process) = self.process(pid) else { return Ok(()) };
         let Some(transfer) = process.transfers.get(&fetch) else { return Ok(()) };
         let source = transfer.source;
-        let bytes = transfer.request.clone();
+        let encoded_request = transfer.request.clone();
         let had_identity = transfer.had_identity;
-        let request =
-            Message::decode(&bytes).map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
-        let is_silent =
-            self.is_silent(source, pid.node) || self.nodes[source].conditions.hung_disk_until > self.now;
+        let request = Message::decode(&encoded_request)
+            .map_err(|error| Violation::new("WIRE-31", error.to_string()))?;
+        let is_silent = self.is_transfer_stalled(source, pid.node);
         if self.waits_for_source(pid, fetch, is_silent, Event::Serve(pid, fetch)) {
             return Ok(());
         }
@@ -258,16 +261,17 @@ impl World<'_> {
             if other_set_serves && had_identity {
                 return Err(Violation::new("V7-45", format!("node {} fetches from another set", pid.node)));
             }
-            let refusal = self.rng.millis(0, 30);
-            self.after(refusal, Event::TransferFails(pid, fetch));
+            let time_to_refuse = self.rng.millis(0, 30);
+            self.after(time_to_refuse, Event::TransferFails(pid, fetch));
             return Ok(());
         };
+
         self.damage_before_transfer(server, &request);
         let Some(server_process) = self.process(server) else { return Ok(()) };
         let bytes = Bytes::from(answer(&server_process.state, &server_process.files, &request));
+        let sends_from_first_byte = !bytes.is_empty() && !bytes.starts_with(RESUME_MARKER);
         if let Message::FetchCheckpoint(header) = &request
-            && !bytes.is_empty()
-            && !bytes.starts_with(RESUME_MARKER)
+            && sends_from_first_byte
         {
             self.note_sent_checkpoint(server, header.decree);
         }
@@ -284,32 +288,34 @@ impl World<'_> {
         request: &Message,
         bytes: &Bytes,
     ) {
-        let breaks = !self.is_healed() && self.rng.chance(100);
-        let sent = if breaks { self.rng.index(bytes.len() + 1) } else { bytes.len() };
+        let breaks_off = !self.is_healed() && self.rng.chance(100);
+        let sent_len = if breaks_off { self.rng.index(bytes.len() + 1) } else { bytes.len() };
         if let Message::FetchCheckpoint(header) = request
             && let Some(server_process) = self.process(server)
-            && sent < bytes.len()
+            && sent_len < bytes.len()
         {
             server_process.files.note_sending(header.decree, Sending::Broken);
         }
-        let pieces = 1 + self.rng.index(4);
-        let lost_piece =
-            (!self.is_healed() && self.rng.chance(STALLS_PER_MILLE)).then(|| self.rng.index(pieces));
+
+        let piece_count = 1 + self.rng.index(4);
+        let stalls = !self.is_healed() && self.rng.chance(STALLS_PER_MILLE);
+        let lost_piece = if stalls { Some(self.rng.index(piece_count)) } else { None };
         if let Some(transfer) = self.process(pid).and_then(|process| process.transfers.get_mut(&fetch)) {
             transfer.server = Some(server);
             transfer.lost_piece = lost_piece;
         }
+
         let max_pause_millis = if self.is_healed() { 5 } else { self.rng.pick(&[5, 5, 50, 500]) };
-        let is_copy = matches!(request, Message::FetchCheckpoint(_)) && !bytes.is_empty();
-        let mut at = if is_copy { self.now + self.plan.copy_takes } else { self.now };
-        let mut from = 0;
-        for index in 0..pieces {
-            at = at + self.rng.millis(0, max_pause_millis) + Duration::from_micros(1);
-            let last = index + 1 == pieces;
-            let to = if last { sent } else { from + self.rng.index(sent - from + 1) };
-            let piece = Piece { bytes: bytes.slice(from..to), last, index };
-            from = to;
-            self.at(at, Event::Piece(pid, fetch, piece));
+        let has_checkpoint = matches!(request, Message::FetchCheckpoint(_)) && !bytes.is_empty();
+        let mut arrives_at = if has_checkpoint { self.now + self.plan.copy_takes } else { self.now };
+        let mut start = 0;
+        for index in 0..piece_count {
+            arrives_at = arrives_at + self.rng.millis(0, max_pause_millis) + Duration::from_micros(1);
+            let last = index + 1 == piece_count;
+            let end = if last { sent_len } else { start + self.rng.index(sent_len - start + 1) };
+            let piece = Piece { bytes: bytes.slice(start..end), last, index };
+            self.at(arrives_at, Event::Piece(pid, fetch, piece));
+            start = end;
         }
     }
 
@@ -320,6 +326,11 @@ impl World<'_> {
         !passes || self.nodes[source].process.as_ref().is_some_and(|process| process.frozen_until > self.now)
     }
 
+    /// Whether `source` is silent, or cannot read the files that it would send.
+    fn is_transfer_stalled(&self, source: usize, learner: usize) -> bool {
+        self.is_silent(source, learner) || self.nodes[source].conditions.hung_disk_until > self.now
+    }
+
     /// Records a silent source after the healing, because it may cost the majority one receive timeout.
     pub(crate) fn note_silence(&mut self, source: usize, timeout: Duration) {
         if self.is_healed() {
@@ -328,8 +339,8 @@ impl World<'_> {
         }
     }
 
-    /// While the source is silent, schedules `retry`, and returns true. The receive timeout ends the
-    /// transfer [XFER-53].
+    /// Returns true if the transfer cannot continue now, because it is gone or its source is silent. A silent
+    /// source gets `retry` scheduled, until the receive timeout ends the transfer [XFER-53].
     fn waits_for_source(&mut self, pid: ProcessId, fetch: FetchId, is_silent: bool, retry: Event) -> bool {
         let now = self.now;
         let Some(process) = self.process(pid) else { return true };
@@ -360,7 +371,7 @@ impl World<'_> {
         let Some(process) = self.process(pid) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
         let retry = Event::Piece(pid, fetch, piece.clone());
-        if piece.index > transfer.pieces {
+        if piece.index > transfer.pieces_received {
             // An earlier piece was postponed, and a stream keeps its order.
             self.after(POLL_INTERVAL, retry);
             return Ok(());
@@ -368,9 +379,7 @@ impl World<'_> {
         let source = transfer.source;
         let server = transfer.server;
         let is_lost = transfer.lost_piece == Some(piece.index);
-        let is_silent = is_lost
-            || self.is_silent(source, pid.node)
-            || self.nodes[source].conditions.hung_disk_until > self.now;
+        let is_silent = is_lost || self.is_transfer_stalled(source, pid.node);
         if self.waits_for_source(pid, fetch, is_silent, retry) {
             return Ok(());
         }
@@ -381,7 +390,7 @@ impl World<'_> {
         }
         let Some(process) = self.process(pid) else { return Ok(()) };
         let Some(transfer) = process.transfers.get_mut(&fetch) else { return Ok(()) };
-        transfer.pieces += 1;
+        transfer.pieces_received += 1;
         transfer.received.extend_from_slice(&piece.bytes);
         match transfer.kind {
             FetchKind::Votes => {
@@ -417,15 +426,15 @@ impl World<'_> {
         self.nodes[pid.node].disk.set_now(self.now.since(Instant(0)));
         let Some(process) = self.process(pid) else { return Ok(()) };
         let Some(transfer) = process.transfers.remove(&fetch) else { return Ok(()) };
+        let is_resumed = transfer.received.starts_with(RESUME_MARKER);
+        let may_fail_to_write = is_disk_faulty || is_resumed;
         let outcome = match write_checkpoint(process, fetch, &transfer) {
             Ok(CheckpointInfo { decree, size }) => {
                 self.counts.copied += 1;
                 self.verify_checkpoint(pid, decree)?;
                 FetchOutcome::CheckpointCopied { decree, size }
             }
-            Err(PublishError::Io(error))
-                if !is_disk_faulty && !transfer.received.starts_with(RESUME_MARKER) =>
-            {
+            Err(PublishError::Io(error)) if !may_fail_to_write => {
                 return Err(Violation::new("XFER-23", format!("node {} copies: {error}", pid.node)));
             }
             Err(_) => FetchOutcome::CheckpointFailed,
@@ -466,6 +475,7 @@ fn write_checkpoint(
     let FetchKind::Checkpoint { decree, size, promised } = transfer.kind else {
         return Err(PublishError::Io(std::io::Error::other("no checkpoint was asked for")));
     };
-    let from = (fetch != APPLICATION_FETCH && !process.node.is_legacy()).then_some(transfer.from);
-    process.files.copy_from(from, (decree, size, promised), &mut &transfer.received[..])
+    let is_fetch_of_our_engine = fetch != APPLICATION_FETCH && !process.node.is_legacy();
+    let source_address = if is_fetch_of_our_engine { Some(transfer.from) } else { None };
+    process.files.copy_from(source_address, (decree, size, promised), &mut &transfer.received[..])
 }

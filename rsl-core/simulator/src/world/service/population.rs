@@ -227,6 +227,7 @@ impl Population {
             Ok(time) => Ok(Admission::Admitted(time)),
             Err(TooEarly::Clocks | TooEarly::Keys { .. }) => Ok(Admission::TooEarly),
             Err(TooEarly::Version { .. }) => {
+                // The client sends a command that needs no particular version instead.
                 *payload = without_version(std::mem::take(payload));
                 self.admit(service, (node, now, local), payload)
             }
@@ -236,6 +237,7 @@ impl Population {
     /// Numbers half of the writes. A client mostly repeats its request until it is applied, and sometimes
     /// afterwards.
     fn choose_id(&mut self) -> Option<RequestId> {
+        // One draw decides both whether the write is numbered, and for which client.
         let client = self.rng.index(2 * CLIENTS);
         if client >= CLIENTS {
             return None;
@@ -319,8 +321,10 @@ impl Population {
         token: u64,
         timeout: Duration,
     ) -> Result<Bytes, Violation> {
-        let (kind, time) =
-            self.choose_key(attempt).unwrap_or_else(|| (Kind::forwarded(self.choose_id()), attempt.time));
+        let (kind, time) = match self.choose_key(attempt) {
+            Some(keyed) => keyed,
+            None => (Kind::forwarded(self.choose_id()), attempt.time),
+        };
         let retries = attempt.service.core.begin_forwarding(kind, timeout);
         let retries =
             retries.map_err(|why| Violation::new("outcomes", format!("{kind:?} is refused as {why:?}")))?;
