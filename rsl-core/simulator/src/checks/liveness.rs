@@ -105,6 +105,17 @@ impl World<'_> {
         self.phase = Phase::Progress { until, acknowledged: self.checker.acknowledged() + REQUIRED_ANSWERS };
     }
 
+    /// Whether the set has to acknowledge requests, and has used up half of its time for that. An operator
+    /// then gives the help that the manual allows.
+    pub(crate) fn is_half_of_progress_time_gone(&self) -> bool {
+        match self.phase {
+            Phase::Progress { until, .. } | Phase::BareMajority { until, .. } => {
+                self.now + self.plan.patience() / 2 > until
+            }
+            _ => false,
+        }
+    }
+
     /// As many members as the set can spare lose their power, and stay down until the others have
     /// acknowledged a request.
     fn lose_minority(&mut self) {
@@ -114,7 +125,7 @@ impl World<'_> {
         };
         let mut members: Vec<usize> =
             self.checker.history.members().into_iter().filter_map(node_of).collect();
-        // Members that are already down come first.
+        // The order is random, but members that are already down come first.
         members.sort_by_cached_key(|node| (self.nodes[*node].process.is_some(), self.rng.bits()));
         for node in members {
             let remains =
@@ -175,6 +186,7 @@ impl World<'_> {
             Phase::Recovery(recovery) => self.watch_recovery(recovery)?,
             Phase::Outage(outage) => self.watch_outage(outage)?,
             Phase::BareMajority { until, decree } => self.watch_bare_majority(until, decree)?,
+            // These phases end early if too few members are left for the set to serve.
             Phase::Progress { .. } | Phase::Convergence { .. } | Phase::Examination(_) | Phase::Quiet(_)
                 if !self.must_serve() =>
             {

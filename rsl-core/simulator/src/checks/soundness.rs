@@ -163,7 +163,7 @@ impl World<'_> {
 
     /// Whether these nodes may be the next members. A member that reports wrong values (a *liar*) at worst
     /// counts as silent. If the plan has one, the sound nodes must be a majority.
-    pub(crate) fn can_follow(&self, members: &[usize]) -> bool {
+    pub(crate) fn may_be_next_members(&self, members: &[usize]) -> bool {
         self.plan.liar.is_none()
             || members.iter().filter(|node| self.is_sound(**node)).count() > members.len() / 2
     }

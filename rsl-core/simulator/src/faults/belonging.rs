@@ -88,7 +88,7 @@ impl World<'_> {
     pub(crate) fn review_members(&mut self) -> Check {
         self.after(REVIEW_INTERVAL, Event::Review);
         self.review_contacts();
-        self.keep_account();
+        self.review_account();
         self.compare_members()
     }
 

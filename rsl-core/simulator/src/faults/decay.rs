@@ -23,9 +23,15 @@ const CHECKS_TO_WITHDRAW: u32 = 3;
 #[derive(Debug)]
 pub(crate) struct Decay {
     rng: Rng,
-    /// The next transfer of a checkpoint (true) or of a log (false) finds such a file of its source damaged.
-    pub(crate) awaits_checkpoint: Option<bool>,
+    /// The next transfer of this kind finds a file of its source damaged.
+    planned_damage: Option<TransferKind>,
     sent_damage: Vec<SentDamage>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransferKind {
+    Checkpoint,
+    Log,
 }
 
 /// A damaged checkpoint that its member was asked to send.
@@ -39,7 +45,11 @@ struct SentDamage {
 
 impl Decay {
     pub(crate) fn new(seed: u64) -> Decay {
-        Decay { rng: Rng::new(seed, 1052), awaits_checkpoint: None, sent_damage: Vec::new() }
+        Decay { rng: Rng::new(seed, 1052), planned_damage: None, sent_damage: Vec::new() }
+    }
+
+    pub(crate) const fn damage_next_transfer(&mut self, kind: TransferKind) {
+        self.planned_damage = Some(kind);
     }
 
     pub(crate) fn note_directory_check(&mut self, pid: ProcessId) {
@@ -75,18 +85,19 @@ impl World<'_> {
     pub(crate) fn damage_before_transfer(&mut self, source: ProcessId, request: &Message) {
         let decree = request.header().decree;
         let is_checkpoint = matches!(request, Message::FetchCheckpoint(_));
-        let is_due = self.decay.awaits_checkpoint == Some(is_checkpoint);
-        let is_asked = |name| match name {
+        let kind = if is_checkpoint { TransferKind::Checkpoint } else { TransferKind::Log };
+        let is_planned = self.decay.planned_damage == Some(kind);
+        let is_requested = |name| match name {
             FileName::Checkpoint(found) => is_checkpoint && found == decree,
             _ => !is_checkpoint,
         };
         let have_faults_ended = self.is_healed() || self.incident_state.is_calm;
-        if !is_due || have_faults_ended {
+        if !is_planned || have_faults_ended {
             return;
         }
-        let has_damaged = self.damage_while_running(source.node, Harm::Flip, is_asked);
+        let has_damaged = self.damage_while_running(source.node, Harm::Flip, is_requested);
         if has_damaged {
-            self.decay.awaits_checkpoint = None;
+            self.decay.planned_damage = None;
         }
     }
 

@@ -1,10 +1,20 @@
-//! The mistakes of a service, and an operator who follows the manual. The other faults of the plan continue
-//! meanwhile, and the healing waits until the incident is over.
+//! Plants a mistake of the service, such as a command that crashes it, and checks that the manual's procedure
+//! repairs the set in time.
 //!
-//! A run has at most one such mistake, its `Incident`. `attend_incident` takes one step of the matching
-//! procedure at a time, and each procedure returns true when the incident is over.
+//! A run has at most one such mistake, its `Incident`. The simulated operator wakes at intervals, and
+//! `attend_incident` then takes one step of the matching procedure. Each procedure returns true when the
+//! incident is over. The other faults of the plan continue meanwhile, and their end (the *healing*) waits for
+//! the end of the incident.
 //!
-//! A *poison* command makes the application fail. A *stray* command has another effect at one member.
+//! | mistake | procedure |
+//! |---|---|
+//! | a *poison* command makes the application fail | `incidents/poison.rs` |
+//! | a *stray* command has another effect at one member | `incidents/stray.rs` |
+//! | a new build has a flaw | `releases.rs` |
+//! | a needless repair, or a time far ahead | this file |
+
+mod poison;
+mod stray;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,16 +24,15 @@ use crate::checks::checker::Violation;
 use crate::checks::excuses::Excuse;
 use crate::plan::{Incident, member};
 use crate::world::disk::Crash;
+use crate::world::network::ProcessId;
 use crate::world::process::{DIRECTORY, Process};
-use crate::world::service::{Mended, NEWEST_VERSION, POISON, STRAY, YEAR, with_payload};
+use crate::world::service::{Mended, NEWEST_VERSION, STRAY, YEAR, with_payload};
 use crate::world::{Check, Event, World};
 use rsl_core_node::replicated::{Kind, Position, Time};
 use rsl_core_node::{Grouping, Order};
-use rsl_core_protocol::engine::Event as EngineEvent;
-use rsl_core_protocol::format::{Repair, Repairs};
-use rsl_core_protocol::types::{Decree, Instant, MemberId};
-use rsl_core_storage::tools::order_skip;
-use rsl_core_storage::{Disk, read_execution, read_repairs};
+use rsl_core_protocol::format::Repairs;
+use rsl_core_protocol::types::{Decree, Instant};
+use rsl_core_storage::{Disk, read_repairs};
 
 /// The pause between two steps of the operator.
 const OPERATOR_INTERVAL: Duration = Duration::from_millis(700);
@@ -48,10 +57,11 @@ pub(crate) struct IncidentState {
     is_open: bool,
     /// The token of the request with the mistake.
     token: u64,
+    /// When that request was submitted, or the needless repair ordered.
     submitted_at: Option<Instant>,
     /// The newest decree that was proposed while that request could still be queued.
     pub(crate) proposed: Decree,
-    /// The position of that request in the log.
+    /// The position of that request in the log, once a member has come to it.
     position: Option<Position>,
     /// When the operator last began to wait for the members to fail at the command.
     since: Instant,
@@ -117,8 +127,9 @@ impl World<'_> {
             if !process.state.progress.lacks_state() {
                 continue;
             }
-            let why = process.node.unready(process.clock.shows(self.now));
-            let asks_for_upgrade = why.is_some_and(|why| why.contains("upgrade this member too"));
+            let unready_reason = process.node.unready(process.clock.shows(self.now));
+            let asks_for_upgrade =
+                unready_reason.is_some_and(|reason| reason.contains("upgrade this member too"));
             if self.plan.service.has_versions && asks_for_upgrade {
                 self.excuse(Excuse::OlderBuild, "liveness");
                 self.nodes[node].build.version = NEWEST_VERSION;
@@ -139,9 +150,11 @@ impl World<'_> {
             return Ok(());
         }
 
-        // The build is too old. That must not happen to a founder while the members have never changed.
+        // The build is too old. That must not happen to a founder (one of the first members) while the
+        // members have never changed.
         let has_same_members = !self.history_may_fork() && self.checker.history.configurations().count() <= 1;
-        if has_same_members && node < self.plan.initial {
+        let is_founder = node < self.plan.initial;
+        if has_same_members && is_founder {
             return Err(Violation::new("V7-53", format!("node {node} has always been a member: {why}")));
         }
         self.nodes[node].build.version = NEWEST_VERSION;
@@ -167,6 +180,7 @@ impl World<'_> {
                 format!("node {node} has loaded the state of a newer build"),
             ));
         }
+
         let status = process.node.service_status(now);
         let reports_difference = status.is_some_and(|status| status.answers_differ || status.states_differ);
         if !reports_difference {
@@ -222,15 +236,7 @@ impl World<'_> {
         let Some(incident) = self.plan.service.incident else { return Ok(()) };
         let safety_ends_at = Instant(0) + self.plan.safety;
         if self.now > safety_ends_at + INCIDENT_TIMEOUT + self.plan.patience() {
-            let reasons = self
-                .founder_processes()
-                .map(|process| process.map(|process| process.node.unready(process.clock.shows(self.now))));
-            let text = format!(
-                "{incident:?} does not end: {:?}, and the members say {:?}",
-                self.incident_state,
-                Vec::from_iter(reasons)
-            );
-            return Err(Violation::new("incident", text));
+            return Err(self.endless_incident(incident));
         }
         if self.is_healing_overdue() {
             // Repairs failing syncs. A member that only copies a state never dies of them, but cannot get
@@ -239,13 +245,9 @@ impl World<'_> {
                 node.disk.set_broken(false);
             }
         }
-        // Half of the time is gone, so end all other faults.
-        if self.now > safety_ends_at + INCIDENT_TIMEOUT / 2 && !self.incident_state.is_calm {
-            self.incident_state.is_calm = true;
-            self.network.heal();
-            for node in 0..self.nodes.len() {
-                self.repair_machine(node);
-            }
+        let is_half_of_time_gone = self.now > safety_ends_at + INCIDENT_TIMEOUT / 2;
+        if is_half_of_time_gone && !self.incident_state.is_calm {
+            self.end_other_faults();
         }
         if self.incident_state.is_calm {
             // The incident cannot end while the set waits for an operator.
@@ -253,7 +255,7 @@ impl World<'_> {
         }
         self.upgrade_where_needed();
 
-        self.incident_state.position = self.checker.population.planted.first().copied();
+        self.incident_state.position = self.position_of_mistake();
         let is_resolved = match (incident, self.incident_state.position) {
             (Incident::NeedlessRepair, _) => self.repair_needlessly(),
             (Incident::BadRelease(flaw), _) => self.roll_out(flaw)?,
@@ -261,7 +263,7 @@ impl World<'_> {
             (Incident::Poison { immune }, _) => self.skip_poison(immune),
             (Incident::BadBuild { node }, _) => self.skip_at_one_member(node),
             (Incident::Stray { .. }, None) => self.submit_mistake(STRAY),
-            (Incident::Stray { .. }, Some(position)) => self.take_states(position),
+            (Incident::Stray { .. }, Some(position)) => self.repair_strayed_states(position),
         };
         self.incident_state.is_open = !is_resolved;
         if !is_resolved {
@@ -270,8 +272,31 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Submits the request with the mistake once. Returns true if that request was lost, which ends the
-    /// incident.
+    /// The violation of an incident that has outlasted its time limit.
+    fn endless_incident(&self, incident: Incident) -> Violation {
+        let unready_reason = |process: &Process| process.node.unready(process.clock.shows(self.now));
+        let reasons: Vec<_> = self.founder_processes().map(|process| process.map(unready_reason)).collect();
+        let state = &self.incident_state;
+        let text = format!("{incident:?} does not end: {state:?}, and the members say {reasons:?}");
+        Violation::new("incident", text)
+    }
+
+    /// Ends all faults but the incident, so that the operator can finish.
+    fn end_other_faults(&mut self) {
+        self.incident_state.is_calm = true;
+        self.network.heal();
+        for node in 0..self.nodes.len() {
+            self.repair_machine(node);
+        }
+    }
+
+    /// The log position of the command with the mistake. `None` until a member has come to it.
+    fn position_of_mistake(&self) -> Option<Position> {
+        self.checker.population.planted.first().copied()
+    }
+
+    /// Submits the request with the mistake once, and only watches it in later calls. Returns true if that
+    /// request was lost, which ends the incident.
     fn submit_mistake(&mut self, prefix: &[u8]) -> bool {
         let Some(submitted_at) = self.incident_state.submitted_at else {
             if self.submit_special(prefix, b"") {
@@ -310,8 +335,8 @@ impl World<'_> {
 
     /// Submits a request with a time far ahead, and then orders resets until no member's time is ahead.
     fn reset_time(&mut self) -> bool {
-        let Some(pid) = self.serving_primaries().pop() else { return false };
-        let wall = self.checker.population.clock(pid.node, self.now);
+        let Some(primary) = self.serving_primaries().pop() else { return false };
+        let wall_time = self.checker.population.clock(primary.node, self.now);
         // For each founder, whether its time is far ahead. `None` if it is down or cannot tell.
         let is_ahead = |process: &Process| {
             let lead = process.node.service_status(process.clock.shows(self.now))?.time_ahead?;
@@ -321,240 +346,33 @@ impl World<'_> {
             self.founder_processes().map(|process| process.and_then(is_ahead)).collect();
 
         if self.incident_state.submitted_at.is_none() {
-            self.requests += 1;
-            let request = with_payload(
-                &Kind::Alarm.bare(Some(Time(wall.0 + 2 * YEAR))),
-                format!("request {} ", self.requests).as_bytes(),
-            );
-            if self.submit(pid, request, Grouping::Batched) {
-                self.incident_state.submitted_at = Some(self.now);
-            }
-        } else if are_ahead[pid.node] == Some(true) {
-            self.order(pid.node, Order::ResetTime);
+            self.submit_with_time(primary, Time(wall_time.0 + 2 * YEAR));
+        } else if are_ahead[primary.node] == Some(true) {
+            self.order(primary.node, Order::ResetTime);
         }
 
-        let has_waited =
-            self.incident_state.submitted_at.is_some_and(|at| self.now.since(at) > OPERATOR_TIMEOUT);
+        // Right after the submission no time is ahead yet, which must not count as a repair.
+        let Some(submitted_at) = self.incident_state.submitted_at else { return false };
+        let has_waited = self.now.since(submitted_at) > OPERATOR_TIMEOUT;
         has_waited && are_ahead.iter().all(|ahead| *ahead == Some(false))
     }
 
-    /// Orders the members that report a difference, one at a time, to take the state of a working member.
-    /// Returns true when all agree.
-    fn take_states(&mut self, position: Position) -> bool {
-        let Some(members) = self.founder_processes().collect::<Option<Vec<_>>>() else { return false };
-        let nodes = 0..members.len();
-        let is_under_repair =
-            |process: &&Process| process.node.findings(process.clock.shows(self.now)).is_under_repair;
-        if let Some(node) = members.iter().position(is_under_repair) {
-            if let Some(source) = self.source_for_stuck_repair(&members, node) {
-                self.order(node, Order::TakeState(member(source)));
-            }
-            return false;
+    /// Submits a request that carries this time.
+    fn submit_with_time(&mut self, primary: ProcessId, time: Time) {
+        self.requests += 1;
+        let payload = format!("request {} ", self.requests);
+        let request = with_payload(&Kind::Alarm.bare(Some(time)), payload.as_bytes());
+        if self.submit(primary, request, Grouping::Batched) {
+            self.incident_state.submitted_at = Some(self.now);
         }
-
-        let has_stopped = |node: usize| members[node].has_diverged();
-        let has_executed = |node: usize| members[node].state.progress.finished() >= position.decree;
-        let reports_difference = |node: usize| members[node].node.difference().is_some();
-        let has_strayed =
-            |node: usize| members[node].machine.service().is_some_and(|service| service.has_strayed());
-
-        // The incident is over once all have executed the command, have one state, and report no difference.
-        let have_one_state = nodes.clone().all(|node| has_strayed(node) == has_strayed(0));
-        if self.are_all_working() && nodes.clone().all(has_executed) && have_one_state {
-            if !nodes.clone().any(reports_difference) {
-                // The corrected build could not reproduce the stray command's effect from the log.
-                let have_all_strayed = has_strayed(0);
-                if have_all_strayed && !self.order_checkpoints(position.decree) {
-                    return false;
-                }
-                self.incident_state.mended.after(self.checker.history.last_proposed());
-                return true;
-            }
-            // The states agree, but a report remains. It needs a repair only if members stop for answers.
-            if !self.plan.service.stops_for_answers {
-                return false;
-            }
-        }
-
-        // Repair the next member, a stopped one first. Prefer a source with the right state.
-        let differing = nodes.clone().filter(|node| reports_difference(*node));
-        let Some(node) = differing.max_by_key(|node| (has_stopped(*node), has_strayed(*node))) else {
-            self.order_overdue_check();
-            return false;
-        };
-        let can_give_state = |source: usize| !has_stopped(source) && has_executed(source);
-        let sources = nodes.filter(|source| *source != node && can_give_state(*source));
-        if let Some(source) = sources.min_by_key(|source| has_strayed(*source)) {
-            self.order(node, Order::TakeState(member(source)));
-        } else {
-            // All members contradict the log, so the operator declares the state of the first one right.
-            self.order(0, Order::ChooseState);
-        }
-        false
-    }
-
-    /// Runs `rsl check` once if no routine digest has revealed the difference in half of the time limit. A
-    /// slow digest is taken too seldom for that.
-    fn order_overdue_check(&mut self) {
-        if self.incident_state.is_calm
-            && !self.incident_state.has_ordered_check
-            && let Some(primary) = self.serving_primaries().pop()
-        {
-            self.incident_state.has_ordered_check = self.order(primary.node, Order::Check);
-        }
-    }
-
-    /// A new source for the repair of `node`, if it needs one. The node or its source may have stopped since
-    /// the order, because a majority has got the other state.
-    fn source_for_stuck_repair(&self, members: &[&Process], node: usize) -> Option<usize> {
-        let pending = self.repairs_at(node).pending;
-        let is_involved = |other: usize| other == node || pending == Some(Repair::TakeState(member(other)));
-        let is_stuck = (0..members.len()).any(|other| is_involved(other) && members[other].has_diverged());
-        if !is_stuck {
-            return None;
-        }
-        (0..members.len()).find(|source| *source != node && !members[*source].has_diverged())
-    }
-
-    /// "Run `rsl checkpoint` for each member, so that no restart applies the command again." Returns whether
-    /// all have a checkpoint with this decree.
-    fn order_checkpoints(&mut self, decree: Decree) -> bool {
-        let mut have_all = true;
-        for node in 0..self.plan.initial {
-            let Some(pid) = self.pid_of(node) else { return false };
-            if self.process(pid).is_some_and(|process| process.files.current_checkpoint() < Some(decree)) {
-                self.give_event(pid, EngineEvent::OrderCheckpoint(decree));
-                have_all = false;
-            }
-        }
-        have_all
     }
 
     fn disk_of(&self, node: usize) -> Arc<dyn Disk> {
         Arc::new(self.nodes[node].disk.clone())
     }
 
-    /// The position of the poison command at which a member has failed, as its directory records it.
-    fn failed_command(&self, node: usize) -> Option<Position> {
-        let note = read_execution(&*self.disk_of(node), Path::new(DIRECTORY)).ok()?;
-        if note.why != "poison" {
-            return None;
-        }
-        let unfinished = note.unfinished?;
-        Some(Position { decree: unfinished.decree, index: unfinished.index? })
-    }
-
     /// The repairs that a member's directory records.
     fn repairs_at(&self, node: usize) -> Repairs {
         read_repairs(&*self.disk_of(node), Path::new(DIRECTORY)).unwrap_or_default()
-    }
-
-    /// Whether all members work, and have executed or skipped the command at this position.
-    fn have_all_recovered(&self, position: Position) -> bool {
-        let has_executed = |process: &Process| process.state.progress.finished() >= position.decree;
-        self.are_all_working() && self.founder_processes().flatten().all(has_executed)
-    }
-
-    /// Stops a member for a moment, and runs the tool on its directory. The operator tries again after a
-    /// failure.
-    fn run_tool(&mut self, node: usize, tool: impl FnOnce(&Arc<dyn Disk>, &Path) -> std::io::Result<()>) {
-        self.crash(node, Crash::Kill, Duration::from_millis(50));
-        let result = tool(&self.disk_of(node), Path::new(DIRECTORY));
-        self.trace.note(self.now, &[46, node as u64, result.is_ok().into()], || {
-            format!("rsl skip at node {node}: {result:?}")
-        });
-    }
-
-    /// Orders a skip at the only member that fails. The skip must not happen, and the member must copy a
-    /// state that includes the command.
-    fn skip_at_one_member(&mut self, node: usize) -> bool {
-        let failed_command = self.failed_command(node);
-        if let Some(position) = failed_command {
-            self.checker.population.planted.insert(position);
-        }
-        let Some(position) = self.checker.population.planted.first().copied() else {
-            return self.submit_mistake(POISON);
-        };
-        let has_no_order = self.repairs_at(node) == Repairs::default();
-        if failed_command.is_some() && has_no_order {
-            let others: Vec<MemberId> =
-                (0..self.plan.initial).filter(|other| *other != node).map(member).collect();
-            self.run_tool(node, |disk, path| order_skip(disk, path, position, &others));
-        }
-        self.have_all_recovered(position)
-    }
-
-    /// Plants a command at which every member but `immune` fails, and runs `rsl skip` at those that have
-    /// failed. Members that do not reach the command in time are stopped, and left out of the agreement.
-    fn skip_poison(&mut self, immune: Option<usize>) -> bool {
-        let mut failed_nodes = Vec::new();
-        for node in 0..self.plan.initial {
-            let Some(position) = self.failed_command(node) else { continue };
-            let is_first_failure = failed_nodes.is_empty() && self.incident_state.position.is_none();
-            if is_first_failure {
-                self.checker.population.planted.insert(position);
-                self.incident_state.since = self.now;
-            }
-            failed_nodes.push(node);
-        }
-        let Some(position) = self.checker.population.planted.first().copied() else {
-            return self.submit_mistake(POISON);
-        };
-
-        let repairs: Vec<Repairs> = (0..self.plan.initial).map(|node| self.repairs_at(node)).collect();
-        let is_agreed = repairs.iter().any(|repairs| repairs.skips.contains(&position));
-        // Each run of the tool stops a member, and an election has to fit between two runs.
-        let timeout = OPERATOR_TIMEOUT.max(self.plan.slowest_delay() * 6);
-        let is_overdue = self.now.since(self.incident_state.since) > timeout;
-        if is_agreed {
-            // The members that were left out may return now.
-            self.absent.clear();
-            for node in std::mem::take(&mut self.incident_state.left_out) {
-                self.after(OPERATOR_INTERVAL, Event::Start(node));
-            }
-        } else if is_overdue && self.incident_state.left_out.is_empty() {
-            self.incident_state.since = self.now;
-            if immune.is_some_and(|node| self.can_reach_command(node, position)) {
-                // The immune member will execute the command, so the operator keeps waiting for it.
-                return false;
-            }
-            self.leave_out_all_but(&failed_nodes);
-        }
-
-        // Run the tool at each failed member that lacks the present order.
-        let left_out: Vec<MemberId> = self.incident_state.left_out.iter().map(|node| member(*node)).collect();
-        for node in failed_nodes {
-            let has_order = match &repairs[node].pending {
-                // Until the skip is agreed, an order must leave out the same members as the present one.
-                Some(Repair::Skip { without, .. }) => is_agreed || *without == left_out,
-                _ => repairs[node].skips.contains(&position),
-            };
-            if !has_order && self.rng.chance(500) {
-                self.run_tool(node, |disk, path| order_skip(disk, path, position, &left_out));
-            }
-        }
-        self.have_all_recovered(position)
-    }
-
-    /// Whether a member can get as far as the command. One that lacks a state cannot, unless another member
-    /// has executed the command.
-    fn can_reach_command(&self, node: usize, position: Position) -> bool {
-        let lacks_state = self.process_at(node).is_some_and(|process| {
-            process.state.progress.lacks_state() || process.node.status().configuration == 0
-        });
-        !lacks_state || self.checker.history.last_executed() >= position.decree
-    }
-
-    /// Stops the other members until the command is skipped. The manual allows that only if the remaining
-    /// ones are a majority.
-    fn leave_out_all_but(&mut self, remaining: &[usize]) {
-        if self.has_majority(|node| remaining.contains(&node)) {
-            self.incident_state.left_out =
-                (0..self.plan.initial).filter(|node| !remaining.contains(node)).collect();
-        }
-        self.absent.clone_from(&self.incident_state.left_out);
-        for node in self.incident_state.left_out.clone() {
-            self.crash(node, Crash::Kill, OPERATOR_INTERVAL);
-        }
     }
 }

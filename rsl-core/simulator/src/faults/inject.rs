@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::decay::TransferKind;
 use crate::checks::written::Written;
 use crate::plan::{Fault, LONG_PACKET, Stop, member};
 use crate::world::app::{PAD, SAVE};
@@ -79,7 +80,7 @@ impl World<'_> {
             }
             Fault::NewSet { left, size, tool } => return self.make_new_set(&left, size, tool),
             Fault::WrongClock { ahead, lasts } => self.checker.population.set_wrong_clock(ahead, now + lasts),
-            Fault::Vouch { node } => self.vouch(node),
+            Fault::Vouch { node } => self.vouch_if_new(node),
             Fault::Freeze { node, lasts } => self.freeze(node, lasts),
             Fault::AtPrimary(_) => unreachable!("it has been aimed"),
             Fault::Replace { members } => self.reconfigure(Some(members)),
@@ -102,7 +103,10 @@ impl World<'_> {
                     self.count_skipped_fault();
                 }
             }
-            Fault::RotInTransfer { is_checkpoint } => self.decay.awaits_checkpoint = Some(is_checkpoint),
+            Fault::RotInTransfer { is_checkpoint } => {
+                let kind = if is_checkpoint { TransferKind::Checkpoint } else { TransferKind::Log };
+                self.decay.damage_next_transfer(kind);
+            }
             Fault::BrokenSync { node, down } => {
                 if self.nodes[node].process.is_some() {
                     self.nodes[node].disk.set_broken(true);
@@ -182,7 +186,7 @@ impl World<'_> {
                 self.nodes[node].disk.allow_holes(false);
             }
             Fault::Lose { node, loss, down } => self.lose(node, loss, down),
-            Fault::OldDirectory { node, is_late, lasts } => self.shelve(node, is_late, lasts),
+            Fault::OldDirectory { node, is_late, lasts } => self.keep_old_directory(node, is_late, lasts),
             Fault::RestoreOne { node, lasts } => return self.restore_one(node, lasts),
             Fault::DeleteFiles { node, checkpoints } => self.delete_files(node, checkpoints),
             Fault::MoveDirectory { node, .. } if self.pid_of(node).is_none() || self.is_legacy(node) => {

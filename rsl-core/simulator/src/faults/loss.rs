@@ -40,6 +40,8 @@ impl World<'_> {
         let before = disk.keep();
         let generation = record_of(&disk).map_or(0, |record| record.generation);
         let newest_log = disk.lose(loss, &mut self.rng);
+
+        // The file `progress.dat` records how far the log had come, but only from time to time.
         let written = &self.nodes[node].written;
         let progress_file_shows_loss = match loss {
             Loss::EndOfLog => written.shows_decree() > disk.highest_decree(),
@@ -63,6 +65,7 @@ impl World<'_> {
             let progress = DirectoryProgress { generation, last_decree: disk.highest_decree() };
             self.note_old_directory(node, from_configuration, progress);
         } else {
+            // No file shows the loss, and no acknowledged vote is sure to be gone, so the loss is undone.
             disk.put_back(before);
             self.count_skipped_fault();
         }
@@ -138,10 +141,10 @@ impl World<'_> {
     /// Whether the node is a wiped sole founder that should delay its start until a primary connects to it.
     pub(crate) fn should_wait_for_primary(&self, node: usize) -> bool {
         let machine = &self.nodes[node];
-        machine.would_found_alone
-            && !self.history_may_fork()
-            && !self.gets_founding_list(node)
-            && machine.disk.highest_decree() == Decree::ZERO
+        if !machine.would_found_alone || self.history_may_fork() {
+            return false;
+        }
+        !self.gets_founding_list(node) && machine.disk.highest_decree() == Decree::ZERO
     }
 
     /// Whether a node starts with the list of the founders. A wiped sole founder gets the list only while a

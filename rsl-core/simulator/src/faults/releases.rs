@@ -23,8 +23,8 @@ const REPORT_DELAY: u64 = 20;
 /// What the simulator remembers of a release.
 #[derive(Debug, Default)]
 pub(crate) struct Release {
-    /// The member that the operator has chosen, for as long as the tool runs.
-    chosen: Option<usize>,
+    /// The member whose state the operator declares right, for as long as `rsl choose-state` runs.
+    chosen_member: Option<usize>,
     /// The operator runs no further `rsl check` before this time.
     check_ends_at: Instant,
     /// The last decree that was proposed when the last member was rolled back.
@@ -59,7 +59,7 @@ impl World<'_> {
         let is_rollback_advised = self.any_member_advises("start the earlier one");
         let must_choose_state = self.any_member_advises("rsl choose-state");
         let are_upgraded_ready = upgraded.iter().all(|node| self.why_unready(*node).is_none());
-        let is_choosing_state = must_choose_state || self.release.chosen.is_some();
+        let is_choosing_state = must_choose_state || self.release.chosen_member.is_some();
         // `Flaw::Applies` gets to one member only.
         let is_complete = older.is_empty() || (flaw == Flaw::Applies && !upgraded.is_empty());
         let may_continue = are_upgraded_ready && !is_choosing_state && !is_complete;
@@ -70,6 +70,7 @@ impl World<'_> {
         }
 
         let older_founders = older.iter().filter(|node| **node < self.plan.initial).count();
+        // The chances are per 1000 steps. The set stays longest with a single founder on the earlier build.
         let upgrade_chance = if older_founders == 1 { 100 } else { 400 };
         let rollback_chance = if is_rollback_advised { 200 } else { 20 };
         if is_time_up || self.rng.chance(rollback_chance) {
@@ -132,15 +133,17 @@ impl World<'_> {
         };
         let candidates: Vec<usize> = (0..self.plan.initial).filter(is_candidate).collect();
         let is_done = !is_advised && self.are_all_working();
-        if is_done || self.release.chosen.is_some_and(|chosen| !candidates.contains(&chosen)) {
-            self.release.chosen = None;
+        let is_choice_outdated =
+            self.release.chosen_member.is_some_and(|chosen| !candidates.contains(&chosen));
+        if is_done || is_choice_outdated {
+            self.release.chosen_member = None;
         }
 
-        let needs_choice = is_advised && self.release.chosen.is_none();
+        let needs_choice = is_advised && self.release.chosen_member.is_none();
         if needs_choice && !candidates.is_empty() && self.rng.chance(200) {
-            self.release.chosen = Some(self.rng.pick(&candidates));
+            self.release.chosen_member = Some(self.rng.pick(&candidates));
         }
-        if let Some(chosen) = self.release.chosen {
+        if let Some(chosen) = self.release.chosen_member {
             self.order(chosen, Order::ChooseState);
         }
     }
@@ -153,15 +156,7 @@ impl World<'_> {
             report.and_then(|report| report.reproduced) > Some(self.release.rolled_back_at)
         };
         if !self.are_all_working() || !self.founder_processes().flatten().all(is_confirmed) {
-            // This is `rsl check`, which waits for its digests.
-            let has_last_check_ended = self.now >= self.release.check_ends_at;
-            if let Some(primary) = self.serving_primaries().pop()
-                && has_last_check_ended
-                && self.rng.chance(100)
-            {
-                self.order(primary.node, Order::Check);
-                self.release.check_ends_at = self.now + self.plan.durations.digest * 2;
-            }
+            self.maybe_order_check();
             return Ok(false);
         }
         match self.founder_processes().flatten().position(Process::has_spoiled_state) {
@@ -169,6 +164,17 @@ impl World<'_> {
                 Err(Violation::new("V7-63", format!("node {node} serves the wrong state after the rollback")))
             }
             None => Ok(true),
+        }
+    }
+
+    /// May run `rsl check`, which lets the members confirm their states. The tool waits for its digests, so
+    /// two runs do not overlap.
+    fn maybe_order_check(&mut self) {
+        let Some(primary) = self.serving_primaries().pop() else { return };
+        let has_last_check_ended = self.now >= self.release.check_ends_at;
+        if has_last_check_ended && self.rng.chance(100) {
+            self.order(primary.node, Order::Check);
+            self.release.check_ends_at = self.now + self.plan.durations.digest * 2;
         }
     }
 
@@ -290,10 +296,13 @@ impl World<'_> {
         }
         heard.retain(|other| self.is_older_and_sound(*other));
 
+        // Drop the entries that have ended: those with this node as the voter, and then those with it as the
+        // primary.
         if !self.is_older_and_sound(node) {
             self.release.heard_since.retain(|(_, older), _| *older != node);
         }
         self.release.heard_since.retain(|(primary, older), _| *primary != node || heard.contains(older));
+
         for older in heard {
             // The primary may still have the last report of a member whose state was missing or refuted.
             let reported_by = Decree(self.checker.history.last_proposed().0 + REPORT_DELAY);

@@ -9,7 +9,7 @@
 //! | `process`, `machine`, `app`, `service` | one running replica and its application |
 //! | `disk`, `network`, `addresses`, `transfer` | the disk, the network, its addresses and the learn port |
 //! | `clients` | requests, reads and alarms |
-//! | `wishes`, `operator` | changes of the members; `rsl vouch` |
+//! | `wishes`, `operator`, `vouching` | changes of the members; `rsl vouch` |
 //! | `tools`, `new_set` | the tools that make a new set; the run of that set |
 
 mod addresses;
@@ -35,6 +35,7 @@ mod start;
 mod state_copy;
 pub(crate) mod tools;
 mod transfer;
+mod vouching;
 mod wishes;
 mod writing;
 

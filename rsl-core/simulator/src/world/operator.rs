@@ -1,31 +1,28 @@
-//! Simulates an operator who changes the members in a single step. Where the set cannot tell a new directory
-//! from a wiped one, the operator also allows it to vote, as `rsl vouch` does.
+//! Simulates an operator who changes the members of the set. Most changes go to `wishes.rs`, where the set
+//! takes the steps by itself. This file makes the others, in which the primary proposes the whole new list
+//! at once, and it plays the part of the primary's driver.
 //!
-//! The primary first asks the added members for their status, and reviews the answers. It then sends each new
-//! directory an *introduction*, which lets it vote in the next configuration, and proposes the change.
+//! A member with a new directory must not vote by itself, because it cannot tell that directory from a wiped
+//! one. The primary *admits* it with an *introduction* before the change, or with an *invitation* (the
+//! message `Join`) after it. `Stage` lists the steps of a change.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::addresses::learn_address;
 use super::app::SAVE;
 use super::network::ProcessId;
-use super::process::{DIRECTORY, Process};
-use super::{Check, Event, Phase, World};
+use super::process::Process;
+use super::{Check, Event, World};
 use crate::checks::checker::Violation;
-use crate::checks::excuses::Excuse;
-use crate::checks::soundness::{Soundness, nodes_of};
+use crate::checks::soundness::nodes_of;
 use crate::plan::{member, member_set, node_at, node_of};
 use rsl_core_node::{Cookie, NodeEvent};
 use rsl_core_protocol::engine::{ConnectionId, Direction, Engine, Event as EngineEvent, Origin, Probe};
-use rsl_core_protocol::types::{
-    Ballot, Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion,
-};
+use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, ProtocolVersion};
 use rsl_core_protocol::wire::{Announcement, Message, Named, StatusResponse};
-use rsl_core_storage::tools::vouch;
 
 /// A question to an added member uses this connection number plus the index of its change.
 const FIRST_QUESTION_CONNECTION: u64 = 1 << 62;
@@ -38,26 +35,40 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) struct Change {
     primary: ProcessId,
     pub(crate) proposal: rsl_core_node::Change,
+    stage: Stage,
     /// The added nodes that the primary has asked for their status.
     asked: Vec<usize>,
-    /// The nodes that were down at that time.
+    /// The nodes that were down when the primary asked.
     down: Vec<usize>,
     /// The number of the configuration that the change would begin.
     configuration: u32,
     /// The answers of the added members.
     answers: Vec<NewcomerAnswer>,
-    /// The answers that the primary has reviewed, and the time since which it has waited for the
-    /// introductions.
-    reviewed: Option<(Vec<Probe>, Instant)>,
-    /// The introductions have been sent.
-    has_introduced: bool,
-    /// The token of the request, once the change is submitted.
-    token: Option<u64>,
     /// The primary that proposed the change has executed it.
     is_done: bool,
     /// The nodes that have answered and, without a restart in between, got this primary's introduction or
     /// invitation.
     admitted: BTreeSet<usize>,
+}
+
+/// What a change waits for, in the order of its steps. A refused change stays in its last stage. `probes` has
+/// each added member with its answer, if any, as the primary has reviewed them.
+#[derive(Clone, Debug)]
+enum Stage {
+    /// The primary has asked the added members for their status.
+    AwaitsAnswers,
+    /// The primary has accepted the answers, and prepares the introductions.
+    AwaitsIntroductions { probes: Vec<Probe>, reviewed_at: Instant },
+    /// The introductions are sent, and the added members have some time to confirm them.
+    AwaitsConfirmations { probes: Vec<Probe> },
+    /// The primary has taken the change as a request with this token.
+    Submitted { token: u64 },
+}
+
+/// An invitation that a replica has received.
+pub(crate) struct Invitation {
+    sender: usize,
+    configuration: u32,
 }
 
 #[derive(Debug)]
@@ -67,22 +78,32 @@ struct NewcomerAnswer {
     announcement: Option<Announcement>,
 }
 
-/// Whether a member confirms its introduction, which it does by repeating the number of its run.
+/// The index of the change whose questions use this connection, if any.
+fn change_asking_on(ConnectionId(connection): ConnectionId) -> Option<usize> {
+    let index = connection.checked_sub(FIRST_QUESTION_CONNECTION)?;
+    usize::try_from(index).ok()
+}
+
+/// Whether a member confirms its introduction. It does so by repeating the number of its *run*, which
+/// identifies its present process.
 fn confirms_introduction(message: &Message) -> bool {
     let Named::InquiryResponse(answer) = Named::from(message.clone()) else { return false };
     answer.doubt.is_some_and(|doubt| doubt.run == answer.number)
 }
 
-/// The sender and configuration of each invitation among a turn's inputs that names the invited run.
-/// Invitations without a run do not count: they go to all members, and may arrive without the named one.
-pub(crate) fn invitations(inputs: &[NodeEvent]) -> Vec<(usize, u32)> {
-    let invitation = |input: &NodeEvent| match input {
-        NodeEvent::Packet(from, Message::Join(join), _) if join.known_run() != 0 => {
-            Some((node_at(from.address), join.header.configuration))
+/// The invitations among a turn's inputs that name the invited run. Invitations without a run do not count:
+/// they go to all members, and may arrive without the named one.
+pub(crate) fn invitations(inputs: &[NodeEvent]) -> Vec<Invitation> {
+    let mut invitations = Vec::new();
+    for input in inputs {
+        if let NodeEvent::Packet(from, Message::Join(join), _) = input
+            && join.known_run() != 0
+        {
+            let sender = node_at(from.address);
+            invitations.push(Invitation { sender, configuration: join.header.configuration });
         }
-        _ => None,
-    };
-    inputs.iter().filter_map(invitation).collect()
+    }
+    invitations
 }
 
 impl World<'_> {
@@ -90,6 +111,7 @@ impl World<'_> {
     pub(crate) fn reconfigure(&mut self, wanted: Option<Vec<usize>>) {
         let mut primaries = self.serving_primaries();
         if self.history_may_fork() {
+            // Each fork may have a primary. Only the one with all acknowledged requests gets the change.
             primaries.retain(|pid| Some(pid.node) == self.primary());
         }
         if primaries.is_empty() {
@@ -99,28 +121,35 @@ impl World<'_> {
         let Some(process) = self.process(primary) else { return };
         let status = process.node.status();
         let executed = process.state.configuration.lock().clone();
-        // Legacy members take no checkpoint for a new member by themselves [PROTO-152].
+
+        // A new member needs a checkpoint, which legacy members do not take by themselves. So the operator
+        // only orders one this time [PROTO-152].
         if self.plan.has_legacy() && status.log_range.checkpointed_decree == Decree::ZERO {
             self.submit_special(SAVE, &[]);
             return;
         }
-        let present = nodes_of(&executed.members);
-        let members = wanted.unwrap_or_else(|| self.one_step_from(&present));
+
+        let present_nodes = nodes_of(&executed.members);
+        let next_nodes = wanted.unwrap_or_else(|| self.one_step_from(&present_nodes));
         let is_change_under_way = status.configuration != executed.number;
-        if is_change_under_way || !self.can_follow(&members) {
+        if is_change_under_way || !self.may_be_next_members(&next_nodes) {
             return;
         }
-        self.put_to_use(&members);
-        let mut members = self.with_roles(&members);
+        self.put_to_use(&next_nodes);
+        let mut members = self.draw_roles(&next_nodes);
         // The present members keep their addresses, even if they have moved.
         for node in &mut members.nodes {
-            node.ip = executed.members.get(node.id).map_or(node.ip, |present| present.ip);
+            if let Some(present) = executed.members.get(node.id) {
+                node.ip = present.ip;
+            }
         }
-        // Most changes take several steps instead, which `wishes.rs` simulates.
-        if !self.is_legacy(primary.node) && self.rng.chance(600) {
-            return self.wish_for(&executed.members, &members);
+
+        let is_wish = !self.is_legacy(primary.node) && self.rng.chance(600);
+        if is_wish {
+            self.wish_for(&executed.members, &members);
+        } else {
+            self.begin_change(primary, &executed, members, status.version);
         }
-        self.begin_change(primary, &executed, members, status.version);
     }
 
     /// Begins a change in a single step: the primary asks the added members for their status.
@@ -141,26 +170,26 @@ impl World<'_> {
         let present = (executed.number, Arc::clone(&executed.members));
         let proposal =
             rsl_core_node::Change::new(&process.state, present, members, check).expect("the set is valid");
+
         let connected = || links.iter().filter(|link| link.connected).map(|link| link.member).collect();
-        let asked = proposal.to_ask(member(primary.node), connected).into_iter();
-        let asked: Vec<usize> = asked.filter_map(|node| node_of(node.id)).collect();
+        let to_ask = proposal.to_ask(member(primary.node), connected);
+        let asked: Vec<usize> = to_ask.into_iter().filter_map(|node| node_of(node.id)).collect();
         let down = (0..self.nodes.len()).filter(|node| self.pid_of(*node).is_none()).collect();
         let index = self.changes.len();
         for &node in &asked {
             self.ask_member(index, primary, node, Engine::question_for_newcomers(version));
         }
+
         let answer_timeout = self.rng.any_scale(Duration::from_secs(1)) + Duration::from_millis(1);
         self.after(answer_timeout, Event::Change(index));
         self.changes.push(Change {
             primary,
             proposal,
+            stage: Stage::AwaitsAnswers,
             asked,
             down,
             configuration: executed.number + 1,
             answers: Vec::new(),
-            reviewed: None,
-            has_introduced: false,
-            token: None,
             is_done: false,
             admitted: BTreeSet::new(),
         });
@@ -172,32 +201,33 @@ impl World<'_> {
         self.ask_at(connection, primary, learn_address(self.network.addresses.of(node)), message);
     }
 
-    /// A member sends a question to a learn port.
+    /// A member sends a question to a learn port. The question is lost unless a process runs there, and the
+    /// network lets it pass. A legacy member asks no questions.
     pub(crate) fn ask_at(
         &mut self,
         connection: ConnectionId,
-        primary: ProcessId,
+        asker: ProcessId,
         port: SocketAddrV4,
         message: Message,
     ) {
-        let Some(node) = self.network.addresses.find(primary.node, port) else { return };
-        let is_asked = !self.is_legacy(primary.node) && self.network.passes(primary.node, node, self.now);
-        if let Some(pid) = self.pid_of(node)
-            && is_asked
-        {
-            let address = learn_address(self.network.addresses.of(primary.node));
-            let from = Origin { connection, direction: Direction::Learn, address };
-            self.give_event(pid, EngineEvent::Message { from, message });
+        let Some(node) = self.network.addresses.find(asker.node, port) else { return };
+        if self.is_legacy(asker.node) || !self.network.passes(asker.node, node, self.now) {
+            return;
         }
+        let Some(receiver) = self.pid_of(node) else { return };
+        let address = learn_address(self.network.addresses.of(asker.node));
+        let from = Origin { connection, direction: Direction::Learn, address };
+        self.give_event(receiver, EngineEvent::Message { from, message });
     }
 
-    /// Makes some of the members non-voting, but never all.
-    fn with_roles(&mut self, nodes: &[usize]) -> MemberSet {
+    /// The member set of these nodes. Some of them may be non-voting, but never all.
+    fn draw_roles(&mut self, nodes: &[usize]) -> MemberSet {
         let mut members = MemberSet::clone(&member_set(nodes.iter().copied()));
         if self.plan.non_voting > 0 {
             let always_voting = self.rng.index(nodes.len());
             for (index, node) in members.nodes.iter_mut().enumerate() {
-                *node = node.voting(index == always_voting || !self.rng.chance(self.plan.non_voting));
+                let is_non_voting = index != always_voting && self.rng.chance(self.plan.non_voting);
+                *node = node.voting(!is_non_voting);
             }
         }
         members
@@ -205,7 +235,7 @@ impl World<'_> {
 
     /// Draws members that differ from the present ones by at most one removal and one addition.
     fn one_step_from(&mut self, present: &[usize]) -> Vec<usize> {
-        // The members other than the liar must remain a majority.
+        // A liar is a member that reports wrong values. The other members must remain a majority.
         let min_members = if self.plan.liar.is_some() { 3 } else { 1 };
         let others: Vec<usize> = (0..self.plan.size()).filter(|node| !present.contains(node)).collect();
         let mut members = present.to_vec();
@@ -218,50 +248,66 @@ impl World<'_> {
         members
     }
 
-    /// Intercepts a message that answers the question to an added member. Returns whether it was one.
+    /// Intercepts a message that answers a question of a change or of a wish. The number of its connection
+    /// tells which. Returns false for any other message.
     pub(crate) fn intercept_answer(
         &mut self,
         from: ProcessId,
-        ConnectionId(connection): ConnectionId,
+        connection: ConnectionId,
         message: &Message,
         announcement: Option<Announcement>,
     ) -> bool {
-        let Some(index) =
-            connection.checked_sub(FIRST_QUESTION_CONNECTION).and_then(|index| usize::try_from(index).ok())
-        else {
-            return self.intercept_answer_for_wish(from, ConnectionId(connection), message, announcement);
-        };
-        // The primary cannot tell which machine answers at the address.
-        let asked = node_at(learn_address(self.network.addresses.of(from.node)));
-        let change = &mut self.changes[index];
-        if let Message::StatusResponse(status) = message
-            && change.token.is_none()
-        {
-            if confirms_introduction(message) {
-                change.admitted.insert(asked);
+        match change_asking_on(connection) {
+            Some(index) => {
+                self.record_answer(index, from, message, announcement);
+                true
             }
-            // Answers after the review are ignored: they may come from a restarted process, which the primary
-            // does not know.
-            if change.reviewed.is_none() {
-                let from = ProcessId { node: asked, ..from };
-                change.answers.push(NewcomerAnswer { from, status: *status, announcement });
-            }
+            None => self.intercept_answer_for_wish(from, connection, message, announcement),
         }
-        true
     }
 
-    /// Takes the next step of a change, as the driver does: the review of the answers, the introductions, the
-    /// proposal.
+    /// Records what an added member has answered to the status query or the introduction of a change.
+    fn record_answer(
+        &mut self,
+        index: usize,
+        sender: ProcessId,
+        message: &Message,
+        announcement: Option<Announcement>,
+    ) {
+        // The primary cannot tell which machine answers at an address. It credits the answer to the node that
+        // it expects there.
+        let expected_node = node_at(learn_address(self.network.addresses.of(sender.node)));
+        let change = &mut self.changes[index];
+        let Message::StatusResponse(status) = message else { return };
+        if matches!(change.stage, Stage::Submitted { .. }) {
+            return;
+        }
+
+        if confirms_introduction(message) {
+            change.admitted.insert(expected_node);
+        }
+        // A status after the review is ignored: it may come from a restarted process, which the primary does
+        // not know.
+        if matches!(change.stage, Stage::AwaitsAnswers) {
+            let from = ProcessId { node: expected_node, ..sender };
+            change.answers.push(NewcomerAnswer { from, status: *status, announcement });
+        }
+    }
+
+    /// Takes the next step of a change, when the wait of its stage is over.
     pub(crate) fn continue_change(&mut self, index: usize) -> Check {
-        let change = &self.changes[index];
-        match change.reviewed.clone() {
-            None => self.review_answers(index),
-            Some((_, reviewed_at)) if !change.has_introduced => self.send_introductions(index, reviewed_at),
-            Some((probes, _)) => return self.propose_change(index, &probes),
+        match self.changes[index].stage.clone() {
+            Stage::AwaitsAnswers => self.review_answers(index),
+            Stage::AwaitsIntroductions { probes, reviewed_at } => {
+                self.send_introductions(index, probes, reviewed_at);
+            }
+            Stage::AwaitsConfirmations { probes } => self.review_again_and_submit(index, &probes)?,
+            Stage::Submitted { .. } => {}
         }
         Ok(())
     }
 
+    /// Lets the primary review the answers that have arrived. The change ends here if the primary refuses.
     fn review_answers(&mut self, index: usize) {
         let Change { answers, asked, .. } = &self.changes[index];
         let answer_of = |node: usize| {
@@ -269,27 +315,29 @@ impl World<'_> {
             Some((answer.status, answer.announcement))
         };
         let probes: Vec<Probe> = asked.iter().map(|node| (member(*node), answer_of(*node))).collect();
-        if self.review(index, probes.clone()) {
-            self.changes[index].reviewed = Some((probes, self.now));
+        let is_accepted = self.review_at_primary(index, probes.clone());
+        if is_accepted {
+            self.changes[index].stage = Stage::AwaitsIntroductions { probes, reviewed_at: self.now };
             self.after(POLL_INTERVAL, Event::Change(index));
         }
     }
 
     /// Sends the introductions once the primary has them. The change continues without them if the primary
     /// has ended, or takes too long.
-    fn send_introductions(&mut self, index: usize, reviewed_at: Instant) {
+    fn send_introductions(&mut self, index: usize, probes: Vec<Probe>, reviewed_at: Instant) {
         let primary = self.changes[index].primary;
+        let prepared = match self.process(primary) {
+            Some(process) => process.node.introductions(),
+            None => Some(Vec::new()),
+        };
         let is_overdue = self.now.since(reviewed_at) >= INTRODUCTION_TIMEOUT;
-        let mut introductions = Vec::new();
-        if let Some(process) = self.process(primary) {
-            match process.node.introductions() {
-                Some(ready) => introductions = ready,
-                None if is_overdue => {}
-                None => return self.after(POLL_INTERVAL, Event::Change(index)),
-            }
+        if prepared.is_none() && !is_overdue {
+            self.after(POLL_INTERVAL, Event::Change(index));
+            return;
         }
 
-        let pause = if introductions.is_empty() {
+        let introductions = prepared.unwrap_or_default();
+        let time_to_confirm = if introductions.is_empty() {
             Duration::ZERO
         } else {
             self.rng.any_scale(INTRODUCTION_TIMEOUT) + POLL_INTERVAL
@@ -299,24 +347,25 @@ impl World<'_> {
                 self.ask_member(index, primary, node, message);
             }
         }
-        self.after(pause, Event::Change(index));
-        self.changes[index].has_introduced = true;
+        self.after(time_to_confirm, Event::Change(index));
+        self.changes[index].stage = Stage::AwaitsConfirmations { probes };
     }
 
-    /// Reviews the change again without the members that have missed their introduction, and submits it.
-    fn propose_change(&mut self, index: usize, probes: &[Probe]) -> Check {
+    /// Submits the change. A member that has missed its introduction may be unable to vote, so the change
+    /// must first pass a second review without the answers of such members.
+    fn review_again_and_submit(&mut self, index: usize, probes: &[Probe]) -> Check {
         let change = &self.changes[index];
         let admitted: Vec<MemberId> = change.admitted.iter().copied().map(member).collect();
-        if let Some(remaining) = change.proposal.without_untold(probes, &admitted)
-            && !self.review(index, remaining)
-        {
-            return Ok(());
-        }
-        self.submit_change(index)
+        let is_accepted = match change.proposal.without_untold(probes, &admitted) {
+            Some(remaining_probes) => self.review_at_primary(index, remaining_probes),
+            // No second review is needed.
+            None => true,
+        };
+        if is_accepted { self.submit_change(index) } else { Ok(()) }
     }
 
-    /// Whether the primary accepts the change, given these answers.
-    fn review(&mut self, index: usize, probes: Vec<Probe>) -> bool {
+    /// Gives the answers to the primary. Returns whether it accepts the change.
+    fn review_at_primary(&mut self, index: usize, probes: Vec<Probe>) -> bool {
         let primary = self.changes[index].primary;
         let proposal = self.changes[index].proposal.clone();
         self.wake_soon(primary);
@@ -326,11 +375,15 @@ impl World<'_> {
         reviewed.is_ok()
     }
 
+    /// Submits the change as a request. A primary that checks changes must not have come this far unless a
+    /// majority of the new members was running.
     fn submit_change(&mut self, index: usize) -> Check {
         let Change { primary, proposal, down, .. } = &self.changes[index];
         let primary = *primary;
         let proposal = proposal.clone();
-        let has_majority = proposal.members.has_majority(|id| !down.iter().any(|node| member(*node) == id));
+        let was_running = |id: MemberId| down.iter().all(|node| member(*node) != id);
+        let was_majority_running = proposal.members.has_majority(was_running);
+
         self.requests += 1;
         let token = self.requests;
         self.wake_soon(primary);
@@ -339,10 +392,10 @@ impl World<'_> {
         self.trace
             .note(self.now, &[29, token], || format!("node {} takes a change: {submitted:?}", primary.node));
         if submitted.is_ok() {
-            if self.plan.checks_changes && !has_majority {
+            if self.plan.checks_changes && !was_majority_running {
                 return Err(Violation::new("checked change", "no majority of the new members runs"));
             }
-            self.changes[index].token = Some(token);
+            self.changes[index].stage = Stage::Submitted { token };
             self.checker.issued(primary.node, token);
         }
         Ok(())
@@ -350,98 +403,30 @@ impl World<'_> {
 
     /// Records that a primary has executed its change, which begins the configuration with this number.
     pub(crate) fn change_is_done(&mut self, token: u64, number: u32) {
-        for change in self.changes.iter_mut().filter(|change| change.token == Some(token)) {
-            change.is_done = change.configuration == number;
+        for change in &mut self.changes {
+            if matches!(change.stage, Stage::Submitted { token: submitted } if submitted == token) {
+                change.is_done = change.configuration == number;
+            }
         }
     }
 
-    /// Records that a replica has handled these invitations, and so has marked its directory.
-    pub(crate) fn note_invitations(&mut self, to: ProcessId, invitations: &[(usize, u32)]) {
-        for &(from, configuration) in invitations {
-            let Some(sender) = self.pid_of(from) else { continue };
+    /// Records that a replica has handled these invitations. Each admits the replica if it comes from the
+    /// primary of a change that this very process has answered.
+    pub(crate) fn note_invitations(&mut self, invited: ProcessId, invitations: &[Invitation]) {
+        for invitation in invitations {
+            let Some(sender) = self.pid_of(invitation.sender) else { continue };
             for change in &mut self.changes {
-                let is_for_change = change.primary == sender && change.configuration == configuration;
-                if is_for_change && change.answers.iter().any(|answer| answer.from == to) {
-                    change.admitted.insert(to.node);
+                let is_for_change =
+                    change.primary == sender && change.configuration == invitation.configuration;
+                if is_for_change && change.answers.iter().any(|answer| answer.from == invited) {
+                    change.admitted.insert(invited.node);
                 }
             }
         }
     }
 
     /// Whether a completed change added this node, and introduced or invited its directory.
-    fn is_introduced(&self, node: usize) -> bool {
+    pub(super) fn is_admitted_by_change(&self, node: usize) -> bool {
         self.changes.iter().any(|change| change.is_done && change.admitted.contains(&node))
-    }
-
-    /// The operator vouches for a waiting directory if it has never voted. That is always safe, because it
-    /// has lost nothing.
-    pub(crate) fn vouch(&mut self, node: usize) {
-        let machine = &self.nodes[node];
-        let waits = machine
-            .process
-            .as_ref()
-            .is_some_and(|process| process.must_relearn() && !process.files.directory().is_vouched());
-        if machine.soundness == Soundness::New && waits {
-            if self.is_healed() {
-                self.excuse(Excuse::UnadmittedMajority, "liveness");
-            }
-            self.run_vouch(node);
-        }
-    }
-
-    /// Runs `rsl vouch` on a node's directory.
-    fn run_vouch(&mut self, node: usize) {
-        // On a failing disk the operator tries again later.
-        if vouch(&self.nodes[node].disk, Path::new(DIRECTORY)).is_ok() {
-            self.trace.note(self.now, &[26, node as u64], || format!("the operator vouches for node {node}"));
-            if let Some(pid) = self.pid_of(node) {
-                self.wake(pid, self.now);
-            }
-        }
-    }
-
-    /// Runs `rsl vouch` wherever the manual says that a member waits for it.
-    pub(crate) fn vouch_where_needed(&mut self) {
-        if self.do_new_directories_wait() {
-            let not_introduced: Vec<usize> =
-                (0..self.nodes.len()).filter(|node| !self.is_introduced(*node)).collect();
-            for node in not_introduced {
-                self.vouch(node);
-            }
-        }
-        self.vouch_for_missing_identities();
-    }
-
-    /// Whether the set has a history, and cannot admit new directories without an operator.
-    fn do_new_directories_wait(&self) -> bool {
-        let has_voted = self.nodes.iter().any(|node| node.soundness != Soundness::New);
-        let has_promised = self.processes().any(|process| process.node.promised() > Ballot::EMPTY);
-        if !has_voted && !has_promised {
-            return false;
-        }
-        if self.has_majority(|node| self.is_sound(node) && !self.absent.contains(&node)) {
-            return false;
-        }
-        let may_vote =
-            |node: usize| self.is_sound(node) || (self.is_intact(node) && self.is_introduced(node));
-        !self.can_admit_without_majority(may_vote)
-    }
-
-    /// The manual says: "In a set of three, both other members must run and have the identity. Otherwise an
-    /// operator ends the wait." The operator does so when half of the time for progress is gone.
-    fn vouch_for_missing_identities(&mut self) {
-        let (Phase::Progress { until, .. } | Phase::BareMajority { until, .. }) = self.phase else { return };
-        let may_be_unobtainable = self.identity_is_lost || !self.absent.is_empty();
-        let is_half_time = self.now + self.plan.patience() / 2 > until;
-        if !may_be_unobtainable || !is_half_time {
-            return;
-        }
-        for node in 0..self.nodes.len() {
-            let waits = self.process_at(node).is_some_and(|process| !process.files.directory().is_vouched());
-            if waits && self.is_intact(node) && !self.knows_identity(node) {
-                self.excuse(Excuse::UnknownIdentity, "liveness");
-                self.run_vouch(node);
-            }
-        }
     }
 }

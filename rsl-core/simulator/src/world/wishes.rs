@@ -1,33 +1,33 @@
-//! Simulates operators who request membership changes (*wishes*) at any member, as `rsl member` does. They
-//! repeat, interrupt and cancel their requests, and sometimes two work at once. The nodes take all steps, and
-//! this module checks those steps and the answers [V7-56].
+//! Simulates operators who request membership changes (*wishes*) at any member, as `rsl member` does [V7-56].
 //!
-//! | rule | broken when |
-//! |---|---|
-//! | false success | a caller hears that its wish is committed, and no configuration since the call has it |
-//! | moved without its directory | a voter may get the address of another machine |
-//! | left without a handover | a primary proposes a step that takes its own vote |
-//! | two early votes | an unfinished change has given more than one member a vote |
+//! A wish names only its result, as an `Edit` of the list of members. The nodes choose and take the steps
+//! that lead there. One attempt of an operator is a *call*: the contacted member first asks the added and
+//! moved members for their status, then its node gets the wish, and the caller reads the node's reports.
+//! Operators repeat, interrupt and cancel their calls, and sometimes two work at once. `wishes/checks.rs`
+//! checks the steps and the answers.
+
+mod checks;
 
 use std::collections::BTreeSet;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
 use super::addresses::learn_address;
 use super::disk::Crash;
 use super::network::ProcessId;
+use super::process::Process;
 use super::{Check, Event, World};
 use crate::checks::checker::Violation;
 use crate::checks::soundness::voters_of;
-use crate::plan::{member, node_of};
+use crate::plan::member;
 use rsl_core_node::{Change, Wish, WishState};
 use rsl_core_protocol::engine::{ConnectionId, Engine, Probe};
-use rsl_core_protocol::types::{Configuration, Decree, MemberId, MemberSet, Node};
+use rsl_core_protocol::types::{Decree, MemberId, MemberSet, Node};
 use rsl_core_protocol::wire::admin::Edit;
-use rsl_core_protocol::wire::{Announcement, Message, StatusResponse, Vote};
+use rsl_core_protocol::wire::{Announcement, Message, StatusResponse};
 
-/// The questions of a call use this connection number plus twice its index, and those to old addresses the
-/// next one.
+/// From this number on, each call has two connections for its questions: one to the new addresses, and one to
+/// the old ones.
 const FIRST_CONNECTION: u64 = 1 << 61;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -44,7 +44,7 @@ struct Call {
     questions: Change,
     answers: Vec<StatusAnswer>,
     /// What the node reports, once it has the wish.
-    states: Option<mpsc::Receiver<WishState>>,
+    reports: Option<mpsc::Receiver<WishState>>,
 }
 
 /// Which address of a member a question goes to. Only a moved member has an old one.
@@ -52,6 +52,18 @@ struct Call {
 enum Address {
     New = 0,
     Old = 1,
+}
+
+/// The connection on which a call asks at these addresses.
+const fn connection_for(call_index: usize, address: Address) -> ConnectionId {
+    ConnectionId(FIRST_CONNECTION + 2 * call_index as u64 + address as u64)
+}
+
+/// The inverse of [`connection_for`]. `None` for any other connection.
+fn call_asking_on(ConnectionId(connection): ConnectionId) -> Option<(usize, Address)> {
+    let offset = usize::try_from(connection.checked_sub(FIRST_CONNECTION)?).ok()?;
+    let address = if offset % 2 == 1 { Address::Old } else { Address::New };
+    Some((offset / 2, address))
 }
 
 #[derive(Debug)]
@@ -62,8 +74,10 @@ struct StatusAnswer {
     announcement: Option<Announcement>,
 }
 
+/// What the operators have asked for, and what the primaries have made of it.
 #[derive(Debug, Default)]
 pub(crate) struct Operators {
+    /// All calls of the run. Events name a call by its index here.
     calls: Vec<Call>,
     /// The configurations and decrees of the changes that primaries have proposed.
     proposed: BTreeSet<(u32, Decree)>,
@@ -78,24 +92,31 @@ impl Operators {
     }
 }
 
-/// Whether the node reports that the wish is committed.
-const fn is_success(state: &WishState) -> bool {
-    matches!(state, WishState::Recorded(_) | WishState::Done)
+/// What a node has reported about a wish since the caller last looked.
+enum Progress {
+    /// The wish is committed.
+    Succeeded,
+    /// More reports may follow `last`.
+    Open { last: Option<WishState> },
+    /// No report follows `last`: the node has refused, the caller has given up, or the member has ended.
+    Closed { last: Option<WishState> },
 }
 
-/// Whether the edit's result holds in this list. A cancellation has no list of its own.
-fn has_result_of(members: &MemberSet, edit: &Edit) -> bool {
-    let has = |node: &Node| members.nodes.contains(node);
-    match edit {
-        Edit::Add(node) => has(node),
-        // A moved member may be without a vote at its new address.
-        Edit::Move(node) => has(node) || has(&node.voting(false)),
-        Edit::Set(nodes) => nodes.len() == members.nodes.len() && nodes.iter().all(has),
-        Edit::Promote(id) => members.get(*id).is_some_and(Node::is_voting),
-        Edit::Demote(id) => members.get(*id).is_some_and(|node| !node.is_voting()),
-        Edit::Remove(id) => !members.contains(*id),
-        _ => false,
+/// Reads the waiting reports, up to the first success.
+fn read_reports(reports: &mpsc::Receiver<WishState>) -> Progress {
+    let mut last = None;
+    loop {
+        match reports.try_recv() {
+            Ok(WishState::Recorded(_) | WishState::Done) => return Progress::Succeeded,
+            Ok(state) => last = Some(state),
+            Err(TryRecvError::Empty) => return Progress::Open { last },
+            Err(TryRecvError::Disconnected) => return Progress::Closed { last },
+        }
     }
+}
+
+const fn is_refusal(state: &WishState) -> bool {
+    matches!(state, WishState::Refused(_) | WishState::Invalid(_))
 }
 
 impl World<'_> {
@@ -108,7 +129,9 @@ impl World<'_> {
             ([], [node]) if self.rng.chance(500) => Edit::Remove(node.id),
             _ => Edit::Set(wanted.nodes.clone()),
         };
-        self.state_wish(edit, None);
+        self.begin_call(edit, None);
+
+        // Disturb the change while it is under way.
         self.hinder_successors(wanted);
         for _ in 0..self.rng.below(3) {
             let pause = self.rng.any_scale(Duration::from_secs(3));
@@ -119,15 +142,16 @@ impl World<'_> {
 
     /// May let a second operator take a change back, or change the members that it adds.
     fn schedule_rival_edits(&mut self, present: &MemberSet, added: &[&Node]) {
-        // Beside a liar, such an edit could cost the honest majority.
+        // If one member lies, such an edit could leave the honest members without a majority.
         let rival_edits = if self.plan.liar.is_none() { self.rng.pick(&[0, 0, 1, 2]) } else { 0 };
+        let adds_voters = self.plan.non_voting == 0;
         for _ in 0..rival_edits {
             let mut edits = vec![Edit::Cancel, Edit::Cancel, Edit::Set(present.nodes.clone())];
             for node in added {
                 edits.extend([
                     Edit::Remove(node.id),
                     Edit::Promote(node.id),
-                    Edit::Add(node.voting(self.plan.non_voting == 0)),
+                    Edit::Add(node.voting(adds_voters)),
                 ]);
             }
             let pause = self.rng.any_scale(Duration::from_secs(4));
@@ -156,8 +180,8 @@ impl World<'_> {
         }
     }
 
-    /// Begins a call at any running member. `repeats`: the index of the attempt that has had no result.
-    pub(crate) fn state_wish(&mut self, edit: Edit, repeats: Option<usize>) {
+    /// Begins a call at any running member. It may repeat an `earlier_call` that has had no result.
+    pub(crate) fn begin_call(&mut self, edit: Edit, earlier_call: Option<usize>) {
         let running = self.processes_that_take_wishes();
         if running.is_empty() || self.is_healed() {
             return;
@@ -179,15 +203,18 @@ impl World<'_> {
         let at_new = questions.members.nodes.iter().map(|node| (Address::New, node));
         let at_old = questions.left_behind().map(|node| (Address::Old, node));
         for (address, node) in at_new.chain(at_old) {
-            let connection = ConnectionId(FIRST_CONNECTION + 2 * index as u64 + address as u64);
+            let connection = connection_for(index, address);
             self.ask_at(connection, contacted, learn_address(node), status_query.clone());
         }
 
-        let decided = self.configuration_floor();
-        let oldest_allowed = repeats.map_or(decided, |earlier| self.operators.calls[earlier].oldest_allowed);
-        let answer_timeout =
-            if questions.members.nodes.is_empty() { Duration::ZERO } else { self.rng.millis(50, 1000) };
-        let is_repeated = repeats.is_some();
+        // The earlier call may have taken effect unseen, so its repetition may report that success.
+        let oldest_allowed = match earlier_call {
+            Some(earlier) => self.operators.calls[earlier].oldest_allowed,
+            None => self.configuration_floor(),
+        };
+        let asks_nobody = questions.members.nodes.is_empty();
+        let answer_timeout = if asks_nobody { Duration::ZERO } else { self.rng.millis(50, 1000) };
+        let is_repeated = earlier_call.is_some();
         self.operators.calls.push(Call {
             contacted,
             edit,
@@ -195,7 +222,7 @@ impl World<'_> {
             oldest_allowed,
             questions,
             answers: Vec::new(),
-            states: None,
+            reports: None,
         });
         self.after(answer_timeout, Event::Call(index));
     }
@@ -213,61 +240,48 @@ impl World<'_> {
     pub(crate) fn intercept_answer_for_wish(
         &mut self,
         from: ProcessId,
-        ConnectionId(connection): ConnectionId,
+        connection: ConnectionId,
         message: &Message,
         announcement: Option<Announcement>,
     ) -> bool {
-        let Some(number) =
-            connection.checked_sub(FIRST_CONNECTION).and_then(|number| usize::try_from(number).ok())
-        else {
-            return false;
-        };
+        let Some((index, asked_at)) = call_asking_on(connection) else { return false };
         if let Message::StatusResponse(status) = message {
-            // See `FIRST_CONNECTION` for the numbering.
-            let asked_at = if number % 2 == 1 { Address::Old } else { Address::New };
             let answer = StatusAnswer { machine: from.node, asked_at, status: *status, announcement };
-            self.operators.calls[number / 2].answers.push(answer);
+            self.operators.calls[index].answers.push(answer);
         }
         true
     }
 
-    /// Reviews the answers and hands the wish to the node, or reads what the node has reported.
+    /// Takes the next step of a call. The first one hands the wish to the node, and the others read what the
+    /// node has reported.
     pub(crate) fn continue_call(&mut self, index: usize) -> Check {
-        let Some(states) = &self.operators.calls[index].states else { return self.submit_wish(index) };
-        // Read the reports up to the first success.
-        let mut last = None;
-        let mut is_open = true;
-        while is_open && !last.as_ref().is_some_and(is_success) {
-            match states.try_recv() {
-                Ok(state) => last = Some(state),
-                Err(mpsc::TryRecvError::Empty) => break,
-                Err(mpsc::TryRecvError::Disconnected) => is_open = false,
+        let Some(reports) = &self.operators.calls[index].reports else { return self.submit_wish(index) };
+        match read_reports(reports) {
+            Progress::Succeeded => self.check_success(index)?,
+            Progress::Open { last } => {
+                if !last.as_ref().is_some_and(is_refusal) {
+                    self.after(POLL_INTERVAL, Event::Call(index));
+                }
             }
-        }
-        if let Some(state) = &last
-            && !is_open
-        {
-            self.trace.explain(|| vec![format!("wish {index} ends: {state:?}")]);
-        }
-
-        if last.as_ref().is_some_and(is_success) {
-            return self.check_success(index);
-        }
-        if matches!(last, Some(WishState::Refused(_) | WishState::Invalid(_))) {
-            return Ok(());
-        }
-        if is_open {
-            self.after(POLL_INTERVAL, Event::Call(index));
-        } else if self.rng.chance(600) {
-            // The caller has given up, or its member has ended. The operator tries again.
-            let edit = self.operators.calls[index].edit.clone();
-            self.after(POLL_INTERVAL, Event::Wish(edit, Some(index)));
+            Progress::Closed { last } => self.end_call(index, last.as_ref()),
         }
         Ok(())
     }
 
+    /// Ends a call without a success. The operator often tries again, unless the node has refused.
+    fn end_call(&mut self, index: usize, last_report: Option<&WishState>) {
+        if let Some(state) = last_report {
+            self.trace.explain(|| vec![format!("wish {index} ends: {state:?}")]);
+        }
+        if !last_report.is_some_and(is_refusal) && self.rng.chance(600) {
+            let edit = self.operators.calls[index].edit.clone();
+            self.after(POLL_INTERVAL, Event::Wish(edit, Some(index)));
+        }
+    }
+
     /// Reviews the answers of the added and moved members, and hands the wish to the node if they pass.
     fn submit_wish(&mut self, index: usize) -> Check {
+        // Collect all that the review needs, because it borrows the process.
         let call = &self.operators.calls[index];
         let probe = |node: &Node, address| {
             let answer = self.answer_of(call, node, address);
@@ -283,19 +297,20 @@ impl World<'_> {
         let is_repeated = call.is_repeated;
         let now = self.now;
 
-        // The caller gives up after this many progress reports, or never.
+        // The node calls `watch` with each report, until it returns false. The caller gives up in that way
+        // after a number of reports, or never.
         let mut reports_left = if self.rng.chance(300) { self.rng.below(100) } else { u64::MAX };
-        let (sender, states) = mpsc::channel();
+        let (sender, reports) = mpsc::channel();
         let watch = Box::new(move |state: &WishState| {
             reports_left = reports_left.saturating_sub(1);
-            // A call of the library keeps waiting after the check of its answer.
+            // It does not matter whether anybody reads the report. The simulator stops reading at the first
+            // success, while a call of the library keeps waiting.
             let _ = sender.send(state.clone());
             reports_left > 0
         });
+
         self.wake_soon(contacted);
-        let Some(process) = self.process(contacted) else { return Ok(()) };
-        let node = &mut process.node;
-        let state = &process.state;
+        let Some(Process { node, state, clock, .. }) = self.process(contacted) else { return Ok(()) };
         let reviewed = questions
             .review_newcomers(state, at_new.clone(), |members, probes| node.introduce(&members, &probes))
             .and_then(|newcomers| questions.review_moves(&at_new, &at_old).map(|()| newcomers));
@@ -305,16 +320,13 @@ impl World<'_> {
         };
         // The review has passed, although it must refuse an impostor.
         if let Some((id, machine)) = impostor {
-            return Err(Violation::new(
-                "moved without its directory",
-                format!("node {machine} may take the place of member {id}"),
-            ));
+            let text = format!("node {machine} may take the place of member {id}");
+            return Err(Violation::new("moved without its directory", text));
         }
-        process.node.wish(
-            process.clock.shows(now),
-            Wish { edit, cookie: None, is_repeated, is_forced: false, newcomers, watch },
-        );
-        self.operators.calls[index].states = Some(states);
+
+        let wish = Wish { edit, cookie: None, is_repeated, is_forced: false, newcomers, watch };
+        node.wish(clock.shows(now), wish);
+        self.operators.calls[index].reports = Some(reports);
         self.after(POLL_INTERVAL, Event::Call(index));
         Ok(())
     }
@@ -327,77 +339,18 @@ impl World<'_> {
         })
     }
 
-    /// Finds a voter that the call would move to a machine with its id, but an empty directory. The review
-    /// must refuse that.
+    /// Finds an *impostor*: another machine that has a voter's id and an empty directory, and to which the
+    /// call would move that voter. Returns the voter's id and that machine.
     fn find_impostor(&self, call: &Call) -> Option<(MemberId, usize)> {
         for voter in call.questions.left_behind().filter(|node| node.is_voting()) {
             let Some(moved) = call.questions.members.get(voter.id) else { continue };
             let Some(answer) = self.answer_of(call, moved, Address::New) else { continue };
-            if voter.id != member(answer.machine) && self.is_empty_twin(answer.machine) {
+            let is_other_machine = voter.id != member(answer.machine);
+            if is_other_machine && self.is_empty_twin(answer.machine) {
                 return Some((voter.id, answer.machine));
             }
         }
         None
-    }
-
-    /// Checks that the set has wanted the result of a successful call at some moment since the call began.
-    fn check_success(&mut self, index: usize) -> Check {
-        // Versions before 4 do not carry every port.
-        if !self.plan.lowest.has_learn_ports() {
-            return Ok(());
-        }
-        let Call { contacted, edit, oldest_allowed, .. } = &self.operators.calls[index];
-        let decided = self.decided_configurations();
-        // A call also succeeds by cancelling a change, so that the next configuration returns to the earlier
-        // members. An edit that already holds for the earlier voters may do that too.
-        let is_cancelled = |number: u32, members: &MemberSet| {
-            let Some(before) = members.before_wish(number) else { return false };
-            let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
-            let may_cancel = *edit == Edit::Cancel || has_result_of(&voters, edit);
-            let go_back = Edit::Set(before.nodes.clone());
-            let mut successors = decided.iter().filter(|(next, _)| *next == number + 1);
-            may_cancel && successors.any(|&(next, members)| has_or_wants_result(next, members, &go_back))
-        };
-        let fulfilling = decided.iter().filter(|&&(number, members)| {
-            has_or_wants_result(number, members, edit) || is_cancelled(number, members)
-        });
-        let last_fulfilling = fulfilling.map(|(number, _)| *number).max();
-        let text = format!("no configuration since {oldest_allowed} has wish {index}: {edit:?}");
-        let violation = Violation::new("false success", text);
-        match last_fulfilling {
-            Some(number) if number >= *oldest_allowed => Ok(()),
-            Some(_) => self.judge_outdated_answer(contacted.node, violation),
-            None => Err(violation),
-        }
-    }
-
-    /// Checks a vote that a primary has made, if it is the first proposal of a step of a wish.
-    pub(crate) fn check_step(&mut self, primary: usize, vote: &Vote) -> Check {
-        let (Some(next), Some(process)) = (vote.reconfiguration(), &self.nodes[primary].process) else {
-            return Ok(());
-        };
-        let Configuration { number, members: present, .. } = process.state.configuration.lock().clone();
-        // An operator who makes the steps by hand has no wish, and is not bound by these rules.
-        let is_manual_step = self.changes.iter().any(|change| change.proposal.members == **next);
-        let is_first_proposal = self.operators.proposed.insert((number, vote.decree()));
-        if is_manual_step || !is_first_proposal {
-            return Ok(());
-        }
-        if present.wish(number).is_some() {
-            self.check_promotions(&present, next)?;
-        }
-        let violation = |rule| Err(Violation::new(rule, format!("node {primary} proposes {next:?}")));
-        let keeps_vote = next.get(vote.ballot().member).is_some_and(Node::is_voting);
-        // A legacy member cannot be handed the leadership.
-        if !keeps_vote && !self.plan.has_legacy() {
-            return violation("left without a handover");
-        }
-        if let Some(before) = next.before_wish(number + 1)
-            && next.voters().count() > before.voters().count() + 1
-        {
-            return violation("two early votes");
-        }
-        Ok(())
     }
 
     /// Kills the primary, perhaps between two steps of a wish.
@@ -408,65 +361,5 @@ impl World<'_> {
             let pause = self.rng.any_scale(Duration::from_secs(3));
             self.crash(primary.node, Crash::Kill, pause);
         }
-    }
-
-    /// Whether a wish is still open although all its members could work.
-    pub(crate) fn has_unfinished_wish(&self, primary: usize) -> bool {
-        let Some(process) = &self.nodes[primary].process else { return false };
-        let can_work = |node: &Node| {
-            node_of(node.id).is_some_and(|node| !self.nodes[node].is_stranded && Some(node) != self.plan.liar)
-        };
-        let lists = process.node.wanted(process.clock.shows(self.now));
-        let all_present_work = lists.members.nodes.iter().all(can_work);
-        let all_wanted_work = lists.wanted.as_ref().is_none_or(|wanted| wanted.nodes.iter().all(can_work));
-        let is_open = lists.wanted.is_some() || self.has_waiting_caller();
-        all_present_work && all_wanted_work && is_open
-    }
-
-    /// Whether a caller still waits for its wish at a member. Removed replicas do not count, because they may
-    /// never learn of their removal.
-    fn has_waiting_caller(&self) -> bool {
-        let members = self.checker.history.members();
-        let has_caller = |node: usize| {
-            self.nodes[node].process.as_ref().is_some_and(|process| process.node.has_open_wishes())
-        };
-        (0..self.nodes.len()).any(|node| members.contains(&member(node)) && has_caller(node))
-    }
-}
-
-/// Whether the edit's result holds in the list that a configuration is changing to, or else in its own.
-fn has_or_wants_result(number: u32, members: &MemberSet, edit: &Edit) -> bool {
-    has_result_of(members.wish(number).as_ref().unwrap_or(members), edit)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::plan::{Plan, Profile};
-    use crate::trace::Trace;
-    use crate::world::Phase;
-
-    /// Runs until the set has committed other members after a slip, and lets a call claim them, and then a
-    /// member that the set has never had [V7-56].
-    #[test]
-    fn a_false_success_is_found_after_a_slip() {
-        for seed in 0..100 {
-            let plan = Plan::new(seed, Profile::Belonging);
-            let mut world = World::new(&plan, Trace::new(None));
-            while world.phase != Phase::Done && world.step().is_ok() {
-                let before_slip = world.checker.history.configurations().count();
-                let (number, members) = *world.decided_configurations().last().unwrap();
-                if number as usize <= before_slip || world.operators.calls.is_empty() {
-                    continue;
-                }
-                let wanted = members.wish(number).unwrap_or_else(|| members.clone());
-                world.operators.calls[0].edit = Edit::Set(wanted.nodes);
-                assert_eq!(world.check_success(0), Ok(()));
-                world.operators.calls[0].edit = Edit::Promote(member(40));
-                assert_eq!(world.check_success(0).unwrap_err().rule, "false success");
-                return;
-            }
-        }
-        panic!("no run changes its members after a slip");
     }
 }

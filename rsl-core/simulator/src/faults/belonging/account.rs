@@ -1,8 +1,16 @@
 //! The *account*: the simulator's own record of what each directory has lost through an operator's mistake (a
-//! *slip*), and of which members could know that (the *witnesses*). If too few could, a row of "What nobody
-//! can detect" in `docs/GUARANTEES.md` applies, and excuses the run.
+//! *slip*).
+//!
+//! A slip may let the history fork even with a correct library. For example, a machine (*host*) returns on an
+//! old snapshot of its disk, or wiped members *found* a new set because they see no history. The library is
+//! to blame only if enough members could know of the loss (the *witnesses*). If too few could, a row of "What
+//! nobody can detect" in `docs/GUARANTEES.md` applies, and excuses the run.
+//!
+//! This file has the records, and enters events such as a start or a loss into them. `account/review.rs` adds
+//! what the members learn from each other over time, and `account/excuses.rs` draws the conclusions.
 
 mod excuses;
+mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,16 +23,13 @@ use crate::checks::excuses::Excuse;
 use crate::faults::slips::record_of;
 use crate::plan::Plan;
 use crate::world::{FIRST_SET, Node, World};
-use rsl_core_protocol::engine::Role;
-use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberId, MemberSet, SetId};
+use rsl_core_protocol::types::{Configuration, Decree, Instant, MemberSet, SetId};
 use rsl_core_protocol::wire::Vote;
 
 /// After this much contact a member knows how far another member's log reaches.
 const TIME_TO_REPORT: Duration = Duration::from_secs(3);
 /// After this much longer it has stored that, and so still knows it after a restart.
 const TIME_TO_STORE_REPORT: Duration = Duration::from_secs(65);
-/// After this much contact an empty member knows that another member has a history.
-const TIME_TO_MEET_HISTORY: Duration = Duration::from_secs(1);
 
 /// The hosts that know that a member's log has advanced beyond a snapshot of its directory.
 #[derive(Clone, Debug, Default)]
@@ -68,13 +73,15 @@ impl Loss {
 
 /// What the account knows of one machine.
 pub(crate) struct Observations {
-    /// The state and the last executed decree of the machine's latest process, and the last decree in its
-    /// log.
+    /// The application's state in the machine's latest process.
     pub(super) state: State,
+    /// The last decree that this process has executed.
     pub(super) executed: Decree,
+    /// The last decree in its log.
     pub(super) accepted: Decree,
+    /// Its configuration. `None` until a process has run on the present directory.
     pub(super) configuration: Option<Configuration>,
-    /// What the directory has lost, and when.
+    /// What the directory has lost, and when. Every directory begins as empty at time 0.
     pub(super) loss: Option<(Loss, Instant)>,
     /// The directory has lost some of its files, or is a copy whose files may not fit each other.
     pub(super) is_damaged: bool,
@@ -84,8 +91,8 @@ pub(crate) struct Observations {
     /// When the member first participated in an election since its last loss.
     pub(super) first_election_at: Option<Instant>,
     pub(super) started_at: Instant,
-    /// The machines with which the directory has been in touch since its last loss.
-    met: BTreeSet<usize>,
+    /// The founders (the first members) with which the directory has been in touch since its last loss.
+    founders_met: BTreeSet<usize>,
     /// The vote that is being executed has answered a client.
     pub(super) has_answered: bool,
 }
@@ -102,7 +109,7 @@ impl Observations {
             catch_up_target: None,
             first_election_at: None,
             started_at: Instant(0),
-            met: BTreeSet::new(),
+            founders_met: BTreeSet::new(),
             has_answered: false,
         }
     }
@@ -145,7 +152,9 @@ pub(super) struct Branch {
 pub(crate) struct Account {
     /// The machine of a second process with a member's id.
     pub(super) twin: Option<usize>,
+    /// An unrelated set that reuses addresses of the *first set*, which the plan describes.
     pub(super) second_set: Option<SecondSet>,
+    /// The snapshots that have not been put back, by their number in the plan.
     pub(super) snapshots: BTreeMap<usize, Snapshot>,
     /// Since when a machine has been in undisturbed contact with another one, to which it has connected.
     pub(super) contacts: BTreeMap<(usize, usize), Instant>,
@@ -163,10 +172,10 @@ pub(crate) struct Account {
     pub(super) proposed: Vec<(u32, Arc<MemberSet>)>,
     /// The configurations that members have entered since the first slip, with their numbers.
     pub(super) entered: Vec<(u32, Arc<MemberSet>)>,
-    /// The identities under which each set has acknowledged requests.
+    /// The identities under which the first and the second set have acknowledged requests.
     pub(super) identities: [Vec<SetId>; 2],
     /// The hosts that have run with a wrong list of members, once for each such run.
-    pub(super) relisted: Vec<usize>,
+    pub(super) ran_with_wrong_list: Vec<usize>,
     /// The hosts whose start with a wrong list has died. A start records a longer list before it uses
     /// it [V7-54].
     pub(super) died_with_list: Vec<usize>,
@@ -184,7 +193,7 @@ pub(crate) struct Account {
     /// A member has met a fork that was so short that it may not notice it.
     pub(super) has_short_fork: bool,
     /// The hosts that have run on an old directory while too few members could know that it was old.
-    pub(super) unnoticed: BTreeSet<usize>,
+    pub(super) ran_unnoticed: BTreeSet<usize>,
     /// A wiped member has founded a set, and could not know better.
     has_blind_founder: bool,
     /// For each pair of hosts whose states have forked, since when they have been in contact.
@@ -216,7 +225,7 @@ impl Account {
             proposed: Vec::new(),
             entered: Vec::new(),
             identities: Default::default(),
-            relisted: Vec::new(),
+            ran_with_wrong_list: Vec::new(),
             died_with_list: Vec::new(),
             is_restored: false,
             restored_at: Instant(0),
@@ -224,7 +233,7 @@ impl Account {
             cause_of_fork: None,
             is_refounded: false,
             has_short_fork: false,
-            unnoticed: BTreeSet::new(),
+            ran_unnoticed: BTreeSet::new(),
             has_blind_founder: false,
             forked_since: BTreeMap::new(),
         }
@@ -240,7 +249,7 @@ impl World<'_> {
     /// Reads how far the process of a machine has come.
     pub(crate) fn update_observations(&mut self, host: usize) {
         let Node { process: Some(process), observed, .. } = &mut self.nodes[host] else { return };
-        // Only the checks of slips read this.
+        // Only the checks of slips read the observations.
         if self.plan.slips.is_some() {
             observed.state = self.checker.histories.state_of(host);
             observed.executed = process.state.progress.executed();
@@ -272,6 +281,7 @@ impl World<'_> {
         self.knows_members(host) && self.checker.histories.contains(self.nodes[host].observed.state, main.tip)
     }
 
+    /// Whether a host has the newest configuration that the account knows, or a later one.
     fn knows_members(&self, host: usize) -> bool {
         let Account { configuration_number: number, members, .. } = &self.account;
         let Some(own) = &self.nodes[host].observed.configuration else { return false };
@@ -294,16 +304,19 @@ impl World<'_> {
         self.account.snapshots.values_mut().map(|snapshot| &mut snapshot.witnesses).chain(in_use)
     }
 
-    /// Records a start. The host stays a witness only of what it had stored. While it was down that did not
-    /// matter, as it was in no majority.
+    /// Records a start. The host stays a witness only of what it had stored. There is no need to record
+    /// that at its crash, because a host that is down is in no majority.
     pub(crate) fn account_for_start(&mut self, host: usize) {
         self.update_observations(host);
         self.nodes[host].observed.started_at = self.now;
         if self.has_other_list(host) {
-            self.account_for_list(host);
+            self.account_for_wrong_list(host);
         }
         for witnesses in self.witnesses_of_all_snapshots() {
-            witnesses.known.retain(|other, witness| *other != host || witness.has_stored());
+            let has_forgotten = witnesses.known.get(&host).is_some_and(|witness| !witness.has_stored());
+            if has_forgotten {
+                witnesses.known.remove(&host);
+            }
         }
     }
 
@@ -318,20 +331,23 @@ impl World<'_> {
         self.account.has_loss = true;
     }
 
-    /// Records a loss that the directory does not show, and of which no other member is sure to know.
+    /// Records a loss that the directory does not show, and of which no other member is sure to know. The
+    /// directory then counts as a snapshot without witnesses.
     pub(crate) fn account_for_hidden_loss(&mut self, host: usize) {
         let observed = &self.nodes[host].observed;
-        if let Some(own) = observed.configuration.as_ref()
-            && !observed.has_empty_directory()
-        {
-            let members = Arc::clone(&own.members);
-            self.account_for_loss(host, Loss::Old { members, witnesses: Witnesses::default() });
+        // A directory that is empty already has nothing more to lose.
+        if observed.has_empty_directory() {
+            return;
         }
+        let Some(configuration) = &observed.configuration else { return };
+        let members = Arc::clone(&configuration.members);
+        self.account_for_loss(host, Loss::Old { members, witnesses: Witnesses::default() });
     }
 
     /// Records damage to a small file, which may have been the identity file.
     pub(crate) fn account_for_small_file(&mut self, host: usize) {
-        if record_of(&self.nodes[host].disk).is_none() {
+        let has_lost_identity_file = record_of(&self.nodes[host].disk).is_none();
+        if has_lost_identity_file {
             self.account_for_loss(host, Loss::Identity);
         }
     }
@@ -339,22 +355,31 @@ impl World<'_> {
     /// Records a loss, after which the host is no longer a witness for others.
     pub(super) fn account_for_loss(&mut self, host: usize, loss: Loss) {
         self.account.has_loss = true;
-        let id = self.id_of(host);
         for witnesses in self.witnesses_of_all_snapshots() {
-            witnesses.known.retain(|witness, _| *witness != host);
+            witnesses.known.remove(&host);
         }
         let observed = &mut self.nodes[host].observed;
         observed.catch_up_target = None;
         observed.first_election_at = None;
-        observed.met.clear();
-        if !matches!(loss, Loss::Identity) {
-            observed.state = State::default();
-            observed.executed = Decree::ZERO;
-            observed.accepted = Decree::ZERO;
-            observed.configuration = None;
-            observed.loss = Some((loss, self.now));
-            return;
+        observed.founders_met.clear();
+
+        match loss {
+            Loss::Identity => self.account_for_lost_identity(host),
+            // The host has another directory, and no process has shown yet what is in it.
+            Loss::Empty { .. } | Loss::Old { .. } | Loss::Copy => {
+                observed.state = State::default();
+                observed.executed = Decree::ZERO;
+                observed.accepted = Decree::ZERO;
+                observed.configuration = None;
+                observed.loss = Some((loss, self.now));
+            }
         }
+    }
+
+    /// Records the loss of the identity file, which leaves the log and the state as they are.
+    fn account_for_lost_identity(&mut self, host: usize) {
+        let id = self.id_of(host);
+        let observed = &mut self.nodes[host].observed;
 
         // The only voter has nobody to learn the identity from, so it draws a new one. Older copies of its
         // directory are then another set.
@@ -362,30 +387,32 @@ impl World<'_> {
             observed.configuration.as_ref().is_some_and(|own| own.members.has_majority(|voter| voter == id));
         self.account.is_refounded |= is_only_voter;
 
-        // A lost identity file leaves the state as it is, and only worsens an empty or old directory.
         match &mut observed.loss {
+            // The directory stays empty, and its earlier contacts no longer count.
             Some((Loss::Empty { has_met_history }, _)) => *has_met_history = false,
-            // Without its identity file, the directory cannot be compared with what the others remember.
+            // The directory stays old, and cannot be compared with what the others remember any more.
             Some((Loss::Old { witnesses, .. }, _)) => witnesses.known.clear(),
-            Some((Loss::Copy | Loss::Identity, _)) | None => observed.loss = Some((loss, self.now)),
+            Some((Loss::Copy | Loss::Identity, _)) | None => observed.loss = Some((Loss::Identity, self.now)),
         }
     }
 
     /// Records that a host participates in an election. If it founded a set to do so, it counts as sound in
     /// any set that it meets later.
     pub(crate) fn account_for_election(&mut self, host: usize) {
-        if self.nodes[host].observed.first_election_at.is_none() {
-            self.nodes[host].observed.first_election_at = Some(self.now);
-            // Every directory begins as empty at time 0, which is no mistake.
-            let has_lost = self.nodes[host].observed.has_lost_after(Instant(0));
-            self.account.has_blind_founder |= has_lost && self.could_found(host);
+        let observed = &mut self.nodes[host].observed;
+        if observed.first_election_at.is_some() {
+            return;
         }
+        observed.first_election_at = Some(self.now);
+        // The empty directories at time 0 are no mistake.
+        let has_lost_by_mistake = observed.has_lost_after(Instant(0));
+        self.account.has_blind_founder |= has_lost_by_mistake && self.could_found(host);
     }
 
     /// Records a start with a wrong list of members. The host's earlier contacts then no longer count.
-    fn account_for_list(&mut self, host: usize) {
-        self.account.relisted.push(host);
-        self.nodes[host].observed.met.clear();
+    fn account_for_wrong_list(&mut self, host: usize) {
+        self.account.ran_with_wrong_list.push(host);
+        self.nodes[host].observed.founders_met.clear();
         if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].observed.loss {
             *has_met_history = false;
         }
@@ -404,183 +431,6 @@ impl World<'_> {
         for witnesses in self.witnesses_of_all_snapshots() {
             witnesses.known.clear();
         }
-    }
-
-    /// Records what the members have learned from their contacts since the last call.
-    pub(super) fn keep_account(&mut self) {
-        let mut snapshots = std::mem::take(&mut self.account.snapshots);
-        for snapshot in snapshots.values_mut() {
-            self.add_witnesses(snapshot);
-        }
-        self.account.snapshots = snapshots;
-
-        // A witness that keeps running gains the time to store what it knows.
-        let now = self.now;
-        let is_running: Vec<bool> = self.nodes.iter().map(|host| host.process.is_some()).collect();
-        for witnesses in self.witnesses_of_all_snapshots() {
-            for (host, witness) in &mut witnesses.known {
-                if is_running[*host] {
-                    witness.ran_until = now;
-                }
-            }
-        }
-
-        for host in self.first_set().filter(|host| is_running[*host]) {
-            self.note_unnoticed_directory(host);
-            self.note_founders_met(host);
-            self.review_loss(host);
-        }
-        if self.account.is_restored {
-            self.note_short_forks();
-        }
-        self.end_excuses();
-    }
-
-    /// Once a host's log is beyond its snapshot, each member in contact with it becomes a witness.
-    fn add_witnesses(&self, snapshot: &mut Snapshot) {
-        let now = self.now;
-        if !self.has_outgrown(snapshot) {
-            snapshot.witnesses.outgrown_at = None;
-            return;
-        }
-        let outgrown_at = *snapshot.witnesses.outgrown_at.get_or_insert(now);
-        if now.since(outgrown_at) < TIME_TO_REPORT {
-            return;
-        }
-        for other in 0..self.plan.size() {
-            let has_report = self.contact_time(snapshot.host, other) >= TIME_TO_REPORT;
-            if has_report && self.nodes[other].observed.loss.is_none() {
-                snapshot.witnesses.known.entry(other).or_insert(Witness { knows_since: now, ran_until: now });
-            }
-        }
-    }
-
-    /// Whether the host of a snapshot has lost nothing, and has executed two entries that the snapshot lacks.
-    fn has_outgrown(&self, snapshot: &Snapshot) -> bool {
-        let machine = &self.nodes[snapshot.host];
-        if machine.observed.loss.is_some() {
-            return false;
-        }
-        let is_two_beyond = |decree: Decree| machine.observed.executed.0 >= decree.0 + 2;
-        // Entries under a later ballot have replaced the uncommitted tail of the snapshot, however long that
-        // is.
-        let has_replaced_tail = match (snapshot.tail, machine.newest_ballot()) {
-            (Some(tail), Some(ballot)) => ballot.id > tail.ballot.id && is_two_beyond(tail.executed),
-            _ => false,
-        };
-        is_two_beyond(snapshot.highest_decree) || has_replaced_tail
-    }
-
-    /// Records that a host's old directory could go unnoticed. From then on, also records each primary that
-    /// lacks acknowledged requests.
-    fn note_unnoticed_directory(&mut self, host: usize) {
-        if self.could_go_unnoticed(host) {
-            self.account.unnoticed.insert(host);
-        }
-        let is_primary = self.process_at(host).is_some_and(|process| process.node.role() == Role::Primary);
-        let is_outdated_primary = is_primary && !self.is_current(host);
-        if !self.account.unnoticed.is_empty() && is_outdated_primary {
-            self.account.misled_primaries.insert(host);
-        }
-    }
-
-    /// Records the founders with which a founder is in contact. Those with a wrong list do not count.
-    fn note_founders_met(&mut self, host: usize) {
-        if host >= self.plan.initial || self.account.relisted.contains(&host) {
-            return;
-        }
-        for other in 0..self.plan.initial {
-            if self.contact_time(host, other) >= TIME_TO_MEET_HISTORY
-                && !self.account.relisted.contains(&other)
-            {
-                self.nodes[host].observed.met.insert(other);
-            }
-        }
-    }
-
-    /// Ends a host's loss once it is ready and has a request that was acknowledged after the loss. Until
-    /// then, records whether an empty host has met a member with a history.
-    fn review_loss(&mut self, host: usize) {
-        let Some((_, lost_at)) = self.nodes[host].observed.loss else { return };
-        // The host must reach one fixed state, not the newest, because a secondary may always lag by one
-        // decree.
-        if let Some(main) = self.account.branches.first()
-            && main.acknowledged_at > lost_at
-        {
-            self.nodes[host].observed.catch_up_target.get_or_insert(main.tip);
-        }
-
-        if self.has_caught_up(host) && self.nodes[host].is_ready(self.now) {
-            self.nodes[host].observed.loss = None;
-            self.trace.note(self.now, &[50, host as u64], || {
-                format!("node {host} has all that was acknowledged, and is ready")
-            });
-            return;
-        }
-
-        let meets_history = self.first_set().any(|other| self.meets_history_at(host, other));
-        if let Some((Loss::Empty { has_met_history }, _)) = &mut self.nodes[host].observed.loss {
-            *has_met_history |= meets_history;
-        }
-    }
-
-    /// Whether a host is a member, and has reached its `catch_up_target` in the history of the set.
-    fn has_caught_up(&self, host: usize) -> bool {
-        let observed = &self.nodes[host].observed;
-        let Some(target) = observed.catch_up_target else { return false };
-        let has_reached_target = self.checker.histories.contains(observed.state, target);
-        let is_member = !self.account.is_twin(host) && self.account.members.contains(self.id_of(host));
-        let agrees_with_set = self.knows_members(host) && self.follows_set(host);
-        has_reached_target && is_member && agrees_with_set
-    }
-
-    /// Whether an empty host must have learned from `other` that the set has a history.
-    fn meets_history_at(&self, host: usize, other: usize) -> bool {
-        let own = &self.nodes[host].observed;
-        let theirs = &self.nodes[other].observed;
-        let contact = self.contact_time(host, other);
-        if contact < TIME_TO_MEET_HISTORY {
-            return false;
-        }
-        if !self.is_intact(other) || theirs.loss.is_some() {
-            return false;
-        }
-        // The contact comes too late if the host has already founded a set. An earlier election shows that,
-        // and so do log entries that did not come from the other's history.
-        let precedes_election =
-            own.first_election_at.is_none_or(|first_election_at| self.now.since(first_election_at) < contact);
-        let has_empty_log = own.accepted == Decree::ZERO;
-        let has_their_entries =
-            own.state != State::default() && self.checker.histories.contains(theirs.state, own.state);
-        precedes_election && (has_empty_log || has_their_entries)
-    }
-
-    /// Records forks that may go unnoticed. A member whose checkpoint is beyond the other's last decree
-    /// compares hashes only at sparse decrees. It is sure to notice a fork only if the other's branch is
-    /// longer than a quarter of its own.
-    fn note_short_forks(&mut self) {
-        for &(from, to) in self.account.contacts.keys() {
-            let one = &self.nodes[from];
-            let other = &self.nodes[to];
-            if !self.are_of_first_set(from, to) {
-                continue;
-            }
-            let (ahead, behind) =
-                if one.observed.executed > other.observed.executed { (one, other) } else { (other, one) };
-            let fork =
-                self.checker.histories.fork_decree(ahead.observed.position(), behind.observed.position());
-            let Some(fork) = fork else { continue };
-            let checkpoint = ahead.process.as_ref().and_then(|process| process.files.current_checkpoint());
-            let compares_sparsely = checkpoint.unwrap_or_default() > behind.observed.executed;
-            let long_branch = ahead.observed.executed.0 - fork.0;
-            let short_branch = behind.observed.executed.0 - fork.0;
-            self.account.has_short_fork |= compares_sparsely && short_branch * 4 <= long_branch;
-        }
-    }
-
-    /// Whether the member with this id, or its twin, is selected.
-    fn has_host(&self, id: MemberId, is_selected: impl Fn(&Node) -> bool) -> bool {
-        self.first_set().any(|host| self.id_of(host) == id && is_selected(&self.nodes[host]))
     }
 
     pub(super) fn are_of_first_set(&self, one: usize, other: usize) -> bool {

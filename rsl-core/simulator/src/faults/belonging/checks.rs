@@ -202,7 +202,7 @@ impl World<'_> {
     fn has_founded_without(&self, host: usize, other: usize) -> bool {
         let Some(own) = &self.nodes[host].observed.configuration else { return false };
         self.account.cause_of_fork == Some(Excuse::BlindFounders)
-            && self.account.relisted.contains(&host)
+            && self.account.ran_with_wrong_list.contains(&host)
             && !own.members.contains(self.id_of(other))
     }
 

@@ -1,6 +1,10 @@
 //! The liveness checks after an operator's mistakes (*slips*). Once the mistakes are corrected, a majority
 //! that has lost nothing must serve, and members on old directories must catch up. Then the primary is
 //! killed, and the set must elect another.
+//!
+//! A slip may be a wrong *list* of members at a start, or a directory that is wiped or put back from an old
+//! snapshot. `self.account` records what each machine (*host*) has lost by that. An *excuse* is a documented
+//! reason for which a rule need not hold.
 
 use std::time::Duration;
 
@@ -20,9 +24,9 @@ const COPY_ALLOWANCE: Duration = Duration::from_secs(3);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Recovery {
     stage: Stage,
-    /// When the stage began, and how many checkpoints and states had been copied by then.
-    since: Instant,
-    copied: u64,
+    began_at: Instant,
+    /// How many checkpoints and states had been copied when the stage began.
+    earlier_copies: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,21 +43,26 @@ impl World<'_> {
     fn begin_stage(&mut self, stage: Stage) {
         self.phase = Phase::Recovery(Recovery {
             stage,
-            since: self.pending_work_ends_at(|_| true),
-            copied: self.counts.copied,
+            began_at: self.pending_work_ends_at(|_| true),
+            earlier_copies: self.counts.copied,
         });
     }
 
     /// Begins the next stage once this one has reached its goal, or has used up its time.
-    pub(crate) fn watch_recovery(&mut self, Recovery { stage, since, copied }: Recovery) -> Check {
+    pub(crate) fn watch_recovery(&mut self, recovery: Recovery) -> Check {
+        // The operator helps wherever a member's message asks for that.
         self.empty_misled_directories()?;
         self.unlist_newcomers()?;
         self.follow_addresses()?;
-        let lasted = self.now.since(since);
-        let limit = self.time_bound(self.counts.copied - copied) + COPY_ALLOWANCE + self.plan.load * 2;
+
+        let Recovery { stage, began_at, earlier_copies } = recovery;
+        let lasted = self.now.since(began_at);
+        let copies = self.counts.copied - earlier_copies;
+        let limit = self.time_bound(copies) + COPY_ALLOWANCE + self.plan.load * 2;
         // A request that was under way when the stage began proves nothing.
-        let main = self.account.branches.first();
-        let has_served = main.is_some_and(|main| main.acknowledged_at > since + Duration::from_millis(100));
+        let counts_after = began_at + Duration::from_millis(100);
+        let history_of_set = self.account.branches.first();
+        let has_served = history_of_set.is_some_and(|history| history.acknowledged_at > counts_after);
         match stage {
             Stage::Healed if has_served => self.begin_stage(Stage::Settling),
             Stage::Healed if lasted > limit => {
@@ -78,7 +87,7 @@ impl World<'_> {
     /// to work with the right list, and says so. If the members have changed since, it must recover without
     /// help.
     fn empty_misled_directories(&mut self) -> Check {
-        for host in self.account.relisted.clone() {
+        for host in self.account.ran_with_wrong_list.clone() {
             let process = self.nodes[host].process.as_ref();
             let why = process.and_then(|process| process.node.unready(process.clock.shows(self.now)));
             let refuses_list = why.is_some_and(|why| why.contains("that the given list lacks"));
@@ -149,22 +158,26 @@ impl World<'_> {
     fn has_lost_nothing(&self, host: usize) -> bool {
         let account = &self.account;
         let machine = &self.nodes[host];
-        if !machine.is_used || machine.is_stranded || !self.is_intact(host) || self.is_exposed_late(host) {
+        let can_run = machine.is_used && !machine.is_stranded;
+        let can_vote = self.is_intact(host) && !self.is_exposed_late(host);
+        if !can_run || !can_vote {
             return false;
         }
 
         // A checkpoint may have made a wrong list permanent.
-        let keeps_wrong_list = account.relisted.contains(&host)
+        let keeps_wrong_list = account.ran_with_wrong_list.contains(&host)
             && machine.observed.configuration.as_ref().is_none_or(|own| own.members != account.members);
+
         // Before the first request the founders have had nothing to lose. They cannot know that once a
         // directory shows a loss.
         let shows_loss = account.has_loss || self.nodes.iter().any(|node| node.soundness == Soundness::Lost);
         let is_new_founder = account.branches.is_empty() && !shows_loss && host < self.plan.initial;
         let has_all_data = machine.observed.loss.is_none() || is_new_founder;
+
         // An unnoticed old directory may have committed empty decrees in place of the decrees that this
         // member has.
         let is_misled_primary = account.misled_primaries.contains(&host) && !self.is_current(host);
-        let is_contradicted = !account.unnoticed.is_empty() && machine.has_stopped();
+        let is_contradicted = !account.ran_unnoticed.is_empty() && machine.has_stopped();
         let is_outvoted = is_misled_primary || is_contradicted;
 
         has_all_data && !is_outvoted && !keeps_wrong_list && self.follows_set(host)
@@ -173,7 +186,7 @@ impl World<'_> {
     /// Whether a host has served from an old directory, and has given up its vote because a member that
     /// remembers the newer directory has returned.
     pub(crate) fn is_exposed_late(&self, host: usize) -> bool {
-        let had_old_directory = self.account.is_restored || self.account.unnoticed.contains(&host);
+        let had_old_directory = self.account.is_restored || self.account.ran_unnoticed.contains(&host);
         had_old_directory && self.nodes[host].process.as_ref().is_some_and(|member| member.must_relearn())
     }
 
@@ -193,12 +206,13 @@ impl World<'_> {
 
         let mut undecided =
             account.proposed.iter().filter(|(number, _)| *number > account.configuration_number);
-        if self.has_lossless_majority(&account.members)
-            && undecided.all(|(_, members)| self.has_lossless_majority(members))
-        {
+        let has_every_majority = self.has_lossless_majority(&account.members)
+            && undecided.all(|(_, members)| self.has_lossless_majority(members));
+        if has_every_majority {
             return None;
         }
-        let has_exposed_host = account.unnoticed.iter().any(|host| self.is_exposed_late(*host));
+
+        let has_exposed_host = account.ran_unnoticed.iter().any(|host| self.is_exposed_late(*host));
         let has_misled_election = !account.misled_primaries.is_empty() || has_exposed_host;
         Some(if has_misled_election { Excuse::MisledElection } else { Excuse::NoMajority })
     }
@@ -225,6 +239,7 @@ impl World<'_> {
             Some(primary) if must_serve => primary,
             // The set still has time to elect a primary.
             None if must_serve && !is_overdue => return Ok(()),
+            // The set has an excuse, or has found no primary in time. The run ends either way.
             _ => {
                 self.judge_outage("no service", "for long with the members that it had")?;
                 self.phase = Phase::Done;
@@ -243,20 +258,8 @@ impl World<'_> {
         for host in 0..self.plan.size() {
             let machine = &self.nodes[host];
             let is_member = machine.is_used && self.account.members.contains(self.id_of(host));
-            if !is_member || !machine.observed.has_old_directory() {
-                continue;
-            }
-            if self.cannot_rejoin(host, primary, is_overdue) {
-                self.wipe_forked_member(host, primary)?;
-            } else if is_overdue && self.is_outrun_by_log_deletion(host) {
-                self.excuse(Excuse::ShortRetention, "old directory stays out");
-            } else if is_overdue {
-                let process = machine.process.as_ref();
-                let why = process.and_then(|process| process.node.unready(process.clock.shows(self.now)));
-                let text = format!("node {host} does not take part again: {why:?}");
-                return Err(Violation::new("old directory stays out", text));
-            } else {
-                must_wait = true;
+            if is_member && machine.observed.has_old_directory() {
+                must_wait |= self.attend_old_directory(host, primary, is_overdue)?;
             }
         }
         if must_wait {
@@ -270,6 +273,31 @@ impl World<'_> {
             self.phase = Phase::Done;
         }
         Ok(())
+    }
+
+    /// Deals with a member on an old directory that has not caught up yet. Returns whether the stage has to
+    /// wait for it.
+    fn attend_old_directory(
+        &mut self,
+        host: usize,
+        primary: usize,
+        is_overdue: bool,
+    ) -> Result<bool, Violation> {
+        if self.cannot_rejoin(host, primary, is_overdue) {
+            self.wipe_forked_member(host, primary)?;
+            return Ok(false);
+        }
+        if !is_overdue {
+            return Ok(true);
+        }
+        if self.is_outrun_by_log_deletion(host) {
+            self.excuse(Excuse::ShortRetention, "old directory stays out");
+            return Ok(false);
+        }
+        let process = self.process_at(host);
+        let why = process.and_then(|process| process.node.unready(process.clock.shows(self.now)));
+        let text = format!("node {host} does not take part again: {why:?}");
+        Err(Violation::new("old directory stays out", text))
     }
 
     /// Whether a member on an old directory has forked, so that only a wipe brings it back. Some signs of
@@ -315,7 +343,7 @@ impl World<'_> {
     fn has_saved_wrong_list(&self, host: usize) -> bool {
         let account = &self.account;
         let Some(own) = &self.nodes[host].observed.configuration else { return false };
-        account.relisted.contains(&host)
+        account.ran_with_wrong_list.contains(&host)
             && own.number == account.configuration_number
             && own.members != account.members
     }

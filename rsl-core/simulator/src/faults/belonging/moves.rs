@@ -44,7 +44,7 @@ impl World<'_> {
         } else {
             Edit::Move(moved)
         };
-        self.state_wish(edit, None);
+        self.begin_call(edit, None);
         true
     }
 
@@ -105,7 +105,7 @@ impl World<'_> {
         }
         let machine = &self.nodes[host];
         let is_running = machine.process.is_some() && !machine.has_stopped();
-        let is_untouched = !machine.was_ever_damaged && !self.account.relisted.contains(&host);
+        let is_untouched = !machine.was_ever_damaged && !self.account.ran_with_wrong_list.contains(&host);
         is_running && is_untouched && self.follows_set(host)
     }
 }

@@ -63,12 +63,14 @@ impl World<'_> {
         if !step.is_ordinary() {
             self.allow_forks();
         }
+        // An arm returns early if its step may not apply. All others reach the `Ok(true)` at the end.
         match *step {
             Step::Start(host) => self.start_machine(host)?,
             Step::Stop(host) => return Ok(self.stop_machine(host)),
             Step::Quiet(lasts) => self.quiet_until = self.now + lasts,
             Step::Change { add, remove, attempts } => {
-                if !self.change_members(add, remove) {
+                let is_requested = self.change_members(add, remove);
+                if !is_requested {
                     let Some(attempts) = attempts.checked_sub(1) else { return Ok(false) };
                     let again = Step::Change { add, remove, attempts };
                     self.after(self.plan.settings.election_delay / 2, Event::Step(again));
@@ -191,6 +193,8 @@ impl World<'_> {
         if self.account.twin.is_some() || !self.nodes[of].is_used {
             return Ok(false);
         }
+
+        // The twin's list is that of the set, with the twin's own address.
         let address = if has_same_ip {
             Node { rsl_port: 24_100, ..node(of) }
         } else {
@@ -211,7 +215,8 @@ impl World<'_> {
             copy.was_ever_damaged = real.was_ever_damaged;
             copy.slips = real.slips.of_copy();
         }
-        self.start(twin).map(|()| true)
+        self.start(twin)?;
+        Ok(true)
     }
 
     /// Puts every machine back to its snapshot. The snapshots are numbered from `first`.
@@ -247,7 +252,8 @@ impl World<'_> {
         if !self.has_other_list(host) {
             return Ok(false);
         }
-        self.restart_with(host, self.plan.members()).map(|()| true)
+        self.restart_with(host, self.plan.members())?;
+        Ok(true)
     }
 
     /// Records a start that a fault of the disk has ended.
@@ -263,7 +269,7 @@ impl World<'_> {
         let is_damaged = self.nodes[host].has_damaged_directory();
         // A directory that has voted with a wrong list may insist on it.
         let had_wrong_list =
-            self.account.relisted.contains(&host) || self.account.died_with_list.contains(&host);
+            self.account.ran_with_wrong_list.contains(&host) || self.account.died_with_list.contains(&host);
         if self.account.is_twin(host) {
             self.retire(host);
         } else if self.has_other_list(host) {

@@ -77,8 +77,8 @@ impl<'a> World<'a> {
                 Ok(())
             }
             Event::Change(index) => self.continue_change(index),
-            Event::Wish(edit, repeats) => {
-                self.state_wish(edit, repeats);
+            Event::Wish(edit, earlier_call) => {
+                self.begin_call(edit, earlier_call);
                 Ok(())
             }
             Event::Call(index) => self.continue_call(index),

@@ -2,7 +2,7 @@
 //! have noticed the operator's mistake that has caused it. For example, a member returns on an old snapshot,
 //! and forms a majority with members that never saw its newer log.
 
-use rsl_core_protocol::types::Decree;
+use rsl_core_protocol::types::{Decree, MemberId};
 
 use super::{Loss, TIME_TO_REPORT};
 use crate::checks::excuses::Excuse;
@@ -18,7 +18,7 @@ impl World<'_> {
             account.cause_of_fork = None;
             account.is_refounded = false;
             account.has_short_fork = false;
-            account.unnoticed.clear();
+            account.ran_unnoticed.clear();
             account.has_blind_founder = false;
         }
     }
@@ -53,9 +53,14 @@ impl World<'_> {
             // ends the founding.
             let is_empty = |other: &usize| self.nodes[*other].observed.has_empty_directory();
             let would_found =
-                |machine: &Node| is_unaware(machine) && machine.observed.met.iter().all(is_empty);
+                |machine: &Node| is_unaware(machine) && machine.observed.founders_met.iter().all(is_empty);
             own.members.has_majority(|id| self.has_host(id, would_found))
         }
+    }
+
+    /// Whether the member with this id, or its twin, is selected.
+    fn has_host(&self, id: MemberId, is_selected: impl Fn(&Node) -> bool) -> bool {
+        self.first_set().any(|host| self.id_of(host) == id && is_selected(&self.nodes[host]))
     }
 
     /// Whether this host runs on an old or copied directory, and some majority has no member that knows it.
