@@ -105,13 +105,7 @@ impl World<'_> {
         if !set.run_until_it_serves(source)? {
             return Ok(());
         }
-        if let Some(digest) = source.digest {
-            let mut states = set.processes().map(|process| process.machine.view());
-            if let Some(other) = states.find(|state| state.is_none_or(|(_, found)| found != digest)) {
-                return Err(violation(format!(
-                    "a member has the state {other:?}, and the cut gives {digest:?}"
-                )));
-            }
+        if source.digest.is_some() {
             self.counts.cuts += 1;
         }
         let identity_of = |process: &Process| *process.state.set_identity.lock();

@@ -146,12 +146,20 @@ impl<'a> World<'a> {
     /// emptied.
     pub(super) fn run_until_it_serves(&mut self, source: &Source) -> Result<bool, Violation> {
         let until = self.now + self.plan.patience();
+        let mut digest_to_check = source.digest;
         while self.now < until {
             self.step_of_new_set()?;
             let lacks_state = self.processes().any(|process| process.state.progress.lacks_state());
             if lacks_state || self.nodes.iter().any(|node| node.is_stranded) {
                 let is_from_backup = source.node.is_none();
                 return if is_from_backup { Err(violation("a new member has no state")) } else { Ok(false) };
+            }
+
+            // Compare right after the election, because the primary soon changes the state by requests of its
+            // own, such as an alarm that is overdue.
+            let has_elected = self.processes().any(|process| process.node.role() == Role::Primary);
+            if has_elected && let Some(digest) = digest_to_check.take() {
+                self.check_state_at_cut(digest)?;
             }
 
             let primary = self.checker.inheritance.as_ref().and_then(|inheritance| inheritance.primary);
@@ -163,6 +171,18 @@ impl<'a> World<'a> {
             }
         }
         Err(violation(format!("it elects no primary: {}", self.describe_nodes())))
+    }
+
+    /// Checks that every member runs, and has the state with this digest.
+    fn check_state_at_cut(&self, digest: [u64; 4]) -> Check {
+        for node in 0..self.nodes.len() {
+            let state = self.process_at(node).and_then(|process| process.machine.view());
+            if state.is_none_or(|(_, found)| found != digest) {
+                let text = format!("a member has the state {state:?}, and the cut gives {digest:?}");
+                return Err(violation(text));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that no member has a state beyond the primary's history, and that this history reaches
