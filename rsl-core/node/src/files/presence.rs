@@ -77,18 +77,23 @@ impl Files {
 
         // Only a lost checkpoint can be replaced by other files. It is the first in the list.
         let Some(&FileName::Checkpoint(lost_checkpoint)) = lost.first() else { return lost };
-        let listing = Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default();
-        // The files are not lost if a newer checkpoint exists. A clean-up may delete them just before that
-        // checkpoint becomes current.
-        let is_replaced = listing
-            .checkpoints
-            .iter()
-            .any(|later| *later > lost_checkpoint && !self.checkpoints_skipped_at_startup.contains(later));
-        if is_replaced {
+        let listing = self.listing_or_empty();
+        if self.has_checkpoint_after(lost_checkpoint, &listing) {
             return Vec::new();
         }
         let has_all_logs = lost.len() == 1;
         if has_all_logs && self.can_replay_to(lost_checkpoint, &listing) { Vec::new() } else { lost }
+    }
+
+    pub(super) fn listing_or_empty(&self) -> Listing {
+        Listing::read(&**self.directory().disk(), self.directory().path()).unwrap_or_default()
+    }
+
+    /// Whether a usable checkpoint after `decree` exists. The files before it are then not lost: a clean-up
+    /// may delete them just before that checkpoint becomes current.
+    pub(super) fn has_checkpoint_after(&self, decree: Decree, listing: &Listing) -> bool {
+        let is_usable = |later: &Decree| !self.checkpoints_skipped_at_startup.contains(later);
+        listing.checkpoints.iter().any(|later| *later > decree && is_usable(later))
     }
 
     /// Returns whether a restart could reach `decree` by replaying the logs, starting from an older

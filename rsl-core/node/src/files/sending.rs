@@ -101,7 +101,7 @@ impl Files {
         let name = FileName::Checkpoint(decree);
         let started = self.timer.elapsed();
         // The file is opened first, so that it cannot disappear after the checks [HARD-366].
-        let Ok(file) = self.open(name) else { return Ok(()) };
+        let Ok(file) = self.open_to_send(decree) else { return Ok(()) };
         // A resumed copy may finish an older checkpoint. A new copy gets only one that is on offer.
         let from = if let Some((head, offset)) = self.resume_point(request, &*file) {
             into.write_all(&head)?;
@@ -139,10 +139,23 @@ impl Files {
         if self.is_damaged(name) {
             return Err(io::Error::other(format!("{name} is damaged, and has not been replaced yet")));
         }
-        let file = self.open(name)?;
+        let file = self.open_to_send(decree)?;
         let head = Answer::File(file.size()?).encode().map_err(io::Error::other)?;
         let sent = send(&head, into).and_then(|()| send_checkpoint(&file, decree, 0, into));
         Ok(sent.or_else(|error| self.end_answer(name, error)))
+    }
+
+    /// Opens a checkpoint. If somebody has deleted the current one, that counts as damage, because the
+    /// replica would otherwise keep offering it.
+    fn open_to_send(&self, decree: Decree) -> io::Result<Arc<dyn DiskFile>> {
+        let name = FileName::Checkpoint(decree);
+        let opened = self.open(name);
+        let is_gone = opened.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        let is_current = self.current_checkpoint() == Some(decree);
+        if is_gone && is_current && !self.has_checkpoint_after(decree, &self.listing_or_empty()) {
+            self.note_damage(name, 0, "the file is missing");
+        }
+        opened
     }
 
     /// Opens a file, and fails at once if another program has locked it. If it waited, each repeated request

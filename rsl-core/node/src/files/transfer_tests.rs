@@ -283,6 +283,28 @@ fn an_older_checkpoint_stands_in_until_the_damaged_one_is_replaced() {
     assert_eq!(files.checkpoints().damaged_files, 0);
 }
 
+/// [XFER-56]
+#[test]
+fn a_deleted_checkpoint_is_withdrawn_when_a_member_asks_for_it() {
+    let (_, files) = start(Build(1));
+    files.set_checkpoint(NEWER);
+    assert_eq!(delete(&files, FileName::Checkpoint(NEWER)), [], "a restart can replay the log");
+    assert!(fetch(&files, Message::FetchCheckpoint, Decree(5)).is_empty());
+    assert_eq!(substitute(&files), None, "nobody has offered that one");
+    assert!(fetch(&files, Message::FetchCheckpoint, NEWER).is_empty());
+    assert_eq!(substitute(&files), Some((EARLIER, EARLIER.next())));
+}
+
+/// A clean-up may delete a checkpoint just before its successor becomes the current one [XFER-56].
+#[test]
+fn a_checkpoint_that_has_a_successor_may_be_gone() {
+    let (disk, files) = start(Build(2));
+    disk.put(&files.checkpoint_path(NEWER.next()), b"the next one");
+    delete(&files, FileName::Checkpoint(NEWER));
+    assert!(fetch(&files, Message::FetchCheckpoint, NEWER).is_empty());
+    assert_eq!(files.checkpoints().damaged_files, 0);
+}
+
 /// Starts on `EARLIER`, makes `NEWER` the current checkpoint, and lets a transfer find damage in it.
 fn start_with_damaged_checkpoint() -> Files {
     let (disk, files) = start(Build(1));
