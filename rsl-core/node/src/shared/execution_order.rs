@@ -261,9 +261,8 @@ impl ExecutionOrder {
         }
         // The event loop must not block. Execution may wait for a store, for the file `execution.txt`, or for
         // the end of a transfer without a snapshot.
-        let may_block = state.stored.is_on()
-            || state.service.execution_record.is_watching()
-            || state.stored.sending.is_locked();
+        let may_block =
+            state.stored.is_on() || state.service.execution_record.is_watching() || state.stored.is_sending();
         if may_block {
             return None;
         }

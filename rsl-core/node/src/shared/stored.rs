@@ -44,6 +44,12 @@ impl Stored {
         self.is_on.load(Ordering::SeqCst)
     }
 
+    /// Whether the state is being sent to another member or to a backup. Without a snapshot, that stops
+    /// execution.
+    pub fn is_sending(&self) -> bool {
+        self.sending.is_locked()
+    }
+
     pub(crate) fn skip_through(&self, decree: Decree) {
         self.skips_through.store(decree.0, Ordering::SeqCst);
     }

@@ -117,3 +117,36 @@ async fn a_call_for_a_checkpoint_ends_with_the_error_of_save() {
         assert!(failure.to_string().contains("`save` fails: no such luck"), "{failure}");
     }
 }
+
+/// A supervisor would otherwise restart the source in the middle of the transfer.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_sends_its_state_without_a_snapshot_does_not_hang() {
+    let set = TestSet::start(3, Texts::default).await;
+    let leader = set.leader().await;
+    let source = set.member((leader + 1) % 3).clone();
+    source.write_anywhere(&"a=1".to_owned(), TEST_TIMEOUT).await.unwrap();
+    let shared = source.inner.replica.current_run();
+    assert!(shared.config.watch_execution);
+
+    let (sending, is_sending) = std::sync::mpsc::channel();
+    let (end, is_ended) = std::sync::mpsc::channel::<()>();
+    let transfer = std::thread::spawn(move || {
+        let shared = source.inner.replica.current_run();
+        let recipient = crate::node::Recipient::UncheckedBackup;
+        let _state = shared.executor(&*source.inner.machine).whole_state(recipient).unwrap();
+        sending.send(()).unwrap();
+        is_ended.recv().unwrap();
+    });
+    is_sending.recv().unwrap();
+    set.member(leader).write(&"a=2".to_owned()).await.unwrap();
+    until(|| {
+        // The loop measures the lag only when somebody asks for the metrics.
+        shared.runtime.resources.replicas.read_within(Duration::from_secs(1));
+        *shared.execution_lag.lock() > Duration::from_millis(100)
+    })
+    .await;
+    let stalled_for = crate::replica::shared::Reading::at_once(&shared).execution_stalled_for;
+    end.send(()).unwrap();
+    transfer.join().unwrap();
+    assert_eq!(stalled_for, Duration::ZERO);
+}
