@@ -15,6 +15,9 @@ use crate::preallocation::write_zeroes;
 use crate::types::Decree;
 use crate::{DirLock, Disk, DiskFile, LockError, OpenMode};
 
+/// A higher file number would leave a process too few for its further files. Only a forged file has one.
+const MAX_NUMBER_AT_OPEN: u64 = u64::MAX - (1 << 31);
+
 /// The usual size of a journal file.
 pub const JOURNAL_SIZE: u64 = 32 * 1024 * 1024;
 
@@ -135,6 +138,10 @@ impl Journal {
         // A journal keeps its id. One without an id starts its numbers at the given id, which must not be 0.
         let has_id = journal_id(contents.newest) != 0;
         let previous_number = if has_id { contents.newest } else { u64::from(id.max(1)) << 32 };
+        if previous_number > MAX_NUMBER_AT_OPEN {
+            let why = format!("{}: the journal has used up its file numbers", directory.display());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why).into());
+        }
         let number = previous_number + 1;
         let file = create(&*disk, directory, name, size)?;
         let end = write_notes(&*file, number, 0, &[FileNote::Size(file.size()?)])?;

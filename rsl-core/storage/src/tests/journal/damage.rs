@@ -182,3 +182,16 @@ fn a_failed_switch_is_no_damage() {
         }
     }
 }
+
+#[test]
+fn a_journal_with_one_of_the_last_numbers_is_refused() {
+    for number in [u64::MAX - 1, u64::MAX] {
+        let disk = disk();
+        disk.create_dir(&journal_path()).unwrap();
+        let mut block = crate::format::JournalBlock::default();
+        block.note(crate::format::FileNote::Size(512));
+        disk.put(&journal_path().join("1.journal"), block.finish(number));
+        let error = Journal::open(Arc::new(disk), &journal_path(), 4096).map(drop).unwrap_err();
+        assert!(error.to_string().contains("has used up its file numbers"), "{error}");
+    }
+}
