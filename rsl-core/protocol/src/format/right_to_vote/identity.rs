@@ -293,7 +293,7 @@ impl DirectoryRecord {
         out
     }
 
-    /// Encodes the fields that layout 4 of the file adds. The result is empty if all these fields are zero.
+    /// Encodes the fields that layout 4 of the file adds. The result is empty if their absence says the same.
     fn fields_after_past(&self, members: &[MemberRecord]) -> BytesMut {
         let mut out = BytesMut::new();
         for known in members {
@@ -303,7 +303,9 @@ impl DirectoryRecord {
         out.put_u64_le(self.met.1);
         out.put_u8(self.is_provisional.into());
         out.put_u64_le(self.checkpoint);
-        if out.iter().all(|byte| *byte == 0) { BytesMut::new() } else { out }
+        // Without these fields, a reader takes a record with a legacy member for provisional.
+        let may_be_left_out = out.iter().all(|byte| *byte == 0) && !self.past.has_legacy_member();
+        if may_be_left_out { BytesMut::new() } else { out }
     }
 
     /// Decodes the file.

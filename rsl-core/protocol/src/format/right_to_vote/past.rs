@@ -334,6 +334,16 @@ mod tests {
         assert!(!past.has_legacy_member());
     }
 
+    /// [V7-48]
+    #[test]
+    fn an_identity_beside_a_legacy_member_does_not_become_provisional_in_its_file() {
+        let mut record = unused();
+        record.past.highest_ballot = Some(1);
+        record.past.releases = Past::releases_of([(MemberId::from_number(2), 0)]);
+        assert!(record.past.has_legacy_member() && !record.is_provisional);
+        assert_eq!(DirectoryRecord::decode(&record.encode()).unwrap(), record);
+    }
+
     /// Earlier releases take a longer file for damaged [V7-25].
     #[test]
     fn the_fullest_record_fits_and_keeps_its_first_and_its_newest_hashes() {
