@@ -9,6 +9,9 @@ use rsl_core::types::Ballot;
 use rsl_core::wire::{Announcement, Kind, Message, Named, Parcel, lane_trailer, offered_lane};
 use rsl_core_fuzz::sealed;
 
+/// A message of an earlier release lacks the fields that were added since, and is sent again with them.
+const MAX_ADDED_BYTES: usize = 64;
+
 fuzz_target!(|data: &[u8]| {
     let Ok(message) = Message::decode_packet_payload(&Bytes::copy_from_slice(data)) else { return };
     let named = Named::from(message.clone());
@@ -16,7 +19,7 @@ fuzz_target!(|data: &[u8]| {
     assert_eq!(named.header().member, message.header().member);
     let packed = Message::from(named.clone());
     let sent = packed.encode_announcing(None).expect("what was read can be written");
-    assert!(sent.len() <= data.len(), "fields come from bytes that are there");
+    assert!(sent.len() <= data.len() + MAX_ADDED_BYTES, "fields come from bytes that are there");
     assert_eq!(Message::decode_packet_payload(&sent).map(Named::from).as_ref(), Ok(&named));
     assert_eq!(Message::decode(&sent).is_ok(), packed.has_legacy_id());
     match &message {

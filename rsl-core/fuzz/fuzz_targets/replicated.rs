@@ -16,7 +16,7 @@ use rsl_core::types::{self, Decree, SetId};
 use rsl_core_fuzz::NOTE_SEPARATOR;
 
 use crate::digest_record::DigestRecord;
-use crate::positions::History;
+use crate::positions::SetHash;
 
 fuzz_target!(|data: &[u8]| {
     if let Ok(Request { kind, time, command }) = Request::parse(data) {
@@ -70,11 +70,11 @@ fn check_position(data: &[u8]) {
     let Some((decree, rest)) = data.split_first_chunk() else { return };
     let Some(index) = rest.first_chunk() else { return };
     let given = Position { decree: Decree(u64::from_le_bytes(*decree)), index: u32::from_le_bytes(*index) };
-    let (plain, history) = History::split(given);
+    let (plain, history) = SetHash::split(given);
     assert_eq!(history.map_or(plain, |history| history.name(plain)), given);
     let Some(set) = data.last_chunk().copied().and_then(SetId::from_bytes) else { return };
-    let named = History::of(set).name(plain);
+    let named = SetHash::of(set).name(plain);
     if named != plain {
-        assert_eq!(History::split(named), (plain, Some(History::of(set))));
+        assert_eq!(SetHash::split(named), (plain, Some(SetHash::of(set))));
     }
 }

@@ -10,7 +10,7 @@ mod frame;
 use libfuzzer_sys::fuzz_target;
 use rsl_core::wire::{self, LaneAddress};
 
-use crate::frame::{Frame, MOST_BYTES};
+use crate::frame::{Frame, MAX_PAYLOAD};
 
 fuzz_target!(|data: &[u8]| {
     let Some((piece_size, mut stream)) = data.split_first() else { return };
@@ -55,7 +55,7 @@ fn receive(stream: &[u8], piece_size: usize) -> Received {
         // A header has 20 bytes, and its last four are the length.
         if let Some(length) = input.get(16..20) {
             let length = u32::from_le_bytes(length.try_into().expect("four bytes"));
-            assert!(length as usize <= MOST_BYTES, "nobody waits for a frame that is too long");
+            assert!(length as usize <= MAX_PAYLOAD, "nobody waits for a frame that is too long");
         }
         waiting = input.to_vec();
     }
