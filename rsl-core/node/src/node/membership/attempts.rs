@@ -47,15 +47,19 @@ impl Attempts {
 
     /// Renews the running attempt, or records that it has failed. Returns whether it is still running. Called
     /// only while this member is the primary.
-    pub(super) fn update_handover(&mut self, cx: &mut Context, now: Instant, wanted: &MemberSet) -> bool {
+    pub(super) fn update_handover(&mut self, cx: &mut Context, poll: &Poll<'_>, wanted: &MemberSet) -> bool {
+        let now = poll.now;
         if !is_same(wanted, &self.wanted) {
             *self = Attempts { wanted: wanted.clone(), ..Attempts::default() };
         }
         if let Some(Attempt { successor, ordered_at }) = self.running
             && now.since(ordered_at) >= ORDER_INTERVAL
         {
-            if cx.core.slows_for_successor() {
-                // The primary is slowing its writes so that the successor catches up. That may take any time.
+            let is_alternative = |member| member != successor && member != poll.own && poll.is_ready(member);
+            let has_alternative = wanted.voters().any(|node| is_alternative(node.id));
+            if cx.core.slows_for_successor() && !has_alternative {
+                // The primary is slowing its writes so that the successor catches up. That may take any time,
+                // so the order is left to expire if a ready member can be tried instead.
                 self.order_handover(cx, now, successor);
             } else if !cx.core.is_handing_over() {
                 // The engine has given up.

@@ -176,7 +176,7 @@ impl Leading {
             is_forced: offer.is_some_and(|offer| offer.is_forced),
         };
         let PendingChange { wanted, is_forced, .. } = change;
-        let is_handing_over = self.attempts.update_handover(cx, now, wanted);
+        let is_handing_over = self.attempts.update_handover(cx, poll, wanted);
         if is_handing_over {
             return Obstacle::Changing;
         }

@@ -124,6 +124,15 @@ fn a_primary_that_leaves_hands_over_to_a_voter_that_stays() {
     assert_eq!(step("1 2 3", "1 2", ["", "1 2 3", "", ""]), change("1 2"));
 }
 
+/// The writes would be slowed until the voter has applied its backlog [V7-56].
+#[test]
+fn a_ready_newcomer_is_a_better_successor_than_a_voter_that_lags() {
+    let present = "1 2 3 + 4n 5n > 2 4 5";
+    assert_eq!(step(present, "2 4 5", [""; 4]), Step::HandOver(node("2").id));
+    assert_eq!(step(present, "2 4 5", ["", "2", "", ""]), change("1 2 3 4 5n"));
+    assert_eq!(step(present, "2 4 5", ["", "2", "", "4 5"]), Step::HandOver(node("2").id));
+}
+
 #[test]
 fn only_force_or_an_earlier_release_skips_the_handover() {
     assert_eq!(step("1 2 3", "2 3", ["", "", "2 3", ""]), change("2 3"));
