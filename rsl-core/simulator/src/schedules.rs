@@ -263,6 +263,17 @@ fn a_set_serves_beside_an_inviter_that_sends_nothing() {
     });
 }
 
+/// During an upgrade, a set without a checkpoint gets a new voter. The digest that the first checkpoint needs
+/// must not wait for that voter's build [V7-58].
+#[test]
+fn a_voter_joins_a_set_without_a_checkpoint_during_an_upgrade() {
+    let plan = Plan::new(9_501_767, Profile::Swarm);
+    reach(std::iter::once(plan), |world| {
+        let newcomer = world.process_at(5).map(|process| process.node.status());
+        world.plan.service.has_versions && newcomer.is_some_and(|status| status.configuration == 2)
+    });
+}
+
 /// The forged vote has to go to another member then [V7-47].
 #[test]
 fn the_first_secondary_of_a_new_set_becomes_its_primary() {

@@ -256,6 +256,13 @@ impl Links {
         Some(self.links.get(&member)?.announcement?.incarnation)
     }
 
+    /// Whether the process that last answered at this member's address knows no configuration yet, so that it
+    /// has no state either.
+    pub(crate) fn has_yet_to_join(&self, member: MemberId) -> bool {
+        let statement = self.links.get(&member).and_then(|link| link.announcement?.statement);
+        statement.is_some_and(|statement| statement.configuration == 0)
+    }
+
     /// Whether the process that last answered at this member's address runs a release without `Summary`
     /// messages.
     pub(crate) fn is_earlier_release(&self, member: MemberId) -> bool {

@@ -126,7 +126,7 @@ impl Service {
         let may_submit = self.connected_earlier_release(peers).is_none();
         let applied = shared.applied.lock();
         let may_record = may_submit && cx.state.request_queue.is_open();
-        self.leading.due_record = if may_record { self.due_record(cx, &applied) } else { None };
+        self.leading.due_record = if may_record { self.due_record(cx, peers, &applied) } else { None };
 
         let upgrade_needs_digest = self.plan_version(cx, &applied, common_version);
         let can_request = traits.has_digest && may_submit;

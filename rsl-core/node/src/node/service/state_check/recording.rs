@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 
 use crate::node::context::Context;
+use crate::node::peers::Peers;
 use crate::node::service::Service;
 use crate::service_data::{Basis, DigestRecord, Kind};
 use crate::state_check::{Applied, DigestKind};
@@ -168,7 +169,12 @@ fn due_readable<'a>(
 impl Service {
     /// Returns the `Kind::Digest` or `Kind::Readable` request that the primary should add to the log next, if
     /// any.
-    pub(in crate::node::service) fn due_record(&self, cx: &Context, applied: &Applied) -> Option<Kind> {
+    pub(in crate::node::service) fn due_record(
+        &self,
+        cx: &Context,
+        peers: Peers<'_>,
+        applied: &Applied,
+    ) -> Option<Kind> {
         let own = cx.settings.engine.member;
         let own_state = self.state_report(cx, applied);
         let voter_ids = || cx.members.voters().map(|node| node.id);
@@ -184,8 +190,10 @@ impl Service {
         let other_voters = reports()
             .filter(|report| report.failed_digest.is_none())
             .filter_map(|report| Voter::new(digest_kind(report), report.state.as_ref()?, &report.digests));
+        // A voter that has yet to join is not awaited. It needs a checkpoint first, which needs this record.
+        let can_report = |member| self.connected.contains(&member) && !peers.links.has_yet_to_join(member);
         let has_not_reported =
-            |member| member != own && self.connected.contains(&member) && self.report_of(member).is_none();
+            |member| member != own && can_report(member) && self.report_of(member).is_none();
         let voters = Voters {
             sound: other_voters.chain(own_voter).collect(),
             majority,
