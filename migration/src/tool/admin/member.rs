@@ -306,7 +306,7 @@ fn change_and_warn(set: &mut Set, change: impl FnOnce(&mut Set) -> Result<(), St
         set.progress(format_args!(
             "warning: a member that loses its disk and starts with the earlier list ({}) could found a second, \
              empty set. Put the present members' list and wait_for_all_founders into the settings of the \
-             members, or from protocol version 4 no list (see docs/RECOVERY.md#a-lost-disk)",
+             members (see docs/RECOVERY.md#a-lost-disk)",
             names(&before)
         ));
     }

@@ -131,7 +131,10 @@ fn order_save(set: &Set, id: MemberId, decree: Decree, chosen_by: ChosenBy) -> R
     // The request is repeated, because a save that was due earlier may have replaced it.
     member.command(&Request::Checkpoint(decree))?;
     Ok(Step::Waits(match member.description.unready.as_str() {
-        "" => format!("member {id} has not saved yet; if its application declines or fails, its log says so"),
+        "" => format!(
+            "member {id} has not saved yet; if its application declines or fails, its log says so. No member saves \
+             while the states differ: see `rsl check`, and `rsl backup --unchecked`"
+        ),
         why => format!("member {id} has not saved yet, and is not ready: {why}"),
     }))
 }

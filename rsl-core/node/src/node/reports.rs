@@ -107,7 +107,7 @@ impl Reports {
             tracing::warn!(
                 "the list of members in this replica's settings is outdated: after the loss of its disk, it could \
                  found a second, empty set. Before its next start, give it the present members' list and \
-                 wait_for_all_founders, or from protocol version 4 no list (see docs/RECOVERY.md#a-lost-disk)"
+                 wait_for_all_founders (see docs/RECOVERY.md#a-lost-disk)"
             );
         }
     }
