@@ -296,7 +296,11 @@ impl Engine {
             // The refusal tells this replica nothing new.
             return;
         }
-        if is_distrusted {
+        // A candidate has already failed to fetch what a silent source is ahead by. It tries to win without
+        // that member [XFER-53].
+        let is_from_silent_source =
+            is_ahead && self.cx.role == Role::Preparing && self.learner.avoids(&self.cx, sender);
+        if is_distrusted || is_from_silent_source {
             if matches!(self.cx.role, Role::Primary | Role::Preparing) {
                 self.on_objection(sender, claim);
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::harness::{TestReplica, at, ballot, configuration, header, prepare, recovered, settings, vote};
 use super::learner::{answer, fetch};
-use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters};
+use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters, Role};
 use crate::format::Record;
 use crate::types::Decree;
 use crate::wire::{Header, Join, LogRange, Message};
@@ -78,6 +78,27 @@ fn a_transfer_gives_way_to_a_candidate_that_does_without_its_source() {
             promises,
             "{candidate} {decree}"
         );
+    }
+}
+
+/// The candidate would otherwise return to that source after each Prepare [XFER-53].
+#[test]
+fn a_silent_source_does_not_end_a_candidacy_by_its_refusal() {
+    for (refuser, role) in [(2, Role::Preparing), (3, Role::Initializing)] {
+        let (mut replica, held) = (behind(false), at(5, 2, 2));
+        let (id, ..) = offer(&mut replica, 2, 0).unwrap();
+        replica.give(vec![Event::SourceSilent(id), ended(id)]);
+        replica.give(vec![Event::Command(Command::AttemptPromotion)]);
+        for _ in 0..100 {
+            if replica.engine.role() == Role::Preparing {
+                break;
+            }
+            replica.receive(3, answer(held, held, 3, 0, 0));
+            replica.wait(Duration::from_millis(100));
+        }
+        assert_eq!(replica.engine.role(), Role::Preparing);
+        replica.receive(refuser, Message::NotAccepted(header(at(20, 2, 2), refuser)));
+        assert_eq!(replica.engine.role(), role, "{refuser}");
     }
 }
 
