@@ -21,6 +21,13 @@ impl Written {
         self.0.push(turn);
     }
 
+    /// Leaves out the turns whose update of `progress.dat` may still be in a write that has not ended. That
+    /// update follows the records of its turn by up to two writes. The first turn is written at once.
+    pub(crate) fn forget_unfinished(&mut self) {
+        let kept = self.0.len().saturating_sub(2).max(1);
+        self.0.truncate(kept);
+    }
+
     /// Whether `progress.dat` must name the newest log.
     pub(crate) const fn shows_log(&self) -> bool {
         !self.0.is_empty()

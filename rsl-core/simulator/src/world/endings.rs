@@ -143,6 +143,9 @@ impl World<'_> {
         self.checker.history.ended(member(node));
         let machine = &mut self.nodes[node];
         let Some(mut process) = machine.process.take() else { return };
+        if process.write.is_some() || process.frozen_until > self.now {
+            machine.written.forget_unfinished();
+        }
         if self.rng.chance(700) {
             // Run the write or save that is under way, on a disk that fails after a few more changes.
             if process.write.is_some() {
