@@ -231,9 +231,8 @@ fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>)
     // A primary that has the early vote itself gives no second one, and returns the leadership instead.
     let voters = if facts.early_voter.is_some() { present } else { wanted };
     // Prefer an untried member, or else the one that failed longest ago. In a tie, prefer one that can finish
-    // the change, then one that is ready, because the writes wait for a successor's backlog, and then one that
-    // votes before and after the change.
-    // The lowest key wins, and `None` and `false` sort first.
+    // the change, then one that is ready, because the writes wait for a successor's backlog, and then one
+    // that votes before and after the change. The lowest key wins, and `None` and `false` sort first.
     let preference = |member: &MemberId| {
         let last_failure = facts.failed.iter().position(|failed| failed == member);
         let keeps_vote = votes(present, *member) && votes(wanted, *member);
