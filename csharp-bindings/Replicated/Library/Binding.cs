@@ -1,6 +1,7 @@
 // Joins the types of a state to the bytes of the C ABI.
 
 using System.Buffers;
+using System.Text.Json.Serialization.Metadata;
 using Rsl.Interop;
 
 namespace Rsl;
@@ -11,6 +12,9 @@ internal sealed record Versions(uint OfService, Delegate Required);
 internal abstract class Binding(uint serviceVersion)
 {
     internal uint ServiceVersion => serviceVersion;
+
+    /// <inheritdoc cref="Codec{T}.Contract"/>
+    internal abstract JsonTypeInfo? CommandContract { get; }
 
     /// <summary>
     /// Stands for an answer that cannot be encoded. The command has been applied by then, and a failure would end every member. Its
@@ -49,6 +53,8 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
             throw new InvalidOperationException($"IVersionedState needs the type of the commands, which is {typeof(TCommand).Name}.");
         }
     }
+
+    internal override JsonTypeInfo? CommandContract => commands.Contract;
 
     internal override Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted)
     {

@@ -13,6 +13,9 @@ namespace Rsl;
 /// </summary>
 public abstract class Codec<T>
 {
+    /// <summary>How the serializer reads a value. It is null unless the format is the library's JSON.</summary>
+    internal virtual JsonTypeInfo? Contract => null;
+
     /// <summary>Writes the bytes of a value. After an exception a command is not replicated, and an answer is lost.</summary>
     public abstract void Encode(T value, IBufferWriter<byte> into);
 

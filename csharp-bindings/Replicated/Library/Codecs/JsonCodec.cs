@@ -48,6 +48,8 @@ internal sealed class JsonCodec<T> : Codec<T>
         ofNewCommands = (JsonTypeInfo<T>)strict.GetTypeInfo(typeof(T));
     }
 
+    internal override JsonTypeInfo Contract => type;
+
     /// <summary>Ends a command that has to be read whole. To JSON it is white space.</summary>
     private static ReadOnlySpan<byte> Seal => " "u8;
 

@@ -3,6 +3,7 @@
 using System.Buffers;
 using System.Numerics;
 using System.Text;
+using System.Text.Json.Serialization.Metadata;
 
 namespace Rsl;
 
@@ -64,6 +65,8 @@ internal sealed class NothingCodec : Codec<ValueTuple>
 
 internal sealed class OptionalCodec<TOptional, T>(Codec<T> inner, Func<TOptional, T> unwrap, Func<T, TOptional> wrap) : Codec<TOptional>
 {
+    internal override JsonTypeInfo? Contract => inner.Contract;
+
     public override void Encode(TOptional value, IBufferWriter<byte> into)
     {
         if (WriteTag(value, into))

@@ -9,7 +9,6 @@ namespace Rsl.Records;
 internal sealed class StatedValues
 {
     private readonly ObjectShape shape;
-    private readonly bool runsInitializers;
     private readonly Dictionary<Field, object?> defaults = [];
 
     /// <summary>Each constructor, with the field of each parameter that has one.</summary>
@@ -18,25 +17,29 @@ internal sealed class StatedValues
     internal StatedValues(ObjectShape shape, bool isData)
     {
         this.shape = shape;
-        // The parameter of a record's own type is that of its copy constructor.
+        // The parameter of a record's own type is that of its copy constructor, unless it is a field, as in a command.
         constructors = [.. shape.Type.GetConstructors(Shape.Declared)
-            .Where(one => one.GetParameters().All(parameter => parameter.ParameterType != shape.Type))
+            .Where(one => one.GetParameters().All(parameter => parameter.ParameterType != shape.Type || FieldOf(parameter) is not null))
             .Select(one => (one, Array.ConvertAll(one.GetParameters(), FieldOf)))];
-        ParameterInfo[] parameters = [.. constructors.SelectMany(one => one.Info.GetParameters())];
-        runsInitializers = parameters.Length == 0 || (isData && constructors.Any(one => one.Fields.Length == 0));
-        foreach (Field field in runsInitializers ? [] : shape.Fields)
+        RunsInitializers = constructors.All(one => one.Fields.Length == 0) || (isData && constructors.Any(one => one.Fields.Length == 0));
+        foreach (Field field in RunsInitializers ? [] : shape.Fields)
         {
-            if (parameters.Where(one => one.HasDefaultValue && FieldOf(one) == field).Select(DefaultOf).Distinct().ToArray() is [var value])
+            if (ParametersOf(field).Where(one => one.HasDefaultValue).Select(DefaultOf).Distinct().ToArray() is [var value])
             {
                 defaults.Add(field, value);
             }
         }
     }
 
+    /// <summary>The values are those of a constructor without parameters, and not the defaults of parameters.</summary>
+    internal bool RunsInitializers { get; }
+
+    internal bool HasDefault(Field field) => defaults.ContainsKey(field);
+
     /// <summary>Makes an object that has the stated values.</summary>
     internal object New()
     {
-        object made = runsInitializers ? Activator.CreateInstance(shape.Type, nonPublic: true)! : RuntimeHelpers.GetUninitializedObject(shape.Type);
+        object made = RunsInitializers ? Activator.CreateInstance(shape.Type, nonPublic: true)! : RuntimeHelpers.GetUninitializedObject(shape.Type);
         foreach ((Field field, object? value) in defaults)
         {
             field.Info.SetValue(made, value);
@@ -47,15 +50,15 @@ internal sealed class StatedValues
     /// <summary>Says why a loaded object cannot keep the stated value of a field, or returns null.</summary>
     internal string? Flaw(object loaded, Field field)
     {
-        if (runsInitializers)
+        if (RunsInitializers)
         {
             return field.IsRequired ? "it is required. Give it an initializer instead" : null;
         }
-        if (!defaults.ContainsKey(field))
+        if (!HasDefault(field))
         {
             return "this build states no value for it. Make it a parameter with a default value";
         }
-        foreach ((ConstructorInfo constructor, Field?[] fields) in constructors.Where(one => one.Fields.Contains(field)))
+        foreach ((ConstructorInfo constructor, Field?[] fields) in constructors.IntersectBy(ParametersOf(field).Select(one => one.Member), one => one.Info))
         {
             if (fields.Contains(null))
             {
@@ -83,6 +86,17 @@ internal sealed class StatedValues
             ? Enum.ToObject(plain, number)
             : parameter.DefaultValue;
 
-    private Field? FieldOf(ParameterInfo parameter) =>
-        Array.Find(shape.Fields, one => Shape.NameOf(one.Info) == parameter.Name && one.Info.FieldType == parameter.ParameterType);
+    /// <summary>Those with exactly its name, as in a positional record, go before those of further constructors.</summary>
+    private ParameterInfo[] ParametersOf(Field field)
+    {
+        ParameterInfo[] all = [.. constructors.SelectMany(one => one.Info.GetParameters()).Where(one => FieldOf(one) == field)];
+        return Array.FindAll(all, one => one.Name == Shape.NameOf(field.Info)) is [_, ..] exact ? exact : all;
+    }
+
+    private Field? FieldOf(ParameterInfo parameter)
+    {
+        Field[] alike = Array.FindAll(shape.Fields, one =>
+            Shape.NameOf(one.Info).Equals(parameter.Name, StringComparison.OrdinalIgnoreCase) && one.Info.FieldType == parameter.ParameterType);
+        return alike is [Field only] ? only : Array.Find(alike, one => Shape.NameOf(one.Info) == parameter.Name);
+    }
 }
