@@ -116,6 +116,10 @@ public interface IVersionedState : IReplicatedState
     /// Tells the version of the set, after a load and before each batch. An old command must keep its old meaning until this is the
     /// version of the change.
     /// </summary>
+    /// <remarks>
+    /// The version is no part of the state, because members learn it at different moments. In a <see cref="RecordState{TData}"/>, keep
+    /// it in a field with [JsonIgnore], and not in Data.
+    /// </remarks>
     void UseSetVersion(uint version);
 }
 

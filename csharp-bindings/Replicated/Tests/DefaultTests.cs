@@ -82,6 +82,10 @@ static partial class DefaultTests
         }
     }
 
+    [Test]
+    static async Task TheVersionOfTheSetIsNotSentIntoTheData() =>
+        Contains("If it holds the version of the set", await Refusal<Versioned>());
+
     static async Task<string> Refusal<TState>()
         where TState : class, IReplicatedState, new() => (await Fails(Failure.Failed, async () =>
             await (await TestSet.StartAsync<TState>(1, Log.Quiet())).DisposeAsync())).Message;
@@ -210,6 +214,17 @@ static partial class DefaultTests
     sealed class FrozenCount : JsonState<long>, IReplicatedState<Line, long>
     {
         public long Apply(Line command) => Data += command.Quantity;
+    }
+
+    sealed class Versioned : Takes<long>, IVersionedState<Versioned, long>
+    {
+        public static uint ServiceVersion => 1;
+
+        public uint Version { get; private set; }
+
+        public static uint RequiredVersion(long command) => 0;
+
+        public void UseSetVersion(uint version) => Version = version;
     }
 
     [JsonSerializable(typeof(Initialized))]

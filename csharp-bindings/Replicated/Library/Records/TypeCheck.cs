@@ -43,8 +43,8 @@ internal sealed class TypeCheck
             bool isConstant = field.IsInitOnly && IsValue(field.FieldType);
             if (!isOfHelper && !isConstant && !field.FieldType.IsAssignableTo(typeof(ILogger)))
             {
-                check.Refuse($"{NameOf(state)}.{name}", "is beside Data, and is not saved. Move it into Data. "
-                    + "If it depends neither on Data nor on a command, make it a field with [JsonIgnore]");
+                check.Refuse($"{NameOf(state)}.{name}", "is beside Data, and is not saved. If it holds the version of the set, "
+                    + "or depends neither on Data nor on a command, make it a field with [JsonIgnore]. Otherwise move it into Data");
             }
         }
         foreach (FieldInfo field in FieldsBeside(state).Where(one => one.FieldType.IsAssignableTo(typeof(Delegate)) && !Shape.IsIgnored(one)))
