@@ -1,8 +1,8 @@
 // Joins the types of a state to the bytes of the C ABI.
 
 using System.Buffers;
-using System.Text.Json.Serialization.Metadata;
 using Rsl.Interop;
+using Rsl.Records;
 
 namespace Rsl;
 
@@ -13,15 +13,16 @@ internal abstract class Binding(uint serviceVersion)
 {
     internal uint ServiceVersion => serviceVersion;
 
-    /// <inheritdoc cref="Codec{T}.Contract"/>
-    internal abstract JsonTypeInfo? CommandContract { get; }
-
     /// <summary>
     /// Stands for an answer that cannot be encoded. The command has been applied by then, and a failure would end every member. Its
     /// bytes are arbitrary, and the same on all members because those compare their answers.
     /// </summary>
     private protected static ReadOnlySpan<byte> NoAnswer =>
         [0xFF, 0x9C, 0x52, 0x53, 0x4C, 0xE1, 0x07, 0xB4, 0x6D, 0xD8, 0x31, 0xFA, 0x85, 0x2E, 0xC3, 0x70];
+
+    /// <summary>Looks for defaults that the codec ignores, and returns warnings the first time [V7-60].</summary>
+    /// <remarks>Unless it only warns, a command that lacks such a field is unreadable from then on.</remarks>
+    internal abstract List<string> CheckDefaults(bool onlyWarns);
 
     /// <summary>Applies a command and writes its answer. Returns why that has no encoded form, if it has none.</summary>
     /// <remarks>A trusted command is not checked for unknown fields.</remarks>
@@ -33,9 +34,14 @@ internal abstract class Binding(uint serviceVersion)
 
 internal sealed class Binding<TCommand, TAnswer> : Binding
 {
-    private readonly Codec<TCommand> commands;
     private readonly Codec<TAnswer> answers;
     private readonly Func<TCommand, uint>? required;
+
+    /// <summary>The members of a test set share this object, and none may apply a command before the check has ended.</summary>
+    private readonly Lock checking = new();
+
+    private Codec<TCommand> commands;
+    private bool isChecked;
 
     internal Binding(object? codecs, Versions? versions, bool enumsByName)
         : base(versions?.OfService ?? 0)
@@ -54,7 +60,32 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    internal override JsonTypeInfo? CommandContract => commands.Contract;
+    internal override List<string> CheckDefaults(bool onlyWarns)
+    {
+        lock (checking)
+        {
+            if (isChecked || commands.Contract is not { } contract)
+            {
+                return [];
+            }
+            isChecked = true;
+            try
+            {
+                List<IgnoredDefault> found = CommandCheck.IgnoredDefaults(contract);
+                List<IgnoredDefault> demanded = onlyWarns ? [] : found.FindAll(one => one.Key is not null);
+                if (demanded.Count > 0)
+                {
+                    commands = new DemandingCodec<TCommand>(commands, demanded);
+                }
+                return found.ConvertAll(one => one.Warning(isDemanded: demanded.Contains(one)));
+            }
+            catch (Exception error) when (error is not OutOfMemoryException)
+            {
+                // A program that has run with an earlier release must start.
+                return [$"The defaults in a {typeof(TCommand).Name} cannot be checked: {error.Message}"];
+            }
+        }
+    }
 
     internal override Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted)
     {

@@ -34,6 +34,9 @@ public abstract class Codec<T>
         Decode(into.WrittenSpan[start..]);
     }
 
+    /// <summary>Returns a codec for the same format whose contracts have this change, if it has any contracts.</summary>
+    internal virtual Codec<T> With(Action<JsonTypeInfo> modifier) => this;
+
     /// <summary>Reads a command of the log that must not lose a field.</summary>
     internal virtual T DecodeCommand(ReadOnlySpan<byte> bytes) => Decode(bytes);
 

@@ -67,6 +67,9 @@ internal sealed class JsonCodec<T> : Codec<T>
         }
     }
 
+    internal override Codec<T> With(Action<JsonTypeInfo> modifier) =>
+        new JsonCodec<T>(new(type.Options) { TypeInfoResolver = type.Options.TypeInfoResolver!.WithAddedModifier(modifier) });
+
     internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
         DecodeSame(JsonSerializer.SerializeToUtf8Bytes(command, ofNewCommands), isStored: false);

@@ -77,6 +77,8 @@ internal sealed class OptionalCodec<TOptional, T>(Codec<T> inner, Func<TOptional
 
     public override TOptional Decode(ReadOnlySpan<byte> bytes) => HasValue(bytes) ? wrap(inner.Decode(bytes[1..])) : default!;
 
+    internal override Codec<TOptional> With(Action<JsonTypeInfo> modifier) => new OptionalCodec<TOptional, T>(inner.With(modifier), unwrap, wrap);
+
     internal override void EncodeCommand(TOptional command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
         if (WriteTag(command, into))

@@ -40,8 +40,6 @@ internal sealed partial class Application
 
     internal int LowestLevel => logger is null ? 0 : 1 + Levels.SkipLast(1).TakeWhile(level => !logger.IsEnabled(level)).Count();
 
-    private List<string> IgnoredDefaults => field ??= Binding.CommandContract is { } contract ? Records.CommandCheck.Refusals(contract) : [];
-
     internal static Application InMemory<TState>(Func<TState> create, ReplicatedSettings? settings, bool isSeparate = false)
         where TState : class, IReplicatedState
     {
@@ -150,37 +148,9 @@ internal sealed partial class Application
                 Log(LogLevel.Warning, warning, null);
             }
         }
-        if (Array.Exists(helpers, helper => !helper.OnlyWarns))
+        foreach (string warning in helpers is [] ? [] : Binding.CheckDefaults(onlyWarns: Array.TrueForAll(helpers, helper => helper.OnlyWarns)))
         {
-            RefuseIgnoredDefaults();
-        }
-        else if (isFirst && helpers.Length > 0)
-        {
-            WarnOfIgnoredDefaults();
-        }
-    }
-
-    private void RefuseIgnoredDefaults()
-    {
-        if (IgnoredDefaults.Count > 0)
-        {
-            throw new NotSupportedException($"RecordState refuses these commands. {string.Join(' ', IgnoredDefaults)}");
-        }
-    }
-
-    private void WarnOfIgnoredDefaults()
-    {
-        try
-        {
-            foreach (string refusal in IgnoredDefaults)
-            {
-                Log(LogLevel.Warning, $"A replay may differ from a load of JsonState, and RecordState would refuse this: {refusal}", null);
-            }
-        }
-        catch (Exception error) when (error is not OutOfMemoryException)
-        {
-            // A program that has run with an earlier release must start.
-            Log(LogLevel.Warning, $"The commands of {State.Name} cannot be checked.", error);
+            Log(LogLevel.Warning, warning, null);
         }
     }
 

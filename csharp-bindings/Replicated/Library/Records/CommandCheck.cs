@@ -2,21 +2,38 @@
 //
 // A load gives a new field the stated value. A member that replays earlier commands instead must get the same
 // one, and the digest leaves such a field out. The codec cannot be corrected, because a member with an earlier
-// release or with a JsonState would then read the same log differently.
+// release or with a JsonState would then read the same log differently. The start cannot be refused either,
+// because a service that has always had the field never logs a command without it.
 
 using System.Reflection;
 using System.Runtime.CompilerServices;
+using System.Text.Json;
 using System.Text.Json.Serialization;
 using System.Text.Json.Serialization.Metadata;
 using Rsl.Saving;
 
 namespace Rsl.Records;
 
+/// <summary>A field whose stated default a command without it does not get.</summary>
+/// <param name="Name">The type and the field, as in the source.</param>
+/// <param name="Cure">What makes the serializer use the default.</param>
+/// <param name="Key">Its type and its name in JSON. It is null if this build, too, may write a command without the field.</param>
+internal sealed record IgnoredDefault(string Name, string Cure, (Type, string)? Key)
+{
+    internal string Refusal => $"The command lacks {Name}, and JSON would ignore the default value of that field. {Advice}";
+
+    private string Advice =>
+        $"{Cure}. If a build with this field has applied such commands already, make the value that they got the default instead.";
+
+    internal string Warning(bool isDemanded) => $"{Name} has a default value that a command without this field does not get, so "
+        + $"{(isDemanded ? "this member would stop at such a command" : "a replay may differ from a load")}. {Advice}";
+}
+
 internal static class CommandCheck
 {
-    internal static List<string> Refusals(JsonTypeInfo command)
+    internal static List<IgnoredDefault> IgnoredDefaults(JsonTypeInfo command)
     {
-        List<string> refusals = [];
+        List<IgnoredDefault> found = [];
         HashSet<Type> seen = [];
         void Visit(Type type)
         {
@@ -30,12 +47,12 @@ internal static class CommandCheck
             }
             else if (command.Options.TryGetTypeInfo(type, out JsonTypeInfo? contract))
             {
-                refusals.AddRange(RefusalsOfFields(contract));
+                found.AddRange(OfFields(contract));
                 PartsOf(contract).ToList().ForEach(Visit);
             }
         }
         Visit(command.Type);
-        return refusals;
+        return found;
     }
 
     private static IEnumerable<Type> PartsOf(JsonTypeInfo contract) =>
@@ -50,7 +67,7 @@ internal static class CommandCheck
         || (property.ObjectCreationHandling ?? contract.PreferredPropertyObjectCreationHandling ?? contract.Options.PreferredObjectCreationHandling)
             == JsonObjectCreationHandling.Populate;
 
-    private static IEnumerable<string> RefusalsOfFields(JsonTypeInfo contract)
+    private static IEnumerable<IgnoredDefault> OfFields(JsonTypeInfo contract)
     {
         if (contract.Kind != JsonTypeInfoKind.Object || contract.Type.IsAbstract || Shape.Of(contract.Type) is not ObjectShape shape)
         {
@@ -61,11 +78,36 @@ internal static class CommandCheck
         {
             if (Cure(contract, stated, field) is string cure)
             {
-                yield return $"{TypeCheck.NameOf(shape.Type)}.{Shape.NameOf(field.Info)} has a default value that a command without "
-                    + $"this field does not get. {cure}. If the service has applied such commands already, make the value that they got "
-                    + "the default instead.";
+                yield return new(
+                    $"{TypeCheck.NameOf(shape.Type)}.{Shape.NameOf(field.Info)}",
+                    cure,
+                    PropertyOf(contract, field) is { } property && IsInEveryCommand(property) ? (contract.Type, property.Name) : null);
             }
         }
+    }
+
+    /// <summary>Where the serializer leaves out a zero or a null, a command without the field may mean just that.</summary>
+    private static bool IsInEveryCommand(JsonPropertyInfo property)
+    {
+        if (property is { Get: null } or { Set: null, AssociatedParameter: null } or { IsExtensionData: true })
+        {
+            return false;
+        }
+        var member = property.AttributeProvider as MemberInfo;
+        if (member?.GetCustomAttribute<JsonIgnoreAttribute>() is { } own)
+        {
+            // The attribute goes before the options. The serializer makes a predicate of it, which a modifier may have replaced.
+            return own.Condition == JsonIgnoreCondition.Never
+                && (property.ShouldSerialize is null || property.ShouldSerialize.Method.Module == typeof(JsonPropertyInfo).Module);
+        }
+        JsonSerializerOptions options = property.Options;
+        bool canBeNull = !property.PropertyType.IsValueType || Nullable.GetUnderlyingType(property.PropertyType) is not null;
+#pragma warning disable SYSLIB0020 // The obsolete option still works.
+        bool omitsNull = options.DefaultIgnoreCondition == JsonIgnoreCondition.WhenWritingNull || options.IgnoreNullValues;
+#pragma warning restore SYSLIB0020
+        bool omitsReadOnly = member is FieldInfo ? options.IgnoreReadOnlyFields : options.IgnoreReadOnlyProperties;
+        return property.ShouldSerialize is null && options.DefaultIgnoreCondition != JsonIgnoreCondition.WhenWritingDefault
+            && !(canBeNull && omitsNull) && !(property.Set is null && omitsReadOnly);
     }
 
     private static string? Cure(JsonTypeInfo contract, StatedValues stated, Field field)
