@@ -11,7 +11,7 @@ use rsl_core_protocol::types::MemberSet;
 use rsl_core_protocol::wire::admin::Edit;
 
 /// The faults last this long, so a change has to end in spite of them.
-const LASTS: Duration = Duration::from_secs(80);
+const LASTS: Duration = Duration::from_secs(240);
 
 /// Sets of three members, with three spare machines.
 fn plans(faults: &[(u32, Fault)]) -> impl Iterator<Item = Plan> {

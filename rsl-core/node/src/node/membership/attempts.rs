@@ -55,11 +55,12 @@ impl Attempts {
         if let Some(Attempt { successor, ordered_at }) = self.running
             && now.since(ordered_at) >= ORDER_INTERVAL
         {
-            let is_alternative = |member| member != successor && member != poll.own && poll.is_ready(member);
-            let has_alternative = wanted.voters().any(|node| is_alternative(node.id));
-            if cx.core.slows_for_successor() && !has_alternative {
+            let is_any_voter_ready =
+                wanted.voters().any(|node| node.id != poll.own && poll.is_ready(node.id));
+            let has_better_successor = is_any_voter_ready && !poll.is_ready(successor);
+            if cx.core.slows_for_successor() && !has_better_successor {
                 // The primary is slowing its writes so that the successor catches up. That may take any time,
-                // so the order is left to expire if a ready member can be tried instead.
+                // so the order is left to expire if a better one can be tried instead.
                 self.order_handover(cx, now, successor);
             } else if !cx.core.is_handing_over() {
                 // The engine has given up.
