@@ -257,7 +257,10 @@ impl History {
         let key = Key::of(vote);
         let majority = self.majority(key.configuration);
         if let Some(earlier) = self.proposals.get_mut(&key) {
-            return earlier.check_repetition(vote, majority);
+            earlier.check_repetition(vote, majority)?;
+            // An abandoned proposal may return with other bytes, and the next vote is then linked to those.
+            self.links.insert(Link::to(vote), key);
+            return Ok(());
         }
 
         self.check_within_configuration(vote)?;

@@ -7,6 +7,7 @@ use super::excuses::Excuse;
 use super::soundness::nodes_of;
 use crate::plan::node_of;
 use crate::world::app::SAVE;
+use crate::world::clients::Load;
 use crate::world::disk::Crash;
 use crate::world::process::{Process, Work};
 use crate::world::{Check, Conditions, Event, Phase, World};
@@ -102,7 +103,8 @@ impl World<'_> {
     /// Begins the phase in which the set must acknowledge `REQUIRED_ANSWERS` more requests.
     pub(crate) fn demand_progress(&mut self) {
         let until = self.now + self.plan.patience();
-        self.phase = Phase::Progress { until, acknowledged: self.checker.acknowledged() + REQUIRED_ANSWERS };
+        let acknowledged = self.checker.acknowledged() + REQUIRED_ANSWERS;
+        self.phase = Phase::Progress { until, acknowledged, chosen: self.checker.history.last_chosen() };
     }
 
     /// Whether the set has to acknowledge requests, and has used up half of its time for that. An operator
@@ -198,7 +200,9 @@ impl World<'_> {
             Phase::BeyondFaultModel { .. } => {}
             Phase::Examination(examination) => self.examine(examination)?,
             Phase::Quiet(quiet) => self.watch_quiet(quiet)?,
-            Phase::Progress { until, acknowledged } => self.watch_progress(until, acknowledged)?,
+            Phase::Progress { until, acknowledged, chosen } => {
+                self.watch_progress(until, acknowledged, chosen)?
+            }
             Phase::Convergence { until, decree } => self.watch_convergence(until, decree)?,
         }
         self.after(POLL_INTERVAL, Event::PollLiveness);
@@ -223,15 +227,21 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Begins the convergence once the set has acknowledged `required` requests in all.
-    fn watch_progress(&mut self, until: Instant, required: u64) -> Check {
-        if self.checker.acknowledged() >= required {
+    /// Begins the convergence once the set has acknowledged `required` requests in all. `chosen` is the last
+    /// decree from before the phase.
+    fn watch_progress(&mut self, until: Instant, required: u64, chosen: Decree) -> Check {
+        // While the clients submit nothing, an answer belongs to the backlog of an overload.
+        if self.checker.acknowledged() >= required && self.load != Load::Paused {
             self.phase = Phase::Convergence {
                 until: self.now + self.plan.patience(),
                 decree: self.checker.history.last_chosen(),
             };
         } else if self.now > until {
-            return Err(self.stuck("no request is acknowledged", self.plan.patience()));
+            let gets_more_time = self.adjust_load_for_overload(chosen);
+            if !gets_more_time {
+                return Err(self.stuck("no request is acknowledged", self.plan.patience()));
+            }
+            self.demand_progress();
         }
         Ok(())
     }

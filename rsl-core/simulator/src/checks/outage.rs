@@ -373,7 +373,7 @@ impl World<'_> {
     /// Decides whether an overload explains why the set has answered nothing since `decree`. That is so if it
     /// has executed a *backlog*: requests whose callers had given up. Returns whether the set gets more
     /// time.
-    fn adjust_load_for_overload(&mut self, decree: Decree) -> bool {
+    pub(super) fn adjust_load_for_overload(&mut self, decree: Decree) -> bool {
         let has_backlog = self.checker.has_executed_abandoned_after(decree);
         self.load = match self.load {
             // The clients submit nothing until the backlog is gone.

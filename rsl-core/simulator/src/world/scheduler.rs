@@ -138,6 +138,8 @@ pub(crate) enum Phase {
     Progress {
         until: Instant,
         acknowledged: u64,
+        /// The last committed decree when the phase began.
+        chosen: Decree,
     },
     /// Waits until all members have executed this decree.
     Convergence {

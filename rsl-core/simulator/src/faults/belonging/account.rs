@@ -190,6 +190,8 @@ pub(crate) struct Account {
     /// Empty members, or an only voter without its identity, have founded another set, and could not know
     /// better.
     pub(super) is_refounded: bool,
+    /// When the operator last put a machine at the address that the set wants for it.
+    pub(super) moved_at: Option<Instant>,
     /// A member has met a fork that was so short that it may not notice it.
     pub(super) has_short_fork: bool,
     /// The hosts that have run on an old directory while too few members could know that it was old.
@@ -232,6 +234,7 @@ impl Account {
             misled_primaries: BTreeSet::new(),
             cause_of_fork: None,
             is_refounded: false,
+            moved_at: None,
             has_short_fork: false,
             ran_unnoticed: BTreeSet::new(),
             has_blind_founder: false,

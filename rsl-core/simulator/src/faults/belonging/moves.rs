@@ -62,6 +62,13 @@ impl World<'_> {
     /// After the slips, the operator puts each machine at the address that the primary wants for it, or else
     /// that the set has last used.
     pub(super) fn follow_addresses(&mut self) -> Check {
+        // A primary that is moved leaves the set without one for a while, so the operator waits for the next.
+        let time_for_election = self.plan.slowest_delay() * 5;
+        let has_just_moved = self.account.moved_at.is_some_and(|at| self.now.since(at) < time_for_election);
+        if has_just_moved && self.primary().is_none() {
+            return Ok(());
+        }
+
         // The lists of members, in the order in which the operator trusts them.
         let mut lists = Vec::new();
         if let Some(primary) = self.primary().and_then(|host| self.process_at(host)) {
@@ -77,6 +84,7 @@ impl World<'_> {
             // A twin has 10.0.2.1, or another port.
             let is_address_of_twin = entry.ip.octets()[2] == 2 || entry.rsl_port != node(host).rsl_port;
             if !is_address_of_twin && !self.is_at_listed_address(entry) {
+                self.account.moved_at = Some(self.now);
                 self.restart_at(host, entry.ip)?;
             }
         }
