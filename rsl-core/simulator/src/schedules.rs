@@ -274,6 +274,16 @@ fn a_voter_joins_a_set_without_a_checkpoint_during_an_upgrade() {
     });
 }
 
+/// One of two voters has lost its log, and starts with the first list. The set has changed its members, and
+/// has no checkpoint from which that voter could join.
+#[test]
+fn a_member_with_an_empty_log_gets_a_first_checkpoint() {
+    let plan = Plan::new(9_700_273, Profile::Swarm);
+    reach(std::iter::once(plan), |world| {
+        world.counts.copied > 0 && world.nodes[0].soundness == Soundness::Lost && world.is_healed()
+    });
+}
+
 /// The forged vote has to go to another member then [V7-47].
 #[test]
 fn the_first_secondary_of_a_new_set_becomes_its_primary() {

@@ -52,7 +52,7 @@ use super::peers::Peers;
 use crate::engine::{Command, Destination, Event, Role, Status};
 use crate::types::{Ballot, Configuration, Decree, Instant, MemberId, Node};
 use crate::wire::admin::Wanted;
-use crate::wire::{Announcement, Echo, MemberNote, Named, Obstacle, WishOffer};
+use crate::wire::{Announcement, Echo, Header, MemberNote, Named, Obstacle, WishOffer};
 
 /// The time between two polls while a change of the members is unfinished.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
@@ -85,7 +85,7 @@ pub(super) struct Wishes {
     notes: Notes,
     leading: Leading,
     poll_at: Option<Instant>,
-    /// The members that have reported having no configuration yet. They need a checkpoint in order to join.
+    /// The members that have reported having nothing of this configuration. They need a checkpoint to join.
     unconfigured: BTreeSet<MemberId>,
     /// The primary wants the secondaries to save a first checkpoint, and repeats its request at
     /// `checkpoint_retry_at`.
@@ -221,12 +221,14 @@ impl Wishes {
         self.notes.store(now, member, note);
     }
 
-    /// Records the configuration number in a member's status response. 0 means that it has no configuration.
-    pub(super) fn note_answer(&mut self, member: MemberId, configuration: u32) {
-        if configuration == 0 {
-            self.unconfigured.insert(member);
+    /// Records whether the member that sent this status response needs a checkpoint in order to join
+    /// `configuration`. It does if it has no configuration, or only the first list and an empty log.
+    pub(super) fn note_answer(&mut self, answer: &Header, configuration: u32) {
+        let is_empty_and_behind = answer.decree == Decree::ZERO && answer.configuration < configuration;
+        if answer.configuration == 0 || is_empty_and_behind {
+            self.unconfigured.insert(answer.member);
         } else {
-            self.unconfigured.remove(&member);
+            self.unconfigured.remove(&answer.member);
         }
     }
 

@@ -187,7 +187,7 @@ impl Member {
         if let Message::StatusResponse(StatusResponse { header, .. }) = message
             && cx.members.contains(header.member)
         {
-            self.wishes.note_answer(header.member, header.configuration);
+            self.wishes.note_answer(header, cx.configuration_number());
         }
 
         let member = message.header().member;
