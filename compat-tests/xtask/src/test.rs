@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use compat_support::{golden, native};
 
-use crate::base::cargo::{built_binary, cargo, simulator, simulator_tests};
+use crate::base::cargo::{built_binary, cargo, quick_simulator_tests, simulator};
 use crate::base::prerequisites;
 use crate::base::sources::{files, root};
 use crate::base::steps::{self, Outcome, Steps};
@@ -86,7 +86,7 @@ fn run_tests(steps: &mut Steps) {
     // These steps only compute, and build outside of `target/debug`. So they can use the time in which the
     // others wait.
     let mut computing =
-        vec![("model checks, tests of the simulator".to_owned(), steps::when_idle(&simulator_tests()))];
+        Vec::from(quick_simulator_tests().map(|(name, tests)| (name.to_owned(), steps::when_idle(&tests))));
     computing.extend(simulations(|count| 0..count / SHARE_OF_SEEDS));
     steps.beside(computing, |steps| {
         check_sources(steps);

@@ -43,6 +43,17 @@ pub(crate) fn simulator_tests() -> Command {
     command
 }
 
+/// [`simulator_tests`] in two commands with their names. The unit tests compile the simulator a second time,
+/// and a lower optimisation saves much more time there than it costs.
+pub(crate) fn quick_simulator_tests() -> [(&'static str, Command); 2] {
+    let mut programs = cargo();
+    programs.args(["test", "--no-fail-fast"]).args(SIMULATOR).args(["--bins", "--test", "*"]);
+    let mut unit_tests = cargo();
+    unit_tests.args(["test", "--lib"]).args(SIMULATOR);
+    unit_tests.args(["--config", "profile.checked.package.rsl-sim.opt-level=1"]);
+    [("model checks, tests of the simulator", programs), ("unit tests of the simulator", unit_tests)]
+}
+
 /// Builds the simulator and runs seeds.
 pub(crate) fn simulator(seeds: &str, profile: &str) -> Command {
     let mut command = cargo();

@@ -60,6 +60,7 @@ impl<'a> Reader<'a> {
         self.bytes.slice(self.offset..self.end)
     }
 
+    #[inline]
     fn advance(&mut self, what: &'static str, needed: u64) -> Result<std::ops::Range<usize>, DecodeError> {
         let available = self.remaining();
         match usize::try_from(needed) {
@@ -72,6 +73,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], DecodeError> {
         let range = self.advance(what, N as u64)?;
         let mut array = [0; N];
@@ -99,6 +101,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If no byte remains.
+    #[inline]
     pub fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
         Ok(u8::from_le_bytes(self.array(what)?))
     }
@@ -107,6 +110,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If fewer than two bytes remain.
+    #[inline]
     pub fn u16(&mut self, what: &'static str) -> Result<u16, DecodeError> {
         Ok(u16::from_le_bytes(self.array(what)?))
     }
@@ -115,6 +119,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If fewer than four bytes remain.
+    #[inline]
     pub fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
         Ok(u32::from_le_bytes(self.array(what)?))
     }
@@ -123,6 +128,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If fewer than eight bytes remain.
+    #[inline]
     pub fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         Ok(u64::from_le_bytes(self.array(what)?))
     }
