@@ -73,7 +73,8 @@ class Function<TCommand, TAnswer>(Func<TCommand, TAnswer> apply) : IReplicatedSt
 sealed class Place : IDisposable
 {
     // Below the ports that the system gives to outgoing connections.
-    static int next = 10_000 + (Random.Shared.Next(10_000) * 2);
+    // A run stays below 30,000, because the tests of ManagedRSLib take the ports above at the same time.
+    static int next = 10_000 + (Random.Shared.Next(9_000) * 2);
 
     public string Path { get; } = Directory.CreateTempSubdirectory("rsl-dotnet-").FullName;
 
