@@ -106,7 +106,8 @@ excuses! {
         "For decrees before its checkpoint, a member keeps only some hashes",
     ];
     /// Ends when the member has caught up with its own set, or a listed member could claim it.
-    OtherSet: Safety, waives [&["foreign identity"]], rows [
+    OtherSet: Safety, waives [&["foreign identity", "foreign data"]], rows [
+        "The same can happen to a founder whose set has no identity yet",
         "In a set of two, one member is wiped while another set with the same member ids answers",
         "A member is wiped while another set still has its id and address",
     ];

@@ -163,6 +163,17 @@ impl World<'_> {
         is_invited && !self.is_claimed_by_own_set(host)
     }
 
+    /// Whether a host outside of the set has founded one of its own, which has no identity yet, and finds the
+    /// second set at the address of another founder. It cannot tell that from its own set having moved on.
+    fn is_misled_newcomer(&self, host: usize) -> bool {
+        let machine = &self.nodes[host];
+        let (Some(second), Some(list)) = (&self.account.second_set, &machine.list) else { return false };
+        let lists_a_victim = nodes_of(list).iter().any(|listed| second.victims.contains(listed));
+        let is_founder_without_identity = self.could_found(host) && machine.set_identity().is_none();
+        let is_outside = !self.account.members.contains(member(host));
+        second.has_same_ids && lists_a_victim && is_founder_without_identity && is_outside
+    }
+
     /// Whether an intact member of the host's list has answered it, or still has time to. The host must not
     /// accept the invitation of another set then.
     fn is_claimed_by_own_set(&self, host: usize) -> bool {
@@ -187,12 +198,17 @@ impl World<'_> {
         let other_set = if self.network.addresses.set_of(host) == FIRST_SET { SECOND_SET } else { FIRST_SET };
         let has_foreign_identity =
             machine.set_identity().is_some_and(|own| self.account.identities[other_set].contains(&own));
+        let has_foreign_requests = self.checker.histories.has_requests_of(machine.observed.state, other_set);
         if has_foreign_identity && self.may_be_misled(host) {
             self.excuse(Excuse::OtherSet, "foreign identity");
             // The two sets may mix from here on, so the run ends.
             self.phase = Phase::Done;
             Ok(())
-        } else if self.checker.histories.has_requests_of(machine.observed.state, other_set) {
+        } else if has_foreign_requests && self.is_misled_newcomer(host) {
+            self.excuse(Excuse::OtherSet, "foreign data");
+            self.phase = Phase::Done;
+            Ok(())
+        } else if has_foreign_requests {
             Err(Violation::new("foreign data", format!("node {host} has applied requests of the other set")))
         } else if has_foreign_identity {
             Err(Violation::new(
