@@ -142,6 +142,7 @@ impl<'a> Executor<'a> {
         let sending =
             state.stored.sending.try_lock().ok_or_else(|| refused("it sends its state to somebody else"))?;
         let lock = state.callbacks.shared();
+        let pausing = state.stored.pausing.lock();
         // After a restart, the state may be ahead of execution. Use the state's decree instead of waiting for
         // execution to catch up. Waiting could deadlock, because the next commit may need the recipient's
         // vote.
@@ -164,7 +165,7 @@ impl<'a> Executor<'a> {
                 ));
             }
             None => Box::new(move |into| {
-                let _held = (sending, lock);
+                let _held = (pausing, sending, lock);
                 let is_saved = host.save(into) == SaveAnswer::Saved;
                 if is_saved { Ok(()) } else { Err(refused("the application has not saved its state")) }
             }),

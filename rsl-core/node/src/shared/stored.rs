@@ -27,6 +27,9 @@ pub struct Stored {
     pub(crate) serves_set: AtomicBool,
     /// Held while the state is sent to somebody.
     pub(crate) sending: Mutex<()>,
+    /// Held while that sender has the application to itself. A sender that still waits for it does not count,
+    /// because the application may hang.
+    pub(crate) pausing: Mutex<()>,
 }
 
 impl Stored {
@@ -44,8 +47,12 @@ impl Stored {
         self.is_on.load(Ordering::SeqCst)
     }
 
-    /// Whether the state is being sent to another member or to a backup. Without a snapshot, that stops
-    /// execution.
+    /// Whether a sender of the state stops execution, because it takes a snapshot or has none.
+    pub fn is_paused_by_sender(&self) -> bool {
+        self.pausing.is_locked()
+    }
+
+    /// Whether the state is being sent to another member or to a backup, or a sender waits for it.
     pub fn is_sending(&self) -> bool {
         self.sending.is_locked()
     }

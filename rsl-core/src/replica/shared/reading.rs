@@ -237,7 +237,8 @@ impl Reading {
 /// is being saved, sent or copied, because a stall is then tolerated.
 fn execution_stalled_for(shared: &Shared, totals: &Totals) -> Duration {
     let progress = &shared.progress;
-    let is_saving = progress.is_saving() || progress.is_taking_snapshot() || shared.stored.is_sending();
+    let is_saving =
+        progress.is_saving() || progress.is_taking_snapshot() || shared.stored.is_paused_by_sender();
     let is_tolerated = !shared.config.watch_execution || is_saving || progress.lacks_state();
     if is_tolerated || progress.finished() >= progress.passed() {
         return Duration::ZERO;

@@ -128,6 +128,8 @@ async fn a_member_that_sends_its_state_without_a_snapshot_does_not_hang() {
     let shared = source.inner.replica.current_run();
     assert!(shared.config.watch_execution);
 
+    // An application that hangs keeps this lock, and a sender that waits for it must not excuse that.
+    let hanging = shared.callbacks.exclusive();
     let (sending, is_sending) = std::sync::mpsc::channel();
     let (end, is_ended) = std::sync::mpsc::channel::<()>();
     let transfer = std::thread::spawn(move || {
@@ -137,6 +139,9 @@ async fn a_member_that_sends_its_state_without_a_snapshot_does_not_hang() {
         sending.send(()).unwrap();
         is_ended.recv().unwrap();
     });
+    test_support::until(|| shared.stored.is_sending());
+    assert!(!shared.stored.is_paused_by_sender());
+    drop(hanging);
     is_sending.recv().unwrap();
     set.member(leader).write(&"a=2".to_owned()).await.unwrap();
     until(|| {
