@@ -33,7 +33,7 @@ fuzz_target!(|data: &[u8]| {
     if let Named::Forward(_, batch) = &named {
         assert!(batch.requests.iter().all(|request| !request.is_empty()));
     }
-    let (fields, trailer) = data.split_at(sent.len());
+    let (fields, trailer) = data.split_at(sent.len().min(data.len()));
     check_trailers(&message, &[fields, &sealed(trailer)].concat().into());
 });
 

@@ -71,9 +71,9 @@ fn check_position(data: &[u8]) {
     let Some(index) = rest.first_chunk() else { return };
     let given = Position { decree: Decree(u64::from_le_bytes(*decree)), index: u32::from_le_bytes(*index) };
     let (plain, history) = SetHash::split(given);
-    assert_eq!(history.map_or(plain, |history| history.name(plain)), given);
+    assert_eq!(history.map_or(plain, |history| history.encode_into(plain)), given);
     let Some(set) = data.last_chunk().copied().and_then(SetId::from_bytes) else { return };
-    let named = SetHash::of(set).name(plain);
+    let named = SetHash::of(set).encode_into(plain);
     if named != plain {
         assert_eq!(SetHash::split(named), (plain, Some(SetHash::of(set))));
     }
