@@ -1,7 +1,7 @@
 //! Opens the data directory and its journal when a replica starts.
 //!
-//! A journal makes the log entries of many replicas durable with one sync, so their own log files may lag
-//! behind it. At a start, the entries that *earlier runs* have left in the journal are copied into the log.
+//! A journal makes the log entries of many replicas durable with one sync, so their own log files may lack
+//! the newest entries. A start copies into the log what *earlier runs* have left in the journal.
 
 use std::io;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Tracks the configurations other than the one in which this replica votes, and invites members to join the
 //! current one.
 //!
-//! The application executes behind the log, so its state may still belong to an earlier configuration. An
+//! The application lags the log, so its state may still belong to an earlier configuration. An
 //! earlier configuration is *defunct* (retired) once a vote of the next one exists. Until that is known, a
 //! member may have missed the change, so this replica keeps sending *invitations* (Join messages).
 
