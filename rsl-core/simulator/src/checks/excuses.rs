@@ -127,7 +127,7 @@ excuses! {
         "The only member of a set has lost data.",
         "But every member that has the state is down",
     ];
-    /// Holds only while no majority is intact, and all logs with the entries that a member lacks are damaged.
+    /// Holds only while no majority is sound, and all logs with the entries that a member lacks are damaged.
     DamagedLogs: Service, waives [LIVENESS, &["incident"]], rows ["A majority still has complete logs."];
     /// The set gets more time, and `rsl vouch` for new directories. Ends when a majority may vote.
     UnadmittedMajority: Service, waives [LIVENESS], rows [

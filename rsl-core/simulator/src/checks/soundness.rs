@@ -128,23 +128,24 @@ impl World<'_> {
         Some(self.process_at(node)?.node.status().accepted)
     }
 
-    /// Whether no primary is ready, the intact members are no majority, and only damaged logs have the
-    /// entries that the others lack. A member whose log goes bad while it runs keeps its position.
+    /// Whether no primary is ready, the sound members are no majority, and only damaged logs have the entries
+    /// that the others lack. A member whose log goes bad while it runs keeps its position.
     pub(crate) fn waits_for_damaged_logs(&self) -> bool {
         let mut primaries = self.processes().filter(|process| process.node.role() == Role::Primary);
         if primaries.any(|process| process.is_ready(self.now)) {
             return false;
         }
-        if self.has_majority(|node| self.is_intact(node)) {
+        if self.has_majority(|node| self.is_sound(node)) {
             return false;
         }
-        let log_end = |node: usize| self.newest_vote(node).map(|vote| vote.decree);
+        // A member also fetches a vote for its last decree, if that vote has a higher ballot.
+        let log_end = |node: usize| self.newest_vote(node).map(|vote| (vote.decree, vote.ballot));
         let undamaged = (0..self.nodes.len()).filter(|node| !self.nodes[*node].disk.has_damaged_file());
         let Some(undamaged_end) = undamaged.filter_map(log_end).max() else { return false };
         let sources: Vec<usize> =
             (0..self.nodes.len()).filter(|node| log_end(*node) > Some(undamaged_end)).collect();
         // A fetch begins with the last entry that the member has [WIRE-38].
-        let cannot_send = |node: &usize| self.nodes[*node].disk.has_damaged_log_from(undamaged_end);
+        let cannot_send = |node: &usize| self.nodes[*node].disk.has_damaged_log_from(undamaged_end.0);
         !sources.is_empty() && sources.iter().all(cannot_send)
     }
 

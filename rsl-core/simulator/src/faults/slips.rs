@@ -244,6 +244,7 @@ impl World<'_> {
         let _ = machine.disk.sync_dir(Path::new(DIRECTORY));
         self.nodes[node].slips.deletion = Some(Deletion::Unnoticed);
         self.nodes[node].was_ever_damaged = true;
+        self.nodes[node].has_lost_way_back |= self.release.has_reached(node);
         self.nodes[node].slips.notice_deadline = self.now + DELETION_NOTICE_TIMEOUT;
         self.trace.note(self.now, &[36, node as u64], || format!("the files of node {node} are deleted"));
     }

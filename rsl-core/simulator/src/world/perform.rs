@@ -28,6 +28,11 @@ pub(crate) enum FileTask {
     Scrub,
 }
 
+/// Whether the action sends requests to the others. A primary with a long queue does so turn after turn.
+fn proposes_requests(action: &Action) -> bool {
+    matches!(action, Action::Send(Destination::AllPeers, Message::Vote(vote)) if vote.request_count() > 0)
+}
+
 /// Checks that the replica still serves the log entries after its newest checkpoint [XFER-42].
 fn check_served(node: usize, process: &Process) -> Check {
     if process.node.is_legacy() {
@@ -155,10 +160,14 @@ impl World<'_> {
         // configuration in the same turn.
         let was_primary = role_before == Role::Primary || role_after == Role::Primary;
         self.check_records(node, &actions, was_primary)?;
+        let has_worked_off_requests = actions.iter().any(proposes_requests);
         self.perform(pid, actions)?;
 
         // An action may have stopped the process, or a planned crash may have ended it.
-        if self.process(pid).is_some() {
+        if let Some(process) = self.process(pid) {
+            if has_worked_off_requests {
+                process.spins = 0;
+            }
             self.update_observations(node);
             self.watch_slips(node)?;
             self.note_soundness(node);

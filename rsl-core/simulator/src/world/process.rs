@@ -90,7 +90,7 @@ pub(crate) struct Process {
     pub(crate) frozen_at: Instant,
     pub(crate) frozen_until: Instant,
     pub(crate) wake_at: Option<Instant>,
-    /// The number of turns since time last advanced.
+    /// The number of turns since the node last waited, or proposed a request.
     pub(crate) spins: u32,
     /// The process dies after this many more actions and steps.
     pub(crate) fuse: Option<u32>,

@@ -40,7 +40,7 @@ use rsl_core_protocol::types::{
 
 pub(crate) type Check = Result<(), Violation>;
 
-/// A replica that runs more turns than this without any time passing is in a busy loop.
+/// A replica that runs more turns than this without waiting or proposing a request is in a busy loop.
 pub(crate) const MAX_SPINS: u32 = 1000;
 
 /// The number of the set that the plan describes.

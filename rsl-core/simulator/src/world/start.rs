@@ -20,8 +20,8 @@ use rsl_core_node::files::{FileSettings, StoppedTimer};
 use rsl_core_node::start::{self, OtherRestore, StartError, Started};
 use rsl_core_node::{Action, AnyNode, NodeEvent, NodeSettings, OtherCore, Restoring};
 use rsl_core_protocol::engine::{Parameters, Recovered, StopReason};
-use rsl_core_protocol::format::{LEGACY_GUARD_FILE, Promise};
-use rsl_core_protocol::types::{Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
+use rsl_core_protocol::format::{LEGACY_GUARD_FILE, Promise, copy_mark};
+use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
 use rsl_core_storage::{Disk, Note, RestoreError};
 
 /// The settings for the files of a node.
@@ -261,7 +261,9 @@ impl Start<'_> {
         machine.start_digest.set(Some(rng.most_of(plan.durations.digest)));
 
         // A checkpoint that the application refuses must not cost an undamaged directory any of its files.
-        let must_keep_files = self.refused_loads > 0 && !self.was_ever_damaged;
+        // A hole from a power failure is repaired like damage.
+        let is_undamaged = !self.was_ever_damaged && !self.disk.has_findable_damage();
+        let must_keep_files = self.refused_loads > 0 && is_undamaged;
         let needed_files = must_keep_files.then(|| self.needed_files());
         let mut target = Restoring::for_start(machine.executor(), Path::new(DIRECTORY));
         let started =
@@ -371,7 +373,7 @@ impl Start<'_> {
     }
 
     /// The logs and checkpoints that a start must keep. On a nearly full disk, it may delete those before the
-    /// last two checkpoints.
+    /// last two checkpoints, and those before a copied checkpoint, from which no replay gets past the copy.
     fn needed_files(&self) -> Vec<HistoryFile> {
         let mut files = self.history_files();
         let is_space_limited =
@@ -383,7 +385,10 @@ impl Start<'_> {
         let mut checkpoints: Vec<u64> =
             paths().filter(|path| is_checkpoint(path)).filter_map(decree_in_name).collect();
         checkpoints.sort_unstable();
-        let [.., oldest_kept, _newest] = checkpoints[..] else { return files };
+        let [.., second_newest, newest] = checkpoints[..] else { return files };
+        let copy_mark = Path::new(DIRECTORY).join(copy_mark(Decree(newest)));
+        let oldest_kept =
+            if self.disk.state().names.contains_key(&copy_mark) { newest } else { second_newest };
 
         // If a log begins right after that checkpoint, the checkpoint covers all earlier logs.
         let next = oldest_kept + 1;
