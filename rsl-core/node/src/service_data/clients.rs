@@ -184,18 +184,21 @@ impl Clients {
         }
     }
 
-    /// Reads one client record. If two consecutive records have the same client and number, the first holds
-    /// the fingerprint, and the second the answer.
+    /// Reads one record of the metadata in a store, which is about a client or an idempotency key.
     pub(crate) fn read_record(&mut self, from: &mut dyn Read) -> io::Result<()> {
-        let client = from.read_u64::<LE>()?;
-        let number = from.read_u64::<LE>()?;
-        let length = from.read_u64::<LE>()?;
-        if length == KEY_RECORD {
-            return self.read_key([client, number], None, from);
-        } else if length == KEY_WITH_REQUEST_RECORD {
-            let request = read_request_hash(from)?;
-            return self.read_key([client, number], Some(request), from);
+        match read_record_head(from)? {
+            [first, second, KEY_RECORD] => self.read_key([first, second], None, from),
+            [first, second, KEY_WITH_REQUEST_RECORD] => {
+                let request = read_request_hash(from)?;
+                self.read_key([first, second], Some(request), from)
+            }
+            head => self.read_answer(head, from),
         }
+    }
+
+    /// Reads the rest of a client's record. If two consecutive records have the same client and number, the
+    /// first holds the fingerprint, and the second the answer.
+    fn read_answer(&mut self, [client, number, length]: [u64; 3], from: &mut dyn Read) -> io::Result<()> {
         // A stored answer may exceed `MAX_ANSWER_BYTES`. Keeping one byte more than that limit is enough to
         // detect such an answer.
         let answer = read_bytes(length, MAX_ANSWER_BYTES as u64 + 1, from)?;
@@ -351,13 +354,20 @@ impl Clients {
             ));
         }
         for _ in 0..read_count(from, MAX_CLIENTS)? {
-            clients.read_record(from)?;
+            clients.read_answer(read_record_head(from)?, from)?;
         }
         if magic == *MAGIC_FORGOTTEN {
             clients.forgotten = Forgotten::load(from)?;
         }
         Ok((clients, time))
     }
+}
+
+/// Reads the three numbers with which every record begins.
+fn read_record_head(from: &mut dyn Read) -> io::Result<[u64; 3]> {
+    let mut head = [0; 3];
+    from.read_u64_into::<LE>(&mut head)?;
+    Ok(head)
 }
 
 /// Writes the command's fingerprint, if any, and then its answer, each preceded by the request id. An earlier
@@ -551,6 +561,10 @@ mod tests {
             for length in 0..note.len() {
                 Clients::default().read_record(&mut &note[..length]).unwrap_err();
             }
+
+            // A checkpoint has its keys in a section of their own.
+            let table_with_key = [&MAGIC[..], &numbers(&[1]), &note].concat();
+            Clients::load(&mut &table_with_key[..]).unwrap_err();
         }
     }
 

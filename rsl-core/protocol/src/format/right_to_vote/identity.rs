@@ -345,6 +345,12 @@ impl DirectoryRecord {
         }
         record.read_optional_fields(&mut reader)?;
 
+        // The next `encode` would drop the excess without a word.
+        let Past { list, releases, .. } = &record.past;
+        let most_members = record.members.len().max(list.len()).max(releases.len());
+        if most_members > MAX_MEMBERS || record.forks.len() > MAX_FORKS {
+            return Err(IdentityError::Invariant("it has more entries than any release writes"));
+        }
         match record.broken_invariant() {
             Some(broken) => Err(IdentityError::Invariant(broken)),
             None => Ok(record),
@@ -453,7 +459,7 @@ fn put_member(member: MemberId, out: &mut BytesMut) {
 }
 
 /// Appends the checksum.
-fn with_checksum(mut fields: BytesMut) -> Bytes {
+pub(super) fn with_checksum(mut fields: BytesMut) -> Bytes {
     let sum = checksum(&fields);
     fields.put_u64_le(sum);
     fields.freeze()

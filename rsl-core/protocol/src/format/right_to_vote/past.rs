@@ -261,6 +261,7 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::sync::Arc;
 
+    use super::super::identity::with_checksum;
     use super::*;
     use crate::format::{Identity, MemberRecord};
     use crate::types::{DirectoryId, Fork, MemberId, MemberSet, Node, SetId};
@@ -342,6 +343,21 @@ mod tests {
         record.past.releases = Past::releases_of([(MemberId::from_number(2), 0)]);
         assert!(record.past.has_legacy_member() && !record.is_provisional);
         assert_eq!(DirectoryRecord::decode(&record.encode()).unwrap(), record);
+    }
+
+    #[test]
+    fn a_file_with_more_entries_than_a_release_writes_is_damaged() {
+        let mut record = unused();
+        record.past.releases = vec![1; MAX_MEMBERS];
+        let full = record.encode();
+        assert_eq!(DirectoryRecord::decode(&full).unwrap(), record);
+
+        // The file ends with the number of releases, the releases and the checksum.
+        let mut longer = BytesMut::from(&full[..full.len() - 8]);
+        longer[full.len() - 8 - 4 * MAX_MEMBERS - 1] += 1;
+        longer.put_u32_le(1);
+        let error = DirectoryRecord::decode(&with_checksum(longer)).unwrap_err();
+        assert!(error.to_string().contains("more entries than any release writes"), "{error}");
     }
 
     /// Earlier releases take a longer file for damaged [V7-25].
