@@ -261,8 +261,8 @@ pub enum RestoreReason {
         /// The text to insert into the error message: a colon and the application's reason, or an empty
         /// string if the application gave none.
         why: String,
-        /// Whether the checkpoint covers entries that the logs lack, which shows that it was copied from
-        /// another member.
+        /// Whether the checkpoint covers entries that the logs lack or cannot prove, as one that was copied
+        /// from another member does.
         is_copy: bool,
     },
     /// A log is damaged [STOR-29].

@@ -163,11 +163,11 @@ impl Replay<'_> {
         Some(RestoreError::new(self.checkpoint_path(*decree), reason))
     }
 
-    /// Fails if the application has refused an intact checkpoint that is needed to cover a gap in the logs.
+    /// Fails if the application has refused an intact checkpoint without which the logs do not continue.
     pub(super) fn require_not_refused(&self, is_needed: impl Fn(Decree) -> bool) -> Result<(), RestoreError> {
         let needed = self.refused_checkpoints.iter().find(|refused| is_needed(refused.decree));
         let Some(RefusedCheckpoint { decree, why }) = needed else { return Ok(()) };
-        // Only a checkpoint that was copied from another member leaves a gap.
+        // Only a checkpoint that was copied from another member interrupts the logs.
         let reason = RestoreReason::Refused { why: why.clone(), is_copy: true };
         Err(RestoreError::new(self.checkpoint_path(*decree), reason))
     }

@@ -74,7 +74,12 @@ impl Replay<'_> {
         }
 
         let fail = |reason| RestoreError::at(log.path, offset, reason);
-        self.require_no_unloaded_copy(vote).map_err(fail)?;
+        if let Err(reason) = self.require_no_unloaded_copy(vote) {
+            // A sound checkpoint that the application has refused is no damage, and must cost no
+            // file [HARD-374].
+            self.require_not_refused(|checkpoint| checkpoint >= vote.decree().previous())?;
+            return Err(fail(reason));
+        }
         let Some(decree) = self.find_stale_vote(vote, log.name, offset)? else { return Ok(()) };
         Err(fail(RestoreReason::Damaged(format!(
             "vote {} is not linked to the votes before it, and the directory holds another value for decree {decree}",

@@ -1,6 +1,7 @@
 //! A start keeps what it takes out of the log, and changes nothing for a checkpoint that the application
 //! refuses [HARD-374].
 
+use super::linked::{chain, copy_checkpoint, linked};
 use super::*;
 
 fn contents(disk: &MemDisk) -> Vec<(String, Option<Vec<u8>>)> {
@@ -46,6 +47,22 @@ fn a_refused_checkpoint_changes_no_file() {
         let recovered = start(&disk).0.unwrap().recovered;
         assert_eq!((recovered.executed, recovered.relearn), (Decree(11), None));
     }
+}
+
+/// The decrees in the log have no gap, but only the copied checkpoint 6 shows which of them were chosen.
+#[test]
+fn a_refused_checkpoint_between_linked_votes_changes_no_file() {
+    let disk = disk();
+    let records = chain();
+    put_log(&disk, 0, &records);
+    let Record::Vote(next) = linked(7, 2, &linked(6, 2, &records[3], 3), 6) else { panic!("a vote") };
+    copy_checkpoint(&disk, next, 1);
+    drop(start(&disk).0.unwrap());
+    let before = contents(&disk);
+    let mut app = App { refuse_loads: 1, ..App::default() };
+    let error = restore_or_repair(&open(&disk), &settings(), &mut app).unwrap_err();
+    assert!(matches!(*error.reason, RestoreReason::Refused { .. }), "{error}");
+    assert_eq!((error.path, contents(&disk)), (path("6.codex"), before));
 }
 
 /// The replay saves a later checkpoint, so the refused one is beyond the number to keep.
