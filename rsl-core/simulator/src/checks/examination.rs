@@ -29,8 +29,8 @@ pub(crate) struct Examination {
     chosen: Decree,
     /// The token of the last write that the member was given.
     token: u64,
-    /// The fewest open requests that the member has had during the task.
-    smallest_backlog: usize,
+    /// The least `backlog_of` during the task.
+    smallest_backlog: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl World<'_> {
             given_at: None,
             chosen: self.checker.history.last_chosen(),
             token: 0,
-            smallest_backlog: usize::MAX,
+            smallest_backlog: u64::MAX,
         });
     }
 
@@ -109,7 +109,7 @@ impl World<'_> {
                 // very long.
                 let is_late = self.now.since(examination.since) > self.plan.patience() / 2;
                 let mut open = self.checker.open_requests(examination.node);
-                open.all(|token| is_late && process.forwarded.contains(token))
+                self.queued_bytes() == 0 && open.all(|token| is_late && process.forwarded.contains(token))
             }
             Task::Forward => self.checker.has_acknowledged(examination.token),
             Task::TakeOver => process.node.role() == Role::Primary && process.state.request_queue.is_open(),
@@ -176,7 +176,7 @@ impl World<'_> {
         // only has to shrink. Readiness waits for the requests of all members: the request for a digest is
         // queued after them, and they may fill the retained logs while a member loads a copy.
         let queued_at = if task == Task::BeReady { 0..self.nodes.len() } else { node..node + 1 };
-        let backlog: usize = queued_at.map(|node| self.checker.open_requests(node).count()).sum();
+        let backlog = self.backlog_of(queued_at);
         let awaits_backlog = matches!(task, Task::EndRequests | Task::BeReady);
         if awaits_backlog && backlog < examination.smallest_backlog {
             // The backlog has shrunk, so the time limit begins anew.

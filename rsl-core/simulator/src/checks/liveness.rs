@@ -1,5 +1,6 @@
 //! The liveness phase: the faults end, and the cluster has to acknowledge requests and converge to one state.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::checker::Violation;
@@ -203,7 +204,9 @@ impl World<'_> {
             Phase::Progress { until, acknowledged, chosen } => {
                 self.watch_progress(until, acknowledged, chosen)?
             }
-            Phase::Convergence { until, decree } => self.watch_convergence(until, decree)?,
+            Phase::Convergence { until, decree, smallest_backlog } => {
+                self.watch_convergence(until, decree, smallest_backlog)?
+            }
         }
         self.after(POLL_INTERVAL, Event::PollLiveness);
         Ok(())
@@ -235,6 +238,7 @@ impl World<'_> {
             self.phase = Phase::Convergence {
                 until: self.now + self.plan.patience(),
                 decree: self.checker.history.last_chosen(),
+                smallest_backlog: self.backlog_of(0..self.nodes.len()),
             };
         } else if self.now > until {
             let gets_more_time = self.adjust_load_for_overload(chosen);
@@ -248,7 +252,7 @@ impl World<'_> {
 
     /// Begins the examination once all members have executed `decree`. Meanwhile it sometimes asks for a
     /// checkpoint.
-    fn watch_convergence(&mut self, until: Instant, decree: Decree) -> Check {
+    fn watch_convergence(&mut self, until: Instant, decree: Decree, smallest_backlog: u64) -> Check {
         // A ported service saves for each such request, so slow saves would pile up for ever.
         let is_saving = |process: &Process| {
             process.snapshot.is_some() || matches!(process.work, Some(Work::Step(Step::Save(..))))
@@ -256,12 +260,29 @@ impl World<'_> {
         if self.rng.chance(10) && !self.processes().any(is_saving) {
             self.submit_special(SAVE, &[]);
         }
+        let backlog = self.backlog_of(0..self.nodes.len());
         if self.has_converged(decree) {
             self.begin_examination();
+        } else if backlog < smallest_backlog {
+            // A change of the members is queued after the clients' requests, however many they have left.
+            let until = self.now + self.plan.patience();
+            self.phase = Phase::Convergence { until, decree, smallest_backlog: backlog };
         } else if self.now > until {
             return Err(self.stuck(&format!("not all have executed {decree}"), self.plan.patience()));
         }
         Ok(())
+    }
+
+    /// The bytes of the requests that the members have accepted, and not yet executed. Their callers may have
+    /// given up.
+    pub(crate) fn queued_bytes(&self) -> u64 {
+        self.processes().map(|process| process.state.request_queue.queued()).sum()
+    }
+
+    /// A measure that falls while the set works off the requests that are open at `nodes`, or queued anywhere.
+    pub(crate) fn backlog_of(&self, nodes: Range<usize>) -> u64 {
+        let open: usize = nodes.map(|node| self.checker.open_requests(node).count()).sum();
+        open as u64 + self.queued_bytes()
     }
 
     /// Whether there is exactly one primary, that primary is ready, and all members of its configuration have

@@ -50,6 +50,7 @@ struct Work {
     /// Copies, starts and promotions. Each may cause a digest and a checkpoint.
     disturbances: u64,
     decrees: u64,
+    logs: u64,
 }
 
 impl World<'_> {
@@ -86,6 +87,7 @@ impl World<'_> {
             saves: counts.saves_begun,
             disturbances: counts.copied + counts.starts + counts.promotions,
             decrees: self.checker.history.last_chosen().0,
+            logs: counts.logs,
         }
     }
 
@@ -126,11 +128,14 @@ impl World<'_> {
         let must_stop_writing = is_idle && self.must_stop_writing_when_idle();
         let must_stop_saving = must_stop_writing && settings.max_log_len >= MIN_QUIET_LOG;
         let allowed_saves = 2 + disturbances;
+        // A member with a full log asks for a vote to begin the next one. A short log is soon full again.
+        let for_new_logs = if settings.max_log_len < MIN_QUIET_LOG { after.logs - before.logs } else { 0 };
+        let allowed_decrees = allowed_digests * DECREES_PER_DIGEST + for_new_logs;
 
         // The allowed digests and saves are per member, and the counts are sums over all members.
         let excess = if digests > allowed_digests * members {
             format!("{members} members take {digests} digests beside {saves} checkpoints")
-        } else if must_stop_writing && decrees > allowed_digests * DECREES_PER_DIGEST {
+        } else if must_stop_writing && decrees > allowed_decrees {
             format!("an idle set chooses {decrees} decrees beside {saves} checkpoints")
         } else if must_stop_saving && saves > allowed_saves * members {
             format!("{members} idle members save {saves} checkpoints")

@@ -145,6 +145,8 @@ pub(crate) enum Phase {
     Convergence {
         until: Instant,
         decree: Decree,
+        /// The least `backlog_of` all nodes during the phase.
+        smallest_backlog: u64,
     },
     /// Each member in turn has to show that it fully works.
     Examination(Examination),
