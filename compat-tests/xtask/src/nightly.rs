@@ -31,7 +31,7 @@ const BASELINE: &str = "67b4d860";
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Fit the seeds and the fuzzing to this time, and begin no step after it. Steps that find more come
-    /// first.
+    /// first. The command fails if a step has had no time left.
     #[arg(long, value_name = "MINUTES")]
     minutes: Option<u32>,
     /// How long to fuzz each target. Default: 600, or one for each four minutes of the budget.
@@ -45,7 +45,7 @@ pub(crate) struct Args {
     only: Vec<String>,
 }
 
-/// Runs the long steps. True when all that ran have passed.
+/// Runs the long steps. True when all have run and passed.
 pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Result<bool> {
     prerequisites::for_tests(false)?;
     let minutes = minutes.map(u64::from);

@@ -71,23 +71,27 @@ impl Steps {
         Steps { only: parts, ..Steps::default() }
     }
 
-    /// Steps whose turn comes after `budget` count as skipped.
+    /// Steps whose turn comes after `budget` are skipped, and the run is then no success.
     pub(crate) fn within(self, budget: Option<Duration>) -> Steps {
         Steps { end: budget.and_then(|budget| Instant::now().checked_add(budget)), ..self }
     }
 
-    /// Whether the time is up. The step is noted as skipped then.
+    /// Whether the time is up. The step is then noted as skipped, and as not successful.
     fn skips(&mut self, name: &str) -> bool {
         let is_late = self.end.is_some_and(|end| end <= Instant::now());
         if is_late {
-            self.skip(name, "no time left");
+            self.note_skipped(name, "no time left", false);
         }
         is_late
     }
 
     /// Notes a step that cannot run, with the reason for the summary.
     pub(crate) fn skip(&mut self, name: &str, why: &str) {
-        let Outcome { ok, counts } = Outcome::skipped();
+        self.note_skipped(name, why, true);
+    }
+
+    fn note_skipped(&mut self, name: &str, why: &str, ok: bool) {
+        let counts = Outcome::skipped().counts;
         self.done.push(Step { name: format!("{name} ({why})"), ok, counts, took: Duration::ZERO });
     }
 
@@ -186,22 +190,27 @@ impl Steps {
         }
     }
 
-    /// Prints one line per step and the sum. True when all went well, and there was something to do.
+    /// Prints one line per step and the sum. True when all went well, and each selection has found a step.
     pub(crate) fn summary(&self) -> bool {
         println!("\n== summary");
         let mut total = Counts::default();
         for step in &self.done {
             let verdict = match step.counts {
+                Counts { passed: 0, failed: 0, skipped: 1.. } => "SKIPPED",
                 _ if !step.ok => "FAILED",
-                Counts { passed: 0, skipped: 1.., .. } => "SKIPPED",
                 Counts { .. } => "ok",
             };
             println!("{verdict:<7} {:<34} {:>6.1} s   {}", step.name, step.took.as_secs_f64(), step.counts);
             total.add(step.counts);
         }
+        let has_step = |part: &&String| self.done.iter().any(|step| step.name.contains(*part));
+        let unknown_parts: Vec<&String> = self.only.iter().filter(|part| !has_step(part)).collect();
+        for part in &unknown_parts {
+            println!("FAILED  no step has {part:?} in its name");
+        }
         // Readers of the output look for this line as it is.
         println!("{total}");
-        !self.done.is_empty() && self.done.iter().all(|step| step.ok)
+        unknown_parts.is_empty() && !self.done.is_empty() && self.done.iter().all(|step| step.ok)
     }
 }
 
@@ -346,6 +355,8 @@ mod tests {
         assert!(!some.summary());
         some.run("bad", || anyhow::bail!("left out"));
         some.run("a good one", || Ok(Outcome::check(true)));
+        assert!(!some.summary(), "one selection has found no step");
+        some.run("another", || Ok(Outcome::check(true)));
         assert!(some.summary());
     }
 
@@ -369,11 +380,12 @@ mod tests {
     }
 
     #[test]
-    fn steps_beyond_the_budget_count_as_skipped() {
+    fn steps_beyond_the_budget_are_skipped_and_no_success() {
         let mut steps = Steps::default().within(Some(Duration::ZERO));
         steps.run("late", || panic!("it runs"));
         steps.after_build(|| panic!("it builds"), vec![("later".to_owned(), Command::new("false"))]);
         assert_eq!(steps.done.iter().map(|step| step.counts.skipped).collect::<Vec<_>>(), [1, 1]);
+        assert!(!steps.summary());
     }
 
     #[test]
