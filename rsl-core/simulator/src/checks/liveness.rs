@@ -12,7 +12,7 @@ use crate::world::clients::Load;
 use crate::world::disk::Crash;
 use crate::world::process::{Process, Work};
 use crate::world::{Check, Conditions, Event, Phase, World};
-use rsl_core_node::Step;
+use rsl_core_node::{RequestQueue, Step};
 use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::{Decree, Instant};
 
@@ -273,13 +273,15 @@ impl World<'_> {
         Ok(())
     }
 
-    /// The bytes of the requests that the members have accepted, and not yet executed. Their callers may have
+    /// The bytes of the requests that the primaries have accepted, and not yet executed. Their callers may have
     /// given up.
     pub(crate) fn queued_bytes(&self) -> u64 {
-        self.processes().map(|process| process.state.request_queue.queued()).sum()
+        let queues = self.processes().map(|process| &process.state.request_queue);
+        queues.filter(|queue| queue.is_open()).map(RequestQueue::queued).sum()
     }
 
-    /// A measure that falls while the set works off the requests that are open at `nodes`, or queued anywhere.
+    /// A measure that falls while the set works off the requests that are open at `nodes`, or queued at a
+    /// primary.
     pub(crate) fn backlog_of(&self, nodes: Range<usize>) -> u64 {
         let open: usize = nodes.map(|node| self.checker.open_requests(node).count()).sum();
         open as u64 + self.queued_bytes()
