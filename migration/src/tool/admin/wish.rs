@@ -1,6 +1,7 @@
 //! Submits a membership change to a set, and shows its progress. The code calls such a request a *wish*. The
 //! set records it and takes all steps by itself, and reports what it waits for as an `Obstacle`.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::time::Instant;
 
@@ -136,12 +137,25 @@ fn report_of_removed(member: &Contact, edit: &Edit, configuration_at_start: u32)
     if is_removed && is_met(&report.members, edit) { Some(report) } else { None }
 }
 
+/// Whether the change that was unfinished in the report `first` has been taken back by the report `last`. It
+/// may also have been finished, which leaves no wanted list either.
+fn is_cancelled(first: &Wanted, last: &Wanted) -> bool {
+    let Some(target) = &first.wanted else { return false };
+    let lasting_voters = |report: &Wanted| -> BTreeSet<MemberId> {
+        report.members.voters().map(|node| node.id).filter(|id| Some(*id) != report.early_voter).collect()
+    };
+    let has_earlier_voters = lasting_voters(first) == lasting_voters(last);
+    let is_finished = is_met(&last.members, &Edit::Set(target.nodes.clone()));
+    last.wanted.is_none() && has_earlier_voters && !is_finished
+}
+
 /// Repeats the wish until the set has recorded or refused it.
 fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, String> {
     let begun = Instant::now();
     let mut is_repeated = false;
     let mut last_obstacle = None::<Obstacle>;
     let configuration_at_start = set.configuration;
+    let mut before_cancel = None::<Wanted>;
     let submitted = set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
         let Some(member) = member_for_wish(set, edit) else {
@@ -161,6 +175,15 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
             check_moves(set, edit, member.id())?;
         }
 
+        if *edit == Edit::Cancel && !is_repeated {
+            before_cancel = member.wanted();
+        }
+        // A repeated cancellation finds no change left if an earlier request has taken it back.
+        let report_of_cancelled = || {
+            let first = before_cancel.as_ref()?;
+            member.wanted().filter(|last| is_cancelled(first, last))
+        };
+
         let answer = member.ask(&request, set.timeout.saturating_sub(begun.elapsed()));
         is_repeated = true;
         match answer {
@@ -175,10 +198,10 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
                 Ok(Step::Waits(why))
             }
             Ok((Answer::Refused(obstacle), _)) => Err(refusal(edit, &obstacle)),
-            Ok((Answer::Failed(why), _)) => match report_of_removed(&member, edit, configuration_at_start) {
-                Some(report) => Ok(Step::Done(report)),
-                None => Err(why),
-            },
+            Ok((Answer::Failed(why), _)) => {
+                let report = report_of_removed(&member, edit, configuration_at_start);
+                report.or_else(report_of_cancelled).map(Step::Done).ok_or(why)
+            }
             Ok(_) => Err(format!("member {} gives an answer of another kind", member.id())),
             Err(Unanswered(why)) => Ok(Step::Waits(match &last_obstacle {
                 Some(obstacle) => format!("{why}; the last report was: {obstacle}"),
@@ -313,4 +336,48 @@ fn keep_running_advice(report: &Wanted) -> Option<String> {
     let leaving = report.members.voters().filter(|node| !stays(node));
     let names: Vec<String> = leaving.chain(wanted.voters()).map(|node| node.id.to_string()).collect();
     Some(format!("stop none of the members {} until the change has ended", names.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    fn members(voters: &[u64], others: &[u64]) -> MemberSet {
+        let node = |id: &u64| Node {
+            id: MemberId::from_number(*id),
+            ip: Ipv4Addr::LOCALHOST,
+            rsl_port: 4000,
+            learn_port: 0,
+            app_port: 0,
+            host_name: "".into(),
+        };
+        let nodes = voters.iter().map(node).chain(others.iter().map(|id| node(id).voting(false))).collect();
+        MemberSet { nodes, ..MemberSet::default() }
+    }
+
+    fn report(members: MemberSet, wanted: Option<MemberSet>) -> Wanted {
+        Wanted { configuration: 1, members, wanted, obstacle: None, early_voter: None }
+    }
+
+    #[test]
+    fn a_finished_change_is_no_cancelled_one() {
+        let (before, target) = (members(&[1, 2, 3], &[]), members(&[4], &[]));
+        let adds = report(members(&[1, 2, 3], &[4]), Some(target.clone()));
+        let hands_over = Wanted {
+            early_voter: Some(MemberId::from_number(4)),
+            ..report(members(&[1, 2, 3, 4], &[]), Some(target.clone()))
+        };
+        for first in [&adds, &hands_over] {
+            assert!(is_cancelled(first, &report(before.clone(), None)));
+            assert!(!is_cancelled(first, first));
+            assert!(!is_cancelled(first, &report(target.clone(), None)));
+            assert!(!is_cancelled(first, &report(members(&[1, 2], &[]), None)), "another change has won");
+        }
+
+        let standby = members(&[1, 2, 3], &[4]);
+        assert!(!is_cancelled(&report(before.clone(), Some(standby.clone())), &report(standby, None)));
+        assert!(!is_cancelled(&report(before.clone(), None), &report(before, None)));
+    }
 }
