@@ -188,6 +188,11 @@ impl World<'_> {
 
         let bound = self.time_limit(&examination);
         if self.now.since(since) > bound {
+            if self.is_outrun_by_log_deletion(node) {
+                self.excuse(Excuse::ShortRetention, "liveness");
+                self.phase = Phase::Done;
+                return Ok(());
+            }
             return Err(self.stuck(&format!("node {node} fails at {task:?}"), bound));
         }
 

@@ -176,7 +176,7 @@ excuses! {
         "A member without a checkpoint starts with a list that lacks one of its earlier members",
     ];
     /// Holds only while a member without spare logs at its sources reports that it has to copy again.
-    ShortRetention: Member, waives [&["old directory stays out"]], rows [
+    ShortRetention: Member, waives [&["old directory stays out", "liveness"]], rows [
         "The log entries written during the transfer and the load must not exceed",
     ];
     /// Ends with the upgrade of the member.

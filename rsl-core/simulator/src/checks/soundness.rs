@@ -141,11 +141,12 @@ impl World<'_> {
         // A member also fetches a vote for its last decree, if that vote has a higher ballot.
         let log_end = |node: usize| self.newest_vote(node).map(|vote| (vote.decree, vote.ballot));
         let undamaged = (0..self.nodes.len()).filter(|node| !self.nodes[*node].disk.has_damaged_file());
-        let Some(undamaged_end) = undamaged.filter_map(log_end).max() else { return false };
+        let Some(most_advanced) = undamaged.max_by_key(|node| log_end(*node)) else { return false };
+        let Some(learner) = self.process_at(most_advanced) else { return false };
         let sources: Vec<usize> =
-            (0..self.nodes.len()).filter(|node| log_end(*node) > Some(undamaged_end)).collect();
-        // A fetch begins with the last entry that the member has [WIRE-38].
-        let cannot_send = |node: &usize| self.nodes[*node].disk.has_damaged_log_from(undamaged_end.0);
+            (0..self.nodes.len()).filter(|node| log_end(*node) > log_end(most_advanced)).collect();
+        // A fetch can begin as early as the last entry that the member knows to be committed [WIRE-38].
+        let cannot_send = |node: &usize| self.nodes[*node].disk.has_damaged_log_from(learner.node.passed());
         !sources.is_empty() && sources.iter().all(cannot_send)
     }
 

@@ -332,7 +332,7 @@ impl World<'_> {
 
     /// Whether the others delete the log after each checkpoint before this host has loaded its copy. That
     /// excuses the host only while it says so, and only if the others may keep no spare logs.
-    fn is_outrun_by_log_deletion(&self, host: usize) -> bool {
+    pub(crate) fn is_outrun_by_log_deletion(&self, host: usize) -> bool {
         let one_round = self.plan.durations.load + self.plan.durations.digest + COPY_ALLOWANCE;
         let has_just_reported =
             self.nodes[host].copied_again_at.is_some_and(|at| self.now.since(at) <= one_round);
