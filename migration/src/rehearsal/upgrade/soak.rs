@@ -1,6 +1,6 @@
 //! `rsl upgrade soak`: generates random steps from a seed until the time is up.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use super::plan::{Condition, Plan, Role, Step, Target, Way, default_served};
@@ -23,6 +23,8 @@ pub(super) struct Soak {
     version: u16,
     /// The replica numbers of the current members.
     members: Vec<usize>,
+    /// The replicas that have never been members, and whether each runs the new host.
+    spares: BTreeMap<usize, bool>,
     /// Pending follow-ups of an earlier step.
     queued: VecDeque<Step>,
 }
@@ -36,7 +38,8 @@ impl Soak {
             deadline: None,
             // Drawn below.
             version: 0,
-            members: vec![1, 2, 3],
+            members: (1..=SMALLEST_SET).collect(),
+            spares: (SMALLEST_SET + 1..=REPLICAS).map(|number| (number, false)).collect(),
             queued: VecDeque::new(),
         };
         // The draw advances the generator whether or not a version is given.
@@ -73,10 +76,22 @@ impl Soak {
 
     /// Picks the next step, and queues its follow-ups.
     fn draw(&mut self) -> Step {
-        let replica = Target::Number(1 + self.random_below(REPLICAS));
+        let number = 1 + self.random_below(REPLICAS);
+        let replica = Target::Number(number);
         let coin = self.random_below(2) == 0;
         match self.random_below(11) {
-            0..3 => Step::Upgrade { replica, kill: coin },
+            0..3 => {
+                self.spares.entry(number).and_modify(|is_upgraded| *is_upgraded = true);
+                Step::Upgrade { replica, kill: coin }
+            }
+            // A directory that has never had a vote looks like one that has lost its data, so it is guarded
+            // against the legacy library. The manual has the operator delete it.
+            3..5 if self.spares.get(&number) == Some(&true) => {
+                self.spares.insert(number, false);
+                self.queued.push_back(Step::LoseDisk { replica });
+                self.queued.push_back(Step::RollBack { replica, kill: true });
+                Step::Kill { replica }
+            }
             3..5 => Step::RollBack { replica, kill: coin },
             5 => Step::Checkpoint,
             6 => {
@@ -96,6 +111,7 @@ impl Soak {
                     self.members.remove(leaves);
                 } else if let Some(joins) = (1..=REPLICAS).find(|number| !self.members.contains(number)) {
                     self.members.push(joins);
+                    self.spares.remove(&joins);
                 }
                 Step::Members { set: self.members.clone(), within: 60, wait: true }
             }
