@@ -250,8 +250,11 @@ impl Context {
 
     /// How far the durable log extends [V7-46].
     pub(super) fn reach(&self) -> Reach {
-        let AcceptorState { newest: Newest { position, is_linked }, configuration, .. } =
-            self.durable_acceptor_state();
+        self.reach_of(self.durable_acceptor_state())
+    }
+
+    pub(super) fn reach_of(&self, state: AcceptorState) -> Reach {
+        let AcceptorState { newest: Newest { position, is_linked }, configuration, .. } = state;
         // A vote without a `Link` (versions 1 to 6) proves that its predecessor is chosen.
         let implied_commit = if is_linked { Decree::ZERO } else { position.decree.previous() };
         // `Reach::rank` needs the member list to convert a ballot into a number. That list is unknown for an

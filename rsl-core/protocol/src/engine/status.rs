@@ -104,6 +104,13 @@ impl Engine {
         self.cx.reach()
     }
 
+    /// How far the log extends with its pending appends. It covers every acknowledgement that has left, which
+    /// [`reach`](Self::reach) does only when the engine has been told of the write.
+    #[must_use]
+    pub fn accepted_reach(&self) -> Reach {
+        self.cx.reach_of(self.cx.acceptor_state())
+    }
+
     /// Whether the replica has started a new log file because older files are damaged, and still lacks the
     /// checkpoint that replaces those files.
     #[must_use]

@@ -3,6 +3,7 @@
 //! The network is a set of messages. Each may arrive in any order or never, and some arrive again at any
 //! later time.
 
+mod paths;
 mod properties;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};

@@ -234,7 +234,8 @@ impl Member {
         let is_claim_ignored = !is_in_later_configuration
             && (self.summaries.differences.of(member).is_some()
                 || reminder.statement.is_some_and(hashes_differ));
-        let reveals_loss = !is_claim_ignored && identity.generations.detect_loss(reminder, cx.core.reach());
+        let reveals_loss =
+            !is_claim_ignored && identity.generations.detect_loss(reminder, cx.core.accepted_reach());
         if reveals_loss {
             // Skip the alert if the replica already knows that its log may be incomplete. The operator is
             // already being told about that.
