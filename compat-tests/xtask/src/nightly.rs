@@ -120,9 +120,9 @@ fn long_tests() -> Result<Outcome> {
     steps::test_command(command.env(native::RSL_IS_BUILT, "yes"))
 }
 
-/// The large model checks, which need speed.
+/// The large model checks, which need speed. Each takes gigabytes of memory, so they run one at a time.
 fn optimised_tests() -> Result<Outcome> {
-    steps::test_command(simulator_tests().args(["--", "--ignored", "--show-output"]))
+    steps::test_command(simulator_tests().args(["--", "--ignored", "--show-output", "--test-threads=1"]))
 }
 
 fn demos_and_conformance(rsl: &Path) -> Vec<(String, Command)> {
