@@ -1,7 +1,6 @@
 //! Submits a membership change to a set, and shows its progress. The code calls such a request a *wish*. The
 //! set records it and takes all steps by itself, and reports what it waits for as an `Obstacle`.
 
-use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::time::Instant;
 
@@ -137,16 +136,16 @@ fn report_of_removed(member: &Contact, edit: &Edit, configuration_at_start: u32)
     if is_removed && is_met(&report.members, edit) { Some(report) } else { None }
 }
 
-/// Whether the change that was unfinished in the report `first` has been taken back by the report `last`. It
-/// may also have been finished, which leaves no wanted list either.
+/// Whether the change that was unfinished in the report `first` has surely been taken back by the report
+/// `last`. It may also have been finished, which leaves no wanted list either. A report does not say which
+/// non-voting members the change has added, so any that remains leaves a doubt.
 fn is_cancelled(first: &Wanted, last: &Wanted) -> bool {
     let Some(target) = &first.wanted else { return false };
-    let lasting_voters = |report: &Wanted| -> BTreeSet<MemberId> {
-        report.members.voters().map(|node| node.id).filter(|id| Some(*id) != report.early_voter).collect()
-    };
-    let has_earlier_voters = lasting_voters(first) == lasting_voters(last);
+    let earlier_voters = first.members.voters().filter(|node| Some(node.id) != first.early_voter);
+    let has_only_earlier_voters = is_met(&last.members, &Edit::Set(earlier_voters.cloned().collect()));
     let is_finished = is_met(&last.members, &Edit::Set(target.nodes.clone()));
-    last.wanted.is_none() && has_earlier_voters && !is_finished
+    let has_ended = last.configuration > first.configuration && last.wanted.is_none();
+    has_ended && has_only_earlier_voters && !is_finished
 }
 
 /// Repeats the wish until the set has recorded or refused it.
@@ -358,7 +357,8 @@ mod tests {
     }
 
     fn report(members: MemberSet, wanted: Option<MemberSet>) -> Wanted {
-        Wanted { configuration: 1, members, wanted, obstacle: None, early_voter: None }
+        let configuration = if wanted.is_some() { 2 } else { 3 };
+        Wanted { configuration, members, wanted, obstacle: None, early_voter: None }
     }
 
     #[test]
@@ -372,12 +372,15 @@ mod tests {
         for first in [&adds, &hands_over] {
             assert!(is_cancelled(first, &report(before.clone(), None)));
             assert!(!is_cancelled(first, first));
+            let newcomer = Wanted { configuration: 1, ..report(before.clone(), None) };
+            assert!(!is_cancelled(first, &newcomer), "it only has the list of its settings");
+            assert!(!is_cancelled(first, &report(members(&[1, 2, 3], &[4]), None)), "member 4 stays");
             assert!(!is_cancelled(first, &report(target.clone(), None)));
             assert!(!is_cancelled(first, &report(members(&[1, 2], &[]), None)), "another change has won");
         }
 
-        let standby = members(&[1, 2, 3], &[4]);
-        assert!(!is_cancelled(&report(before.clone(), Some(standby.clone())), &report(standby, None)));
+        let drops_standby = report(members(&[1, 2, 3], &[4]), Some(before.clone()));
+        assert!(!is_cancelled(&drops_standby, &report(before.clone(), None)));
         assert!(!is_cancelled(&report(before.clone(), None), &report(before, None)));
     }
 }
