@@ -273,8 +273,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// The bytes of the requests that the primaries have accepted, and not yet executed. Their callers may have
-    /// given up.
+    /// The bytes of the requests that the primaries have accepted, and not yet executed. Their callers may
+    /// have given up.
     pub(crate) fn queued_bytes(&self) -> u64 {
         let queues = self.processes().map(|process| &process.state.request_queue);
         queues.filter(|queue| queue.is_open()).map(RequestQueue::queued).sum()
