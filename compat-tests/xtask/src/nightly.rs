@@ -23,7 +23,7 @@ use crate::suites::{dotnet, instructions, mutants, sanitize};
 /// Simulated clusters of each profile, without a budget.
 const SEEDS: u64 = 20_000;
 /// With these for each minute of a budget, the simulator takes about a quarter of it on two processors.
-const SEEDS_PER_MINUTE: u64 = 100;
+const SEEDS_PER_MINUTE: u64 = 16;
 /// The commit whose Rust API every release of this major version still offers.
 const BASELINE: &str = "67b4d860";
 

@@ -19,7 +19,7 @@ const CHECKSUMS: &str = "SHA256SUMS";
 /// Installs and tries the packages on a distribution with an older glibc.
 const OLDER_LINUX: &str = "compat-tests/toolchain/older-linux.sh";
 
-/// Runs the steps of `cargo xtask nightly`: makes everything, and uses it as its receivers do.
+/// Runs the steps of `cargo xtask release`: makes everything, and uses it as its receivers do.
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("packages", || Ok(Outcome::check(run(false)?)));
     steps.run("packages, installed on an older Linux", || {

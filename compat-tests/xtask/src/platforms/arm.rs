@@ -16,7 +16,7 @@ pub(crate) fn run() -> Result<bool> {
     Ok(steps.summary())
 }
 
-/// Runs the steps, for `cargo xtask nightly` too.
+/// Runs the steps, for `cargo xtask release` too.
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("aarch64: library and tools", || {
         // With an example, dependencies have the same features as for the tests, so both steps share one

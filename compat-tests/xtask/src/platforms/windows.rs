@@ -18,7 +18,7 @@ pub(crate) fn run(test: bool, only: Vec<String>) -> Result<bool> {
     Ok(steps.summary())
 }
 
-/// Runs the steps, for `cargo xtask nightly` too.
+/// Runs the steps, for `cargo xtask release` too.
 pub(crate) fn add_steps(steps: &mut Steps, test: bool) {
     steps.run("Windows: library and tools", || build().map(|()| Outcome::check(true)));
     steps.run("Windows: headers", windows_headers::check);

@@ -26,7 +26,7 @@ pub(crate) fn run(rsl: Option<PathBuf>, only: Vec<String>) -> Result<bool> {
     Ok(steps.summary())
 }
 
-/// Runs the steps, for `cargo xtask nightly` too.
+/// Runs the steps, for `cargo xtask release` too.
 pub(crate) fn add_steps(steps: &mut Steps, rsl: Option<PathBuf>) {
     let rsl = || machine::without_symbols(&rsl.clone().map_or_else(crate::base::optimised::rsl, Ok)?);
     steps.run("virtual machine: power failures with persistent memory", || lose_power(&rsl()?));
