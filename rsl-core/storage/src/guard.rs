@@ -140,7 +140,7 @@ impl LegacyBarrier {
             ),
             LegacyBarrier::Learning => (
                 "the replica has not learned all that it may have lost (`promise.dat`)",
-                "keep this library running until the replica votes again; if it has never been a member, delete its directory",
+                "keep this library running until the replica votes again",
             ),
             LegacyBarrier::LinkedCheckpoint(_) => (
                 "the newest checkpoint uses protocol version 7, which the legacy library cannot read",

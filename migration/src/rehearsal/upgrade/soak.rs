@@ -85,7 +85,7 @@ impl Soak {
                 Step::Upgrade { replica, kill: coin }
             }
             // A directory that has never had a vote looks like one that has lost its data, so it is guarded
-            // against the legacy library. The manual has the operator delete it.
+            // against the legacy library. The manual gives a spare a new directory.
             3..5 if self.spares.get(&number) == Some(&true) => {
                 self.spares.insert(number, false);
                 self.queued.push_back(Step::LoseDisk { replica });
