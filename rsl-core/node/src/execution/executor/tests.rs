@@ -10,7 +10,8 @@ use crate::execution::{Recipient, Snapshot};
 use crate::files::Saved;
 use crate::shared::{CallbackLock, RequestQueue};
 use crate::storage::{CheckpointReader, SaveAnswer, StoredPosition};
-use crate::types::{Ballot, MemberId, ProtocolVersion};
+use crate::types::{Ballot, MemberId, ProtocolVersion, SetId};
+use crate::wire::admin::{Answer, Request};
 use crate::wire::{Header, VoteContent};
 
 /// A host whose log has one entry, and that records why its replica was stopped.
@@ -69,4 +70,23 @@ fn a_restarted_member_offers_a_store_that_is_ahead_of_its_execution() {
         executor.whole_state(Recipient::Member(Decree(at_least))).ok().map(|whole| whole.decree)
     };
     assert_eq!([8, 9, 10].map(offered), [Some(Decree(9)), Some(Decree(9)), None]);
+}
+
+/// A replica of another set can have taken over the address of a member [V7-45].
+#[test]
+fn a_state_is_given_only_within_its_set() {
+    let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(1), 1, Ballot::EMPTY);
+    let host = Machine(Vote::new(header, &VoteContent::default()).unwrap(), RefCell::default());
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+    let executor = Executor { state: &state, host: &host, driver: &host };
+    let [ours, theirs] = [[1; 16], [2; 16]].map(|bytes| SetId::from_bytes(bytes).unwrap());
+    let request = Request::CopyWithin { set: ours, at_least: Decree(1), pause_ms: 500, is_spare: false };
+    let refusal_by_member_of = |set| {
+        *state.set_identity.lock() = set;
+        executor.refuse_member(&request)
+    };
+    let refusal = Some(Answer::Failed("it belongs to another set".to_owned()));
+    assert_eq!(refusal_by_member_of(Some(ours)), None);
+    assert_eq!(refusal_by_member_of(Some(theirs)), refusal);
+    assert_eq!(refusal_by_member_of(None), refusal);
 }
