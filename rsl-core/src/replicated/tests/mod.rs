@@ -90,11 +90,16 @@ async fn leader<A: Application>(set: &[Replicated<A>]) -> usize {
     }
 }
 
-/// `test_support::until` for async tests.
-async fn until(mut holds: impl FnMut() -> bool) {
-    let mut wait = test_support::Wait::begin();
-    while !holds() {
-        tokio::time::sleep(wait.next_pause("the condition is false")).await;
+/// `test_support::until` for async tests. A failure names the caller's line, which a backtrace may lack.
+#[track_caller]
+fn until(mut holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
+    let caller = std::panic::Location::caller();
+    async move {
+        let mut wait = test_support::Wait::begin();
+        while !holds() {
+            let pause = wait.next_pause(format_args!("the condition at {caller} is false"));
+            tokio::time::sleep(pause).await;
+        }
     }
 }
 

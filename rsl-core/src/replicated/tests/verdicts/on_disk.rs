@@ -130,13 +130,13 @@ async fn a_restarted_store_is_ready_only_when_it_has_matched_a_digest() {
 async fn the_copy_of_a_store_that_was_rolled_back_counts_as_the_work_of_the_newer_build() {
     let build = |rollout: &Stores| Some(findings(rollout.set.member(0)).service?.state?.applied_by);
     let mut rollout = stores(4).await;
-    rollout.install(1, SLOW).await;
-    rollout.until_ready(&[0, 1, 2, 3]).await;
+    // Three of four members run, so the source of the copy can catch up. Only two of them have a digest, so
+    // they agree on none that would clear the work of the newer build.
     rollout.set.stop(3).await;
+    rollout.install(2, Build { digest_fails: true, ..OLD }).await;
+    rollout.install(1, NEW).await;
     rollout.set.write(&5).await;
     rollout.set.member(1).read(|_| ()).await.unwrap();
-    // Two of four members agree on no digest.
-    rollout.set.stop(2).await;
     rollout.install(1, OLD).await;
     assert_eq!(build(&rollout), Some(OLD.version));
     let take = |done| LoopMessage::Order(Order::TakeState(crate::types::MemberId::from_number(1)), done);
