@@ -68,8 +68,13 @@ impl CheckpointArgs {
             return save(set, id, decree, ChosenBy::Operator);
         }
         let saver = match primary {
-            Primary::Ours(primary) => saver(set, Some(primary))
-                .map_err(|why| format!("{why}; --on {} has the primary save", primary.id())),
+            Primary::Ours(primary) => saver(set, Some(primary)).map_err(|why| {
+                format!(
+                    "{why}; --on {} has the primary save, which is safe only if the service never changes its \
+                     state before a request is committed (see docs/ADMINISTRATION.md#checkpoints)",
+                    primary.id()
+                )
+            }),
             Primary::Legacy(id, _) => saver(set, None).map_err(|why| {
                 format!("{why}; the primary, member {id}, {RUNS_LEGACY}, and cannot be asked")
             }),

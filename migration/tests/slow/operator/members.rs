@@ -286,6 +286,18 @@ fn the_checkpoint_after_a_change_waits_for_a_primary() {
     });
 }
 
+/// The state of a ported service's primary may include a request that is never committed.
+#[test]
+fn the_advice_to_save_on_the_primary_names_its_condition() {
+    let mut plan = Plan::new(2, &[]);
+    plan.hosts[0].extra.push("--admin=socket".to_owned());
+    plan.hosts[1].extra.push("--cannot-become".to_owned());
+    let mut set = plan.start(&ours());
+    set.write();
+    let why = rsl(&["checkpoint", text(&set.dir(0)), "--timeout", "1m"]).unwrap_err();
+    assert_has(&why, "--on 101 has the primary save, which is safe only if");
+}
+
 #[test]
 fn an_idle_set_with_legacy_members_and_rare_heartbeats_removes_a_member() {
     let mut plan = Plan::new(3, &["--heartBeatIntervalSec", "4", "--electionDelaySec", "12"]);
