@@ -5,6 +5,7 @@
 
 mod paths;
 mod properties;
+mod reached;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -22,6 +23,7 @@ use super::run::Run;
 use super::settings::{Features, LEASE, MOMENT, members, number};
 use super::store::Contents;
 use super::weakness::Weakness;
+use reached::Reached;
 
 /// What may happen at most how often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -140,6 +142,7 @@ pub(crate) struct Cluster {
     book: Mutex<Book>,
     /// The first state, and the packets from before it.
     first: OnceLock<(State, BTreeSet<usize>)>,
+    reached: Mutex<Reached>,
     /// By the states of the replicas after their restart.
     sequels: Mutex<HashMap<Vec<usize>, Arc<Sequel>>>,
     /// The same for all replicas, with the number of changes that were not asked for.
@@ -171,6 +174,7 @@ impl Cluster {
             has_sequels: false,
             book: Mutex::new(book),
             first: OnceLock::new(),
+            reached: Mutex::default(),
             sequels: Mutex::default(),
             verdicts: Mutex::default(),
         }
@@ -575,6 +579,10 @@ impl Model for Cluster {
         }
         // After a step that changes no replica and sends nothing new, less can happen than before it.
         (next.nodes != state.nodes || !next.network.is_subset(&state.network)).then_some(next)
+    }
+
+    fn within_boundary(&self, state: &State) -> bool {
+        lock(&self.reached).insert(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
