@@ -7,15 +7,14 @@ use std::process::Command;
 pub(crate) use compat_support::native::cargo;
 use compat_support::native::{self, root};
 
-/// The packages whose unit tests run on every system.
-pub(crate) const UNIT_TESTED: [&str; 10] = [
+/// The packages whose unit tests run on every system, besides the [`SIMULATOR`].
+pub(crate) const UNIT_TESTED: [&str; 9] = [
     "rsl-core",
     "rsl-core-protocol",
     "rsl-core-storage",
     "rsl-core-node",
     "rsl-core-system",
     "rsl-core-net",
-    "rsl-sim",
     "legacy-model",
     "rsl-ffi",
     "rsl-cli",
@@ -28,6 +27,11 @@ const ALL_PROGRAMS: [&str; 4] = ["--lib", "--bins", "--test", "*"];
 /// The build of the simulator, its tests and the model checks, which take ten times as long without
 /// optimisation.
 pub(crate) const SIMULATOR: [&str; 4] = ["--profile", "checked", "--package", "rsl-sim"];
+
+/// The simulator's unit tests. They compile the simulator anew, and a lower optimisation saves much more time
+/// there than it costs.
+pub(crate) const SIMULATOR_UNIT_TESTS: [&str; 3] =
+    ["--lib", "--config", "profile.checked.package.rsl-sim.opt-level=1"];
 
 /// `cargo test` for every program but those of [`simulator_tests`].
 pub(crate) fn workspace_tests() -> Command {
@@ -43,14 +47,12 @@ pub(crate) fn simulator_tests() -> Command {
     command
 }
 
-/// [`simulator_tests`] in two commands with their names. The unit tests compile the simulator a second time,
-/// and a lower optimisation saves much more time there than it costs.
+/// [`simulator_tests`] in two commands with their names.
 pub(crate) fn quick_simulator_tests() -> [(&'static str, Command); 2] {
     let mut programs = cargo();
     programs.args(["test", "--no-fail-fast"]).args(SIMULATOR).args(["--bins", "--test", "*"]);
     let mut unit_tests = cargo();
-    unit_tests.args(["test", "--lib"]).args(SIMULATOR);
-    unit_tests.args(["--config", "profile.checked.package.rsl-sim.opt-level=1"]);
+    unit_tests.arg("test").args(SIMULATOR).args(SIMULATOR_UNIT_TESTS);
     [("model checks, tests of the simulator", programs), ("unit tests of the simulator", unit_tests)]
 }
 

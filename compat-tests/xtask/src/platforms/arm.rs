@@ -3,11 +3,10 @@
 use anyhow::Result;
 use compat_support::windows::{cross, cross_target};
 
-use crate::base::cargo::UNIT_TESTED;
+use crate::base::cargo::{SIMULATOR, SIMULATOR_UNIT_TESTS, UNIT_TESTED};
 use crate::base::steps::{self, Outcome, Steps};
 
 const TARGET: &str = "aarch64-unknown-linux-gnu";
-const SIMULATOR: &str = "rsl-sim";
 
 /// Builds library and tools, and runs the unit tests under qemu-user. True when all went well.
 pub(crate) fn run() -> Result<bool> {
@@ -25,9 +24,8 @@ pub(crate) fn add_steps(steps: &mut Steps) {
     });
     steps.run("aarch64: unit tests under qemu", unit_tests);
     steps.run("aarch64: simulator under qemu", || {
-        // The simulator computes too much to run in the emulator without optimisation.
         let mut cargo = cargo("test");
-        cargo.args(["--profile", "checked", "--package", SIMULATOR, "--lib"]);
+        cargo.args(SIMULATOR).args(SIMULATOR_UNIT_TESTS);
         steps::test_command(cargo.args(["--", "--test-threads=2"]))
     });
 }
@@ -40,8 +38,7 @@ fn cargo(command: &str) -> std::process::Command {
 
 fn for_products(command: &str) -> std::process::Command {
     let mut cargo = cargo(command);
-    let products = UNIT_TESTED.into_iter().filter(|package| *package != SIMULATOR);
-    cargo.args(products.flat_map(|package| ["--package", package]));
+    cargo.args(UNIT_TESTED.iter().flat_map(|package| ["--package", package]));
     cargo
 }
 

@@ -4,7 +4,7 @@
 use anyhow::Result;
 use compat_support::golden;
 
-use crate::base::cargo::{UNIT_TESTED, own_tests};
+use crate::base::cargo::{SIMULATOR, SIMULATOR_UNIT_TESTS, UNIT_TESTED, own_tests};
 use crate::base::steps::{self, Outcome, Steps};
 use crate::packages::windows_build::{build, cross_cargo};
 use crate::packages::{windows_arm, windows_package};
@@ -24,6 +24,7 @@ pub(crate) fn add_steps(steps: &mut Steps, test: bool) {
     steps.run("Windows: headers", windows_headers::check);
     if test {
         steps.run("Windows: unit tests under Wine", unit_tests);
+        steps.run("Windows: simulator under Wine", simulator_tests);
         let name = "Windows: golden data under Wine";
         match golden::dir() {
             Ok(None) if steps.includes(name) => steps.skip(name, golden::LEFT_OUT),
@@ -42,6 +43,11 @@ fn unit_tests() -> Result<Outcome> {
     cargo.args(["--package", "rsl-windows-pipe"]);
     // Processes of one prefix share a server, and time is short for elections: few at once.
     steps::test_command(cargo.args(["--lib", "--bins", "--", "--test-threads=2"]))
+}
+
+fn simulator_tests() -> Result<Outcome> {
+    let mut cargo = cross_cargo("test");
+    steps::test_command(cargo.args(SIMULATOR).args(SIMULATOR_UNIT_TESTS).args(["--", "--test-threads=2"]))
 }
 
 /// What legacy replicas wrote and said, read by the Windows build.
