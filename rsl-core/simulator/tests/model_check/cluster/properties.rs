@@ -1,4 +1,6 @@
 //! What has to hold in every state, and what a check has to reach.
+//!
+//! No rule may look at the packets of a state, because the search leaves out states that only have fewer.
 
 use rsl_core_protocol::engine::Role;
 use stateright::Property;
