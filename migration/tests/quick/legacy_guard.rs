@@ -46,6 +46,7 @@ fn a_journal_and_its_repair_keep_legacy_out() {
         let dir = plan.hosts[2].dir.clone();
         plan.hosts[2].extra.extend(["--journal".to_owned(), dir.join("journal").display().to_string()]);
         let mut set = plan.start(&ours());
+        set.wait_for_settled_primary();
         set.replicate("replicate-random 40 100 5", 40);
         (0..3).for_each(|place| wait_until_it_votes(&mut set, place));
         set.kill_all();

@@ -19,7 +19,9 @@ fn start(base: &Path, members: &[Member], controls: &[u16], options: &[&str]) ->
     Plan::on_ports(base, members, controls, options).start(&ours())
 }
 
+#[track_caller]
 fn replicate(set: &mut Set) {
+    set.wait_for_settled_primary();
     set.replicate("replicate-random 40 100 5", 40);
 }
 

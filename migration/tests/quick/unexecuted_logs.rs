@@ -11,7 +11,7 @@ fn a_copied_checkpoint_leaves_the_logs_that_are_not_executed() {
     let mut set = Plan::new(3, &["--inMemoryExecutionQueueSizeMB", "1"]).start(&ours());
     let dirs = set.dirs();
     let listing = |place: usize| Listing::read(&OsDisk, &dirs[place]).unwrap();
-    let primary = set.wait_for_primary();
+    let primary = set.wait_for_settled_primary();
     let slow = (primary + 1) % 3;
     set.ask(slow, "canbecome 0");
     set.ask(slow, "exec-delay 1000");

@@ -50,6 +50,7 @@ fn serve(set: &mut Set, total: &mut u64, requests: u64, members: &[usize]) {
 #[test]
 fn a_member_with_a_damaged_file_comes_back() {
     let mut set = Plan::new(3, &["--repair-damage", "--maxLogLenMB", "1"]).start(&ours());
+    set.wait_for_settled_primary();
     let mut total = 0;
     for (name, damage) in DAMAGES {
         // Write more than one log file holds, so that there are checkpoints.

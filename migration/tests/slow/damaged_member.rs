@@ -77,7 +77,7 @@ fn serves(set: &mut Set) -> bool {
 #[test]
 fn one_damaged_number_stops_nobody() {
     let mut set = Plan::new(3, &[]).start(&ours());
-    let primary = set.wait_for_primary();
+    let primary = set.wait_for_settled_primary();
     let damaged = (primary + 1) % 3;
     let dir = set.dir(damaged);
     // Write more than one log file holds, so that the secondaries save checkpoints.

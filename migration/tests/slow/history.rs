@@ -19,6 +19,7 @@ use crate::fixture::{Plan, READY_TIMEOUT, RSL, Set, is_stable, legacy, ours};
 impl Set {
     fn serving() -> Set {
         let mut set = Plan::new(3, &["--wait-for-all-founders", "--admin"]).start(&ours());
+        set.wait_for_settled_primary();
         set.replicate_five();
         set.until_all_have(5);
         set
@@ -92,6 +93,7 @@ fn founders_wait_for_all_of_them() {
     set.until_said(0, &["it waits for the other founders of its set: 103"]);
     assert_eq!(set.cluster.primary(), None);
     set.restart(2);
+    set.wait_for_settled_primary();
     set.replicate_five();
 }
 
@@ -143,6 +145,7 @@ fn a_restore_machine_by_machine_is_not_undone() {
         }
     }
     set.until_all_have(5);
+    set.wait_for_settled_primary();
     set.replicate_five();
     set.until_all_have(10);
 }
@@ -236,6 +239,7 @@ fn deleted_files_are_replaced() {
     set.until_all_have(10);
     set.kill_all();
     [place, (place + 1) % 3].into_iter().for_each(|place| set.restart(place));
+    set.wait_for_settled_primary();
     set.replicate_five();
     set.until("it has all", |set| set.cluster.status(place).is_ok_and(|status| status["count"] == 15));
 }
@@ -255,6 +259,7 @@ fn renamed_directories_keep_everything() {
         fs::rename(moved(&set, place), set.dir(place)).unwrap();
     }
     set.restart_all();
+    set.wait_for_settled_primary();
     set.replicate_five();
     set.until_all_have(15);
 }
@@ -356,6 +361,7 @@ fn check_upgrade_knows_who_has_had_the_directory() {
     // The evidence is the time between two writes, so there is no condition to wait for.
     std::thread::sleep(Duration::from_secs(1));
     (0..2).for_each(|place| set.restart(place));
+    set.wait_for_settled_primary();
     set.replicate_five();
     set.cluster.kill(0);
     let found = check_upgrade(&directory);
@@ -372,6 +378,7 @@ fn a_provisional_identity_yields_to_that_of_the_same_history() {
     for began_as_legacy in [true, false] {
         let first = if began_as_legacy { legacy() } else { ours() };
         let mut set = Plan::new(3, &[]).start(&first);
+        set.wait_for_settled_primary();
         set.replicate_five();
         set.until_all_have(5);
         set.kill_all();
