@@ -39,7 +39,7 @@ fn a_fresh_set_elects_and_replicates() {
     }
 }
 
-/// Founders take turns, so that no late Prepare deposes the first primary [V7-57].
+/// Founders that get the right to vote at the same time take turns, and need only one election [V7-57].
 #[test]
 fn founders_leave_the_first_election_to_higher_ids() {
     let mut cluster = Cluster::new(3, |_, _| {});
