@@ -7,6 +7,8 @@
 mod encode;
 mod health;
 #[cfg(feature = "metrics-server")]
+mod page_thread;
+#[cfg(feature = "metrics-server")]
 mod server;
 
 use prometheus_client::encoding::{prometheus_text, text as openmetrics};

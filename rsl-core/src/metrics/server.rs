@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 
 use super::Health;
+use super::page_thread::PageThread;
 use crate::descriptors::{self, NotInherited};
 use crate::runtime::Runtime;
 
@@ -34,7 +35,8 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
-/// Serves `GET /metrics`, `/healthz` and `/readyz` on a thread of its own until it is dropped.
+/// Serves `GET /metrics`, `/healthz` and `/readyz` until it is dropped. It starts its two threads at once,
+/// so it still answers when the process can create no more.
 ///
 /// `/healthz` answers 503 if a replica has ended by itself or is stuck; `/readyz` also answers 503 while a
 /// replica is not ready (see [`Health`]). The response body gives the reason. There is no authentication: use
@@ -43,15 +45,26 @@ const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 pub struct Server {
     address: SocketAddr,
     stop: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
+    /// The thread of the connections, and then that of the slow pages.
+    threads: Vec<JoinHandle<()>>,
 }
 
 /// The content that a server provides: the metrics and health of a runtime's replicas, or custom pages.
 #[derive(Clone)]
 enum Site {
-    Replicas(Runtime),
+    Replicas(Runtime, Arc<SlowPages>),
     Pages(Arc<Pages>),
 }
+
+/// The pages that may wait for busy replicas, the most urgent first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum SlowPage {
+    Readiness,
+    Prometheus,
+    OpenMetrics,
+}
+
+type SlowPages = PageThread<SlowPage, Response<Full<Bytes>>>;
 
 type Pages = dyn Fn(&str) -> Option<Page> + Send + Sync;
 
@@ -91,7 +104,23 @@ impl Server {
     /// # Errors
     /// Like [`start`](Self::start).
     pub fn start_for(replicas: &Runtime, address: SocketAddr) -> io::Result<Server> {
-        Server::serve(Site::Replicas(replicas.clone()), address)
+        let for_pages = replicas.clone();
+        let (slow_pages, page_thread) = PageThread::start(move |kind| match kind {
+            SlowPage::Readiness => readiness_page(&for_pages),
+            SlowPage::Prometheus => prometheus_page(&for_pages),
+            SlowPage::OpenMetrics => openmetrics_page(&for_pages),
+        })?;
+        match Server::serve(Site::Replicas(replicas.clone(), Arc::new(slow_pages)), address) {
+            Ok(mut server) => {
+                server.threads.push(page_thread);
+                Ok(server)
+            }
+            Err(error) => {
+                // The thread ends with the site. It must be gone before the library may be unmapped.
+                drop(page_thread.join());
+                Err(error)
+            }
+        }
     }
 
     /// Starts a server that calls `pages` with the path of each request. It has the same limits as the
@@ -113,8 +142,7 @@ impl Server {
         let not_inherited = NotInherited::new(&listener);
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().max_blocking_threads(4).enable_all().build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let listener = {
             let _inside = runtime.enter();
             TcpListener::from_std(listener)?
@@ -128,7 +156,7 @@ impl Server {
             drop(not_inherited);
         };
         let thread = std::thread::Builder::new().name("rsl metrics".to_owned()).spawn(serve)?;
-        Ok(Server { address, stop: Some(stop), thread: Some(thread) })
+        Ok(Server { address, stop: Some(stop), threads: vec![thread] })
     }
 
     /// The address that the server listens on.
@@ -141,7 +169,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         drop(self.stop.take());
-        if let Some(thread) = self.thread.take() {
+        for thread in self.threads.drain(..) {
             // If the thread has panicked, it has already reported the panic.
             let _ = thread.join();
         }
@@ -195,17 +223,17 @@ async fn answer(request: Request<Incoming>, site: &Site) -> Result<Response<Full
         return Ok(refusal);
     }
     let path = request.uri().path();
-    let replicas = match site {
-        Site::Replicas(replicas) => replicas,
+    let (replicas, slow_pages) = match site {
+        Site::Replicas(replicas, slow_pages) => (replicas, slow_pages),
         Site::Pages(pages) => return Ok(custom_page(&**pages, path)),
     };
 
     let accepts = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let wants_openmetrics = accepts.contains("application/openmetrics-text");
     Ok(match path {
-        "/metrics" if wants_openmetrics => on_blocking_thread(replicas, openmetrics_page).await,
-        "/metrics" => on_blocking_thread(replicas, prometheus_page).await,
-        "/readyz" => on_blocking_thread(replicas, readiness_page).await,
+        "/metrics" if wants_openmetrics => slow_page(slow_pages, SlowPage::OpenMetrics).await,
+        "/metrics" => slow_page(slow_pages, SlowPage::Prometheus).await,
+        "/readyz" => slow_page(slow_pages, SlowPage::Readiness).await,
         "/healthz" => liveness_page(replicas),
         _ => response(
             StatusCode::NOT_FOUND,
@@ -215,14 +243,9 @@ async fn answer(request: Request<Incoming>, site: &Site) -> Result<Response<Full
     })
 }
 
-/// Builds a page that may wait for busy replicas, without delaying the other connections.
-async fn on_blocking_thread(
-    replicas: &Runtime,
-    build_page: fn(&Runtime) -> Response<Full<Bytes>>,
-) -> Response<Full<Bytes>> {
-    let replicas = replicas.clone();
-    let page = tokio::task::spawn_blocking(move || build_page(&replicas)).await;
-    page.unwrap_or_else(|error| response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, format!("{error}\n")))
+async fn slow_page(thread: &SlowPages, kind: SlowPage) -> Response<Full<Bytes>> {
+    let page = thread.page(kind).await;
+    page.unwrap_or_else(|why| response(StatusCode::INTERNAL_SERVER_ERROR, PLAIN_TEXT, why + "\n"))
 }
 
 fn custom_page(pages: &Pages, path: &str) -> Response<Full<Bytes>> {

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use super::system::{self, Entrance, Listener, Stream};
 use super::{Caller, Requester};
-use crate::learn::{LearnSource, spawn};
+use crate::learn::{LearnSource, is_query, spawn};
+use crate::limits;
 use crate::wire::admin::MAX_REQUEST;
-use crate::wire::admin::{Request, read_frame};
+use crate::wire::admin::{Answer, Request, read_frame};
 
 /// How long the server waits for an administration tool to send or read data.
 const IO_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,15 +76,11 @@ fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>, timeout: Durati
         }
         let stream = Arc::new(stream);
         let source_for_thread = Arc::clone(source);
-        let weak_stream = Arc::downgrade(&stream);
-        let body = move || {
-            if let Err(error) = answer(&stream, &*source_for_thread) {
-                tracing::debug!(%error, "a request on the local socket has failed");
-            }
-            let _ = stream.shutdown();
-        };
-        if let Ok(thread) = spawn("rsl admin", Arc::clone(source), body, ()) {
-            open.push((weak_stream, thread));
+        let stream_for_thread = Arc::clone(&stream);
+        let body = move || serve(&stream_for_thread, &*source_for_thread, None);
+        match spawn("rsl admin", Arc::clone(source), body, ()) {
+            Ok(thread) => open.push((Arc::downgrade(&stream), thread)),
+            Err(error) => serve(&stream, &**source, Some(limits::explain_thread(error))),
         }
     }
 
@@ -95,8 +92,22 @@ fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>, timeout: Durati
     }
 }
 
-fn answer(mut stream: &Stream, source: &dyn LearnSource) -> io::Result<()> {
+/// Answers one connection. With `no_thread`, this is the accepting thread, which serves only queries.
+fn serve(stream: &Stream, source: &dyn LearnSource, no_thread: Option<io::Error>) {
+    if let Err(error) = answer(stream, source, no_thread) {
+        tracing::debug!(%error, "a request on the local socket has failed");
+    }
+    let _ = stream.shutdown();
+}
+
+fn answer(mut stream: &Stream, source: &dyn LearnSource, no_thread: Option<io::Error>) -> io::Result<()> {
     let request = Request::decode(&read_frame(&mut stream, MAX_REQUEST)?).map_err(io::Error::other)?;
+    if let Some(error) = no_thread
+        && !is_query(&request)
+    {
+        let refusal = Answer::Failed(format!("the replica has no thread for this command: {error}"));
+        return stream.write_all(&refusal.encode().map_err(io::Error::other)?);
+    }
     let user = system::user(stream).map_or_else(|| "a user".to_owned(), |user| format!("user {user}"));
     let sender = Requester { caller: Caller::Local, name: format!("{user} at the local socket") };
     source.administer_for(&request, &sender, &mut stream)

@@ -125,8 +125,10 @@ pub(super) struct Acceptor {
     ready: Vec<usize>,
     started: std::time::Instant,
     clients: BTreeMap<usize, Client>,
-    /// The end of the pause after a thread could not be created.
+    /// The end of the pause after a thread could not be created. Queries do not wait for it.
     next_spawn_at: Instant,
+    /// Whether the last turn lay within that pause. A query may have made the turn outlast it.
+    is_pausing: bool,
     closed_connections: ClosedConnections,
     thread_errors: LogLimit,
     tls_errors: LogLimit<Ipv4Addr>,
@@ -154,6 +156,7 @@ impl Acceptor {
             started: std::time::Instant::now(),
             clients: BTreeMap::new(),
             next_spawn_at: Instant::default(),
+            is_pausing: false,
             closed_connections: ClosedConnections::new("learn"),
             thread_errors: LogLimit::default(),
             tls_errors: LogLimit::default(),
@@ -208,6 +211,7 @@ impl Acceptor {
         self.accept(now, &members);
         self.close_silent(now);
         self.start_answers(now);
+        self.is_pausing = now < self.next_spawn_at;
         self.shared.waiting.store(self.clients.len(), Ordering::Release);
     }
 
@@ -219,8 +223,7 @@ impl Acceptor {
         // Waiting clients normally need no timer, because each answering thread wakes the acceptor when it
         // ends. If creating a thread has failed, the acceptor must retry at `next_spawn_at`.
         let has_waiting = self.clients.values().any(|client| client.request.is_some());
-        let retry =
-            if has_waiting && self.next_spawn_at > self.now() { Some(self.next_spawn_at) } else { None };
+        let retry = if has_waiting && self.is_pausing { Some(self.next_spawn_at) } else { None };
         [request_deadline, retry, self.listener.deadline(), self.closed_connections.deadline()]
             .into_iter()
             .flatten()
@@ -353,8 +356,10 @@ impl Acceptor {
     /// reserved for members. If a member still finds no free thread, a transfer to a non-member is
     /// aborted [HARD-18] [HARD-103].
     fn start_answers(&mut self, now: Instant) {
-        while now >= self.next_spawn_at {
-            let waiting = self.clients.iter().filter(|(_, client)| client.request.is_some());
+        loop {
+            let may_start = |request: &Request| now >= self.next_spawn_at || request.is_query();
+            let waiting =
+                self.clients.iter().filter(|(_, client)| client.request.as_ref().is_some_and(may_start));
             // Members come first, and then the oldest connection.
             let next = waiting.min_by_key(|(token, client)| (!client.is_member, client.accepted_at, **token));
             let Some((&token, next)) = next else { return };
@@ -364,10 +369,13 @@ impl Acceptor {
             let Some(client) = self.clients.remove(&token) else { return };
             let remote = client.remote;
             if let Err(error) = self.start_answer(token as u64, client) {
-                self.next_spawn_at = now + SPAWN_RETRY_PAUSE;
+                // A query during a pause must not prolong it, or frequent queries would hold back the rest.
+                if now >= self.next_spawn_at {
+                    self.next_spawn_at = now + SPAWN_RETRY_PAUSE;
+                }
                 if let Some(left_out) = self.thread_errors.allows(now, ()) {
                     let error = limits::explain_thread(error);
-                    tracing::warn!(%remote, %error, left_out, "learn connection not served");
+                    tracing::warn!(%remote, %error, left_out, "learn connection not served, unless it is a query");
                 }
             }
         }
@@ -405,6 +413,7 @@ impl Acceptor {
         self.shared.served.lock().insert(number, served);
         let settings = self.settings.clone();
         let source = Arc::clone(&self.source);
+        let is_query = request.is_query();
         let work = move || {
             // Only members get a lane.
             let lane = if is_member { lane } else { None };
@@ -412,7 +421,7 @@ impl Acceptor {
                 tracing::debug!(%remote, %error, "learn request failed");
             }
         };
-        run_answer(Arc::clone(&self.source), self.workers.as_ref(), work, slot)
+        run_answer(Arc::clone(&self.source), self.workers.as_ref(), is_query, work, slot)
     }
 }
 

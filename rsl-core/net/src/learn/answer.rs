@@ -24,6 +24,23 @@ pub(super) enum Request {
     Tool(admin::Request),
 }
 
+impl Request {
+    /// Whether the request only asks how the replica is doing. Its answer is short, so it can do without a
+    /// thread of its own.
+    pub(super) const fn is_query(&self) -> bool {
+        match self {
+            Request::Member(message) => matches!(message, Message::StatusQuery(_)),
+            Request::Tool(request) => is_query(request),
+        }
+    }
+}
+
+/// Like [`Request::is_query`], for the request of a tool.
+pub(crate) const fn is_query(request: &admin::Request) -> bool {
+    use admin::Request::{Describe, Findings, Leadership, Wanted, WrittenBytes};
+    matches!(request, Describe | Findings | Leadership(_) | Wanted | WrittenBytes)
+}
+
 /// The transport for a reply: the client's connection, and optionally a faster lane that the client has
 /// offered.
 struct ReplyChannel<'a> {

@@ -19,6 +19,7 @@ mod client;
 mod server;
 mod transfer_limit;
 
+pub(crate) use answer::is_query;
 pub(crate) use client::open_stream;
 pub use client::open_through;
 pub use client::{

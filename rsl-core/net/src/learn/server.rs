@@ -272,7 +272,10 @@ impl LearnServer {
         let address = acceptor.address()?;
         let shared = acceptor.shared();
         let acceptor = match host {
-            Some((place, _)) => {
+            Some((place, workers)) => {
+                // An event loop must not wait for a replica, so it cannot answer a query itself when the
+                // process can create no further thread.
+                workers.keep_a_thread()?;
                 let (alive, ended) = mpsc::channel();
                 place.start(Box::new(HostedAcceptor { acceptor, _alive: alive }));
                 Accepting::EventLoop(ended)
@@ -371,23 +374,41 @@ impl Drop for Slot {
 
 /// Runs `body` on one of the shared `workers`, or on a new thread if there are none. The thread drops its
 /// references to `source` before it drops `guard`.
+///
+/// If no new thread can be created, the answer to a query runs on the calling thread. Otherwise a replica
+/// that still serves would look dead to its monitors. The error is returned all the same.
 pub(super) fn run_answer(
     source: Arc<dyn LearnSource>,
     workers: Option<&Arc<Workers>>,
+    is_query: bool,
     body: impl FnOnce() + Send + 'static,
     guard: Slot,
 ) -> io::Result<()> {
+    let shared = Arc::clone(&guard.shared);
+    let job = with_panic_report("rsl-learn", source, body, guard);
     if let Some(workers) = workers {
-        workers.run(Box::new(with_panic_report("rsl-learn", source, body, guard)))
-    } else {
-        let shared = Arc::clone(&guard.shared);
-        let thread = spawn("rsl-learn", source, body, guard)?;
-        let mut threads = shared.threads.lock();
-        for thread in threads.extract_if(.., |thread| thread.is_finished()) {
-            drop(thread.join());
+        return workers.run(Box::new(job));
+    }
+
+    // A failed spawn drops its closure, so the job is handed over only once the thread exists.
+    let (handover, handed) = mpsc::sync_channel::<Box<dyn FnOnce() + Send>>(1);
+    let run = move || handed.into_iter().for_each(|job| job());
+    match std::thread::Builder::new().name("rsl-learn".to_owned()).spawn(run) {
+        Ok(thread) => {
+            handover.send(Box::new(job)).expect("the thread waits for its job");
+            let mut threads = shared.threads.lock();
+            for thread in threads.extract_if(.., |thread| thread.is_finished()) {
+                drop(thread.join());
+            }
+            threads.push(thread);
+            Ok(())
         }
-        threads.push(thread);
-        Ok(())
+        Err(error) => {
+            if is_query {
+                job();
+            }
+            Err(error)
+        }
     }
 }
 

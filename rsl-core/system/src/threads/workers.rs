@@ -66,6 +66,8 @@ struct State {
     /// Whether the keeper thread runs.
     has_keeper: bool,
     keeper_wakes_at: Option<Instant>,
+    /// Whether the last worker thread stays while it has no work.
+    keeps_a_thread: bool,
     /// The number of times that the idle threads were told to end.
     dismissals: u64,
 }
@@ -135,9 +137,26 @@ impl Workers {
 
     /// Stops the idle threads. New threads are started when more work arrives.
     pub fn dismiss(&self) {
-        self.state.lock().dismissals += 1;
+        let mut state = self.state.lock();
+        state.dismissals += 1;
+        state.keeps_a_thread = false;
+        drop(state);
         self.work.notify_all();
         self.keeper.notify_one();
+    }
+
+    /// Keeps one thread from now until [`dismiss`](Self::dismiss), so that work still runs when the process
+    /// can create no further thread.
+    ///
+    /// # Errors
+    /// When there is no thread yet and none can be created.
+    pub fn keep_a_thread(self: &Arc<Self>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.threads == 0 {
+            self.start_thread(&mut state)?;
+        }
+        state.keeps_a_thread = true;
+        Ok(())
     }
 
     /// Runs `body` once.
@@ -221,7 +240,8 @@ impl Workers {
             let timed_out =
                 self.threads.is_closed() || self.work.wait_for(&mut state, IDLE_TIMEOUT).timed_out();
             state.idle -= 1;
-            let should_end = timed_out || state.dismissals > dismissals_before;
+            let is_kept = state.keeps_a_thread && state.threads == 1 && !self.threads.is_closed();
+            let should_end = !is_kept && (timed_out || state.dismissals > dismissals_before);
             if should_end && state.queue.is_empty() {
                 state.threads -= 1;
                 return;
