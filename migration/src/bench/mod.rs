@@ -2,6 +2,7 @@
 
 mod checkpoint;
 mod measure;
+mod overload;
 mod plot;
 mod raw;
 mod report;
@@ -110,10 +111,13 @@ pub(crate) struct Args {
     /// With --sets: be this member.
     #[arg(long, hide = true, requires = "sets")]
     member: Option<u8>,
+    #[command(flatten)]
+    overload: overload::Options,
     /// Measure every host a second time, with TLS, as a set of its own.
     #[arg(long)]
     tls: bool,
-    /// Draw throughput and latency by requests in flight into this SVG file, for the first host.
+    /// Draw throughput and latency by requests in flight into this SVG file, for the first host. With
+    /// --overload, draw the answered against the offered load.
     #[arg(long, value_name = "FILE", conflicts_with = "rate")]
     svg: Option<PathBuf>,
     /// Print JSON: one object for one measurement, a list for several.
@@ -131,6 +135,7 @@ impl Args {
     pub(crate) fn run(self) -> ExitCode {
         let result = match self.sets {
             Some(sets) => sets::run(&self, sets).map_err(|error| error.to_string()),
+            None if self.overload.is_wanted() => overload::run(&self).map_err(|error| error.to_string()),
             None => self.measure_and_report(),
         };
         match result {

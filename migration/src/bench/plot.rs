@@ -1,4 +1,4 @@
-//! Plots throughput and latency against the number of requests in flight.
+//! Plots throughput and latency against the number of requests in flight, or answered against offered load.
 
 use std::path::Path;
 
@@ -6,8 +6,10 @@ use plotters::coord::Shift;
 use plotters::prelude::*;
 
 use super::measure::Measured;
+use super::overload::Outcome;
 
 const SIZE: (u32, u32) = (1000, 480);
+const OVERLOAD_SIZE: (u32, u32) = (720, 400);
 
 /// The curve of one request size, with a point for each number of requests in flight.
 struct Curve {
@@ -66,6 +68,45 @@ fn chart(area: &DrawingArea<SVGBackend<'_>, Shift>, title: &str, curves: &[Curve
         .border_style(BLACK)
         .draw()?;
     Ok(())
+}
+
+/// Draws the answered against the offered load, beside the most that `capacity` allows.
+pub(super) fn draw_overload(file: &Path, outcomes: &[Outcome], capacity: f64) -> Result<(), Error> {
+    let area = SVGBackend::new(file, OVERLOAD_SIZE).into_drawing_area();
+    area.fill(&WHITE)?;
+    let most_offered = outcomes.iter().map(|outcome| outcome.offered).fold(capacity, f64::max) * 1.03;
+    let mut chart = ChartBuilder::on(&area)
+        .margin(16)
+        .x_label_area_size(40)
+        .y_label_area_size(56)
+        .build_cartesian_2d(0.0..most_offered, 0.0..capacity * 1.25)?;
+    let whole = |rate: &f64| format!("{rate:.0}");
+    chart
+        .configure_mesh()
+        .x_desc("offered writes per second")
+        .y_desc("answered writes per second")
+        .x_label_formatter(&whole)
+        .y_label_formatter(&whole)
+        .light_line_style(WHITE)
+        .draw()?;
+
+    let limit = vec![(0.0, 0.0), (capacity, capacity), (most_offered, capacity)];
+    let mut answered: Vec<_> = outcomes.iter().map(|outcome| (outcome.offered, outcome.answered)).collect();
+    answered.sort_by(|left, right| left.0.total_cmp(&right.0));
+    let curves = [("what apply can do", BLACK.mix(0.3), limit, 0), ("answered", BLUE.to_rgba(), answered, 3)];
+    for (name, color, points, point_size) in curves {
+        chart
+            .draw_series(LineSeries::new(points, color.stroke_width(2)).point_size(point_size))?
+            .label(name)
+            .legend(move |(x, y)| PathElement::new([(x, y), (x + 16, y)], color.stroke_width(2)));
+    }
+    chart
+        .configure_series_labels()
+        .position(SeriesLabelPosition::MiddleRight)
+        .background_style(WHITE.mix(0.8))
+        .border_style(BLACK)
+        .draw()?;
+    area.present().map_err(|error| format!("{}: {error}", file.display()).into())
 }
 
 /// An axis range that covers all values, with a margin at both ends.
