@@ -3,6 +3,9 @@
 //! The replica counts a request only while it is queued. A write holds memory for longer, because it may wait
 //! for the set's version, the set's time or a restart, and then for its caller to take the answer. So each
 //! write reserves its bytes before it copies anything, and releases them when it returns.
+//!
+//! A small write uses far more memory than `queue_limit` counts for it. So in a process with a memory limit,
+//! the writes must also fit into a second allowance, which counts what they really cost.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,11 +14,58 @@ use super::request::too_large;
 use super::{Codec, WriteError};
 use crate::node::RequestQueue;
 
+/// The memory that an open call uses beyond its commands, in the costliest language.
+const COST_OF_CALL: u64 = 1024;
+/// The memory that each command of a call uses beyond what `queue_limit` counts for it.
+const COST_OF_COMMAND: u64 = 256;
+
+/// A number of bytes that calls share. A sole call always fits.
+#[derive(Debug)]
+struct Allowance {
+    reserved: AtomicU64,
+    limit: u64,
+}
+
+impl Allowance {
+    const fn new(limit: u64) -> Allowance {
+        Allowance { reserved: AtomicU64::new(0), limit }
+    }
+
+    /// The reserved total with `bytes` more, or `None` if they do not fit.
+    #[inline]
+    const fn total_with(&self, reserved: u64, bytes: u64) -> Option<u64> {
+        let total = reserved + bytes;
+        if reserved == 0 || total <= self.limit { Some(total) } else { None }
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        self.total_with(self.reserved.load(Ordering::Relaxed), bytes).is_some()
+    }
+
+    #[inline]
+    fn take(&self, bytes: u64) -> bool {
+        let add = |reserved| self.total_with(reserved, bytes);
+        self.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+    }
+
+    #[inline]
+    fn release(&self, bytes: u64) {
+        self.reserved.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+/// What a call needs of each allowance.
+#[derive(Clone, Copy, Debug)]
+struct Size {
+    queued: u64,
+    memory: u64,
+}
+
 /// The number of bytes that the pending writes of a member may occupy.
 #[derive(Debug)]
 pub struct Budget {
-    reserved: AtomicU64,
-    limit: u64,
+    queued: Allowance,
+    memory: Option<Allowance>,
     pub(super) longest_command: u64,
 }
 
@@ -24,13 +74,16 @@ pub struct Budget {
 #[must_use]
 pub(super) struct Reservation<'a> {
     budget: &'a Budget,
-    bytes: u64,
+    size: Size,
 }
 
 impl Drop for Reservation<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.budget.reserved.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.budget.queued.release(self.size.queued);
+        if let Some(memory) = &self.budget.memory {
+            memory.release(self.size.memory);
+        }
     }
 }
 
@@ -58,19 +111,25 @@ impl Write for ByteCounter {
 
 impl Budget {
     pub(super) const fn new(limit: u64, longest_command: u64) -> Budget {
-        Budget { reserved: AtomicU64::new(0), limit, longest_command }
+        Budget { queued: Allowance::new(limit), memory: None, longest_command }
+    }
+
+    /// Also limits the memory that the open calls really use.
+    pub(super) fn within_memory(self, limit: Option<u64>) -> Budget {
+        Budget { memory: limit.map(Allowance::new), ..self }
     }
 
     /// Returns the maximum number of bytes that one call may reserve. This can exceed `limit`, because the
     /// longest allowed command must fit when no other call is pending.
     #[must_use]
     pub fn largest_call(&self) -> u64 {
-        self.limit.max(RequestQueue::size_of(self.longest_command))
+        self.queued.limit.max(RequestQueue::size_of(self.longest_command))
     }
 
     /// The bytes that a call has to reserve for commands of these lengths.
-    fn size_of(&self, lengths: impl IntoIterator<Item = io::Result<u64>>) -> Result<u64, WriteError> {
+    fn size_of(&self, lengths: impl IntoIterator<Item = io::Result<u64>>) -> Result<Size, WriteError> {
         let mut size = 0;
+        let mut overhead = COST_OF_CALL;
         let largest_call = self.largest_call();
         for length in lengths {
             let length = length.map_err(WriteError::Invalid)?;
@@ -78,6 +137,7 @@ impl Budget {
                 return Err(WriteError::Invalid(too_large()));
             }
             size += RequestQueue::size_of(length);
+            overhead += COST_OF_COMMAND;
             if size > largest_call {
                 let why = format!(
                     "the commands of one call may count {largest_call} bytes: split them, or raise queue_limit"
@@ -85,13 +145,7 @@ impl Budget {
                 return Err(WriteError::Invalid(io::Error::other(why)));
             }
         }
-        Ok(size)
-    }
-
-    /// The reserved total with `size` more bytes, or `None` if they do not fit. A sole call always fits.
-    fn total_with(&self, reserved: u64, size: u64) -> Option<u64> {
-        let total = reserved + size;
-        if reserved == 0 || total <= self.limit { Some(total) } else { None }
+        Ok(Size { queued: size, memory: size + overhead })
     }
 
     /// Checks whether a call with commands of these lengths would fit into the budget now.
@@ -100,10 +154,8 @@ impl Budget {
     /// [`WriteError::Busy`], or [`WriteError::Invalid`] if the call can never fit.
     pub fn check(&self, lengths: impl IntoIterator<Item = u64>) -> Result<(), WriteError> {
         let size = self.size_of(lengths.into_iter().map(Ok))?;
-        match self.total_with(self.reserved.load(Ordering::Relaxed), size) {
-            Some(_) => Ok(()),
-            None => Err(WriteError::Busy),
-        }
+        let has_memory = self.memory.as_ref().is_none_or(|memory| memory.has_room(size.memory));
+        if has_memory && self.queued.has_room(size.queued) { Ok(()) } else { Err(WriteError::Busy) }
     }
 
     /// Reserves the bytes that these commands need from the memory budget.
@@ -116,11 +168,16 @@ impl Budget {
             command.encode(&mut counter).map(|()| counter.count)
         };
         let size = self.size_of(commands.into_iter().map(measure))?;
-        let add = |reserved| self.total_with(reserved, size);
-        match self.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
-            Ok(_) => Ok(Reservation { budget: self, bytes: size }),
-            Err(_) => Err(WriteError::Busy),
+        if !self.queued.take(size.queued) {
+            return Err(WriteError::Busy);
         }
+        if let Some(memory) = &self.memory
+            && !memory.take(size.memory)
+        {
+            self.queued.release(size.queued);
+            return Err(WriteError::Busy);
+        }
+        Ok(Reservation { budget: self, size })
     }
 }
 
@@ -140,6 +197,23 @@ mod tests {
         assert!(matches!(budget.take([&vec![0_u8; 1001]]), Err(WriteError::Invalid(_))));
         assert!(matches!(budget.take(std::iter::repeat(&short)), Err(WriteError::Invalid(_))));
         assert!(matches!(budget.check([u64::MAX]), Err(WriteError::Invalid(_))));
-        assert_eq!(budget.reserved.load(Ordering::Relaxed), 0);
+        assert_eq!(budget.queued.reserved.load(Ordering::Relaxed), 0);
+    }
+
+    /// [DEC-16]
+    #[test]
+    fn a_memory_limit_bounds_the_number_of_small_calls() {
+        let budget = Budget::new(1 << 20, 1000).within_memory(Some(1 << 20));
+        let fill = |commands: usize| -> Vec<Reservation<'_>> {
+            std::iter::from_fn(|| budget.take(std::iter::repeat_n(&(), commands)).ok()).collect()
+        };
+        let open = fill(1);
+        assert_eq!(open.len(), 780);
+        assert!(matches!(budget.check([0]), Err(WriteError::Busy)));
+        drop(open);
+        assert_eq!(fill(100).len(), 31);
+        assert_eq!(fill(10_000).len(), 1, "a sole call always fits");
+        assert_eq!(budget.queued.reserved.load(Ordering::Relaxed), 0);
+        assert_eq!(budget.memory.unwrap().reserved.load(Ordering::Relaxed), 0);
     }
 }

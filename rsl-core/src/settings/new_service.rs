@@ -5,10 +5,14 @@ use std::time::Duration;
 use super::table::Row;
 use super::{ALL, Config, Setting};
 
-/// One bit for each row of the settings table. A bit is set if the value is a default for new services, not
-/// the program's choice.
+/// Where the values come from. Each field has one bit for each row of the settings table.
 #[derive(Clone, Copy, Debug, Default, Eq)]
-pub(super) struct NewDefaults(u128);
+pub(super) struct NewDefaults {
+    /// The value is a default for new services, not the program's choice.
+    applied: u128,
+    /// The program or its environment has set the value, even if it equals a default.
+    chosen: u128,
+}
 
 const _: () = assert!(ALL.len() <= u128::BITS as usize);
 
@@ -35,7 +39,7 @@ impl PartialEq for NewDefaults {
 
 impl NewDefaults {
     const fn contains(self, row: Row) -> bool {
-        self.0 & (1 << row as usize) != 0
+        self.applied & (1 << row as usize) != 0
     }
 }
 
@@ -56,7 +60,7 @@ impl Config {
             // The setting still has its old default if storing that default changes nothing.
             if with_value(setting.default) == *self {
                 *self = with_value(value);
-                self.new_defaults.0 |= 1 << row;
+                self.new_defaults.applied |= 1 << row;
             }
         }
         self.respect_chosen_election_delay();
@@ -64,12 +68,13 @@ impl Config {
 
     /// Whether the setting in this row of the settings table still has its default value for new services.
     pub(super) const fn has_new_default(&self, row: usize) -> bool {
-        self.new_defaults.0 & (1 << row) != 0
+        self.new_defaults.applied & (1 << row) != 0
     }
 
     /// Records that the program has chosen a value for the setting in this row of the settings table.
     pub(super) const fn note_choice(&mut self, row: usize) {
-        self.new_defaults.0 &= !(1 << row);
+        self.new_defaults.applied &= !(1 << row);
+        self.new_defaults.chosen |= 1 << row;
         self.respect_chosen_election_delay();
     }
 
@@ -80,6 +85,14 @@ impl Config {
         if self.is_fast_failover_a_default() && !self.new_defaults.contains(Row::election_delay) {
             self.fast_failover = false;
         }
+    }
+
+    /// How much memory the open writes of a `Replicated` may use, if the process may use `memory`. A
+    /// `queue_limit` that the program has chosen is the only limit [DEC-16].
+    #[cfg(feature = "replicated")]
+    pub(crate) fn memory_for_writes(&self, memory: Option<u64>) -> Option<u64> {
+        let is_chosen = self.new_defaults.chosen & (1 << Row::queue_limit as usize) != 0;
+        if is_chosen { None } else { memory.map(|memory| memory / 4) }
     }
 
     /// Whether `fast_failover` comes from the defaults of new services.

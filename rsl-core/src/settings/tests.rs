@@ -187,3 +187,16 @@ fn defaults_of_new_services_give_way_to_choices() {
         |setup: Setup| setup.config.heartbeat_interval_with_delay(Duration::from_millis(300)).as_millis();
     assert_eq!([new_service(|config| config), short(), setup()].map(later), [100, 100, 2000]);
 }
+
+/// [DEC-16]
+#[cfg(feature = "replicated")]
+#[test]
+fn only_the_default_queue_limit_bounds_the_memory_of_writes() {
+    let bound = |setup: Setup| setup.config.memory_for_writes(Some(4000));
+    let plain = || new_service(|config| config);
+    assert_eq!(bound(plain()), Some(1000));
+    assert_eq!(plain().config.memory_for_writes(None), None);
+    assert_eq!(bound(plain().queue_limit(ByteSize::mib(512))), None);
+    assert_eq!(bound(plain().set("queue_limit", "512 MiB").unwrap()), None);
+    assert_eq!(bound(plain().variables(|name| (name == "RSL_QUEUE_LIMIT").then(|| "1 MiB".into()))), None);
+}

@@ -98,7 +98,8 @@ impl<A: Replicable> Replicated<A> {
             let run = replica.current_run();
             let reads = Reads::new(replica.clone(), run.config.read_timeout, helper_runtime);
             let members = Mutex::new(replica.configuration().1);
-            let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request());
+            let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request())
+                .within_memory(run.config.memory_for_writes(crate::limits::memory()));
             let inner = Inner { replica, machine, reads, budget, members };
 
             inner.machine.freshness.start(
