@@ -63,6 +63,11 @@ static class SampleTests
                 large.Headers.ExpectContinue = true;
                 Equal(HttpStatusCode.RequestEntityTooLarge, (await client.SendAsync(large)).StatusCode);
             }
+            foreach (var (timeout, status) in new[] { ("0", 400), ("2s", 400), ("30000", 204) })
+            {
+                using HttpRequestMessage timed = new(HttpMethod.Put, Url(0)) { Content = new StringContent("red"), Headers = { { "Timeout-Ms", timeout } } };
+                Equal(status, (int)(await client.SendAsync(timed)).StatusCode);
+            }
             Equal("red", await client.GetStringAsync(Url(2)));
             // Each member ends in turn, until one has led at its end.
             bool hasHandedOver = false;

@@ -3,6 +3,7 @@
 using System.Net.ServerSentEvents;
 using System.Runtime.CompilerServices;
 using System.Text.Json;
+using Microsoft.AspNetCore.Diagnostics;
 using Microsoft.AspNetCore.Mvc;
 using Rsl;
 
@@ -17,15 +18,23 @@ app.UseExceptionHandler(new ExceptionHandlerOptions
     StatusCodeSelector = error => error is BadHttpRequestException bad ? bad.StatusCode
         : error is not ReplicatedException known ? 500
         : known.Advice == Advice.Unknown ? 504 : known.Advice == Advice.Retry || known.Failure == Failure.Stopped ? 503 : 422,
-    ExceptionHandler = _ => Task.CompletedTask,
+    ExceptionHandler = context =>
+    {
+        // A repeat at once would add to the overload.
+        if (context.Features.Get<IExceptionHandlerFeature>()?.Error is ReplicatedException { Failure: Failure.Busy })
+        {
+            context.Response.Headers.RetryAfter = "1";
+        }
+        return Task.CompletedTask;
+    },
 });
 app.MapReplicated();
 app.MapGet("/keys/{key}", async (string key, CancellationToken token) =>
     await store.ReadAsync(state => state.Get(key), token) is string value ? Results.Text(value) : Results.NotFound());
-app.MapPut("/keys/{key}", async (string key, Stream body, [FromHeader(Name = "Idempotency-Key")] string? once, CancellationToken token) =>
-    await Write(key, await new StreamReader(body).ReadToEndAsync(token), once, token) ? Results.NoContent() : Results.Created());
-app.MapDelete("/keys/{key}", async (string key, [FromHeader(Name = "Idempotency-Key")] string? once, CancellationToken token) =>
-    await Write(key, null, once, token) ? Results.NoContent() : Results.NotFound());
+app.MapPut("/keys/{key}", async (string key, Stream body, [AsParameters] WriteHeaders headers, CancellationToken token) =>
+    await Write(key, await new StreamReader(body).ReadToEndAsync(token), headers, token) ? Results.NoContent() : Results.Created());
+app.MapDelete("/keys/{key}", async (string key, [AsParameters] WriteHeaders headers, CancellationToken token) =>
+    await Write(key, null, headers, token) ? Results.NoContent() : Results.NotFound());
 
 // A client that reconnects, to any member, continues after its last event. If that is too old, it gets the whole state first.
 app.MapGet("/changes", ([FromHeader(Name = "Last-Event-ID")] Position? last, HttpResponse response, CancellationToken token) =>
@@ -45,10 +54,25 @@ async IAsyncEnumerable<SseItem<object?>> Changes(Position? last, HttpResponse re
     }
 }
 
-// A retry has the same path and body. Unlike the command, these stay the same in a later build.
-ValueTask<bool> Write(string key, string? body, string? once, CancellationToken token) => once is null
-    ? store.WriteAsync(new Change(key, body), token)
-    : store.WriteIdempotentAsync(once, JsonSerializer.SerializeToUtf8Bytes(new[] { key, body }), TimeSpan.FromHours(1), new Change(key, body), token);
+ValueTask<bool> Write(string key, string? body, WriteHeaders headers, CancellationToken token)
+{
+    if (headers.TimeoutMs <= 0)
+    {
+        throw new BadHttpRequestException("Timeout-Ms must be a positive whole number.");
+    }
+    // With a longer timeout than the client's, an overloaded set would work on writes that nobody waits for.
+    WriteOptions options = new() { Timeout = TimeSpan.FromMilliseconds(Math.Min(headers.TimeoutMs ?? 30_000, 60_000)) };
+    if (headers.Once is not null)
+    {
+        // A retry has the same path and body. Unlike the command, these stay the same in a later build.
+        byte[] request = JsonSerializer.SerializeToUtf8Bytes(new[] { key, body });
+        options = options with { Key = new(headers.Once, TimeSpan.FromHours(1)) { Request = request } };
+    }
+    return store.WriteAsync(new Change(key, body), options, token);
+}
+
+/// <summary>What a client may send with a write: a key for its retries, and how long it waits.</summary>
+sealed record WriteHeaders([FromHeader(Name = "Idempotency-Key")] string? Once, [FromHeader(Name = "Timeout-Ms")] long? TimeoutMs);
 
 /// <summary>Sets a key, or removes it if the value is null.</summary>
 sealed record Change(string Key, string? Value);

@@ -6,6 +6,9 @@
 //! curl localhost:8002/keys/colour                  # every member answers, and none with an old value
 //! ```
 //!
+//! A client says in the header `Timeout-Ms` how long it waits for a write. Under overload, the writes that
+//! cannot finish in that time get 503, and the others are still answered.
+//!
 //! In containers the environment names the members: see `deploy/`.
 
 #[cfg(test)]
@@ -18,13 +21,14 @@ use std::io;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::header::RETRY_AFTER;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use rsl_core::metrics;
 use rsl_core::replica::Tls;
-use rsl_core::replicated::{Application, Member, ReadError, Replicated, Settings};
+use rsl_core::replicated::{Application, Member, ReadError, Replicated, Settings, WriteError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -56,6 +60,10 @@ impl Application for Store {
 
 type Service = State<Replicated<Store>>;
 
+/// The timeout of a write whose client names none, and the longest one that a client may have.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+
 async fn read(State(store): Service, Path(key): Path<String>) -> Response {
     match store.read(|store| store.0.get(&key).cloned()).await {
         Ok(Some(value)) => value.into_response(),
@@ -67,17 +75,32 @@ async fn read(State(store): Service, Path(key): Path<String>) -> Response {
     }
 }
 
-async fn put(State(store): Service, Path(key): Path<String>, value: String) -> Response {
-    write(&store, Command::Put { key, value }).await
+async fn put(State(store): Service, Path(key): Path<String>, headers: HeaderMap, value: String) -> Response {
+    write(&store, &headers, Command::Put { key, value }).await
 }
 
-async fn delete(State(store): Service, Path(key): Path<String>) -> Response {
-    write(&store, Command::Delete { key }).await
+async fn delete(State(store): Service, Path(key): Path<String>, headers: HeaderMap) -> Response {
+    write(&store, &headers, Command::Delete { key }).await
 }
 
-async fn write(store: &Replicated<Store>, command: Command) -> Response {
-    match store.write_anywhere(&command, Duration::from_secs(10)).await {
+/// How long the client waits, or `None` if its header is no positive number. With a longer timeout than the
+/// client's, an overloaded set would work on writes that nobody waits for.
+fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
+    let Some(value) = headers.get("timeout-ms") else { return Some(DEFAULT_TIMEOUT) };
+    let millis = value.to_str().ok()?.parse().ok().filter(|millis| *millis > 0)?;
+    Some(Duration::from_millis(millis).min(MAX_TIMEOUT))
+}
+
+async fn write(store: &Replicated<Store>, headers: &HeaderMap, command: Command) -> Response {
+    let Some(timeout) = timeout_of(headers) else {
+        return (StatusCode::BAD_REQUEST, "Timeout-Ms must be a positive whole number").into_response();
+    };
+    match store.write_anywhere(&command, timeout).await {
         Ok(before) => Json(json!({ "before": before })).into_response(),
+        // A repeat at once would add to the overload.
+        Err(error @ WriteError::Busy) => {
+            (StatusCode::SERVICE_UNAVAILABLE, [(RETRY_AFTER, "1")], error.to_string()).into_response()
+        }
         Err(error) if error.is_not_executed() => {
             (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response()
         }
