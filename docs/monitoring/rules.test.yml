@@ -147,3 +147,27 @@ tests:
           - { labels: '{alertname="RslSetNoPrimary",set="leaderless"}', value: 1 }
           - { labels: '{alertname="RslElections",set="leaderless"}', value: 1 }
       - { expr: 'count by (alertname, address, set) (ALERTS{alertstate="firing"})', eval_time: 19m, exp_samples: *firing }
+  - name: a disk without bytes, one without inodes, one with enough of both, and one that has no limit on inodes
+    interval: 1m
+    input_series:
+      - { series: 'rsl_disk_free_bytes{replica="1"}', values: 1048576x10 }
+      - { series: 'rsl_disk_free_inodes{replica="1"}', values: 50000x10 }
+      - { series: 'rsl_disk_free_bytes{replica="2"}', values: 5000000000x10 }
+      - { series: 'rsl_disk_free_inodes{replica="2"}', values: 7x10 }
+      - { series: 'rsl_disk_free_bytes{replica="3"}', values: 5000000000x10 }
+      - { series: 'rsl_disk_free_inodes{replica="3"}', values: 50000x10 }
+      - { series: 'rsl_disk_free_bytes{replica="4"}', values: 5000000000x10 }
+    alert_rule_test:
+      - alertname: RslDiskFull
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { replica: "1", severity: warning }
+            exp_annotations:
+              summary: Little space is left for replica 1
+              description: 1MiB are free. A full disk ends the replica.
+              runbook: docs/RECOVERY.md#a-disk-is-full
+          - exp_labels: { replica: "2", severity: warning, lacks: inodes }
+            exp_annotations:
+              summary: Little space is left for replica 2
+              description: 7 inodes are free. A full disk ends the replica.
+              runbook: docs/RECOVERY.md#a-disk-is-full

@@ -154,13 +154,15 @@ groups:
           description: "A write to its log has been running for {{ $value }} s."
           runbook: "docs/RECOVERY.md#a-disk-hangs"
       - alert: RslDiskFull
-        expr: rsl_disk_free_bytes < 3 * rsl_checkpoint_bytes or rsl_disk_free_bytes < 1e9
+        expr: >
+          rsl_disk_free_bytes < 3 * rsl_checkpoint_bytes or rsl_disk_free_bytes < 1e9
+          or label_replace(rsl_disk_free_inodes < 1000, "lacks", "inodes", "", "")
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: "Little space is left for replica {{ $labels.replica }}"
-          description: "{{ $value | humanize1024 }}B are free. A full disk ends the replica."
+          description: "{{ if $labels.lacks }}{{ $value }} inodes{{ else }}{{ $value | humanize1024 }}B{{ end }} are free. A full disk ends the replica."
           runbook: "docs/RECOVERY.md#a-disk-is-full"
       - alert: RslCertificateExpires
         expr: rsl_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400

@@ -288,6 +288,9 @@ impl MetricWriter<'_, '_> {
 
     fn requests(&mut self) -> Result {
         self.gauge("waiting_requests", "Requests that are in no vote yet", |r| r.waiting_requests)?;
+        self.counter("busy_writes", "Writes that were refused as Busy or QueueFull", |r| {
+            r.totals.busy_writes
+        })?;
         self.gauge("unexecuted_bytes", "Size of the requests that are accepted but not executed", |r| {
             r.unexecuted_bytes
         })?;
@@ -328,6 +331,10 @@ impl MetricWriter<'_, '_> {
         )?;
         self.metric(MetricType::Gauge, "disk_free_bytes", "Free space for the directory", |reading| {
             reading.free_space.map(|bytes| (None, bytes)).into_iter().collect()
+        })?;
+        let help = "How many more files the volume of the directory can hold, if it has such a limit";
+        self.metric(MetricType::Gauge, "disk_free_inodes", help, |reading| {
+            reading.free_inodes.map(|count| (None, count)).into_iter().collect()
         })?;
         self.loop_gauge("checkpoint_decree", "The decree of the newest checkpoint", |sample| {
             sample.checkpoints.newest.map(|(decree, ..)| decree.0)

@@ -13,13 +13,13 @@ use super::{
     StartFailure, Stream, StreamError, WriteError,
 };
 use crate::metrics::Health;
-use crate::node::replicated::{Key, Kind};
+use crate::node::replicated::Kind;
 use crate::replica::shared::Replicas;
 
 pub use super::budget::Budget;
 pub use super::keys::with_request;
 pub use super::named::Named;
-pub use crate::node::replicated::{Objects, note_unknown_value};
+pub use crate::node::replicated::{Key, Objects, note_unknown_value};
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
 
 /// A function that creates an empty in-memory state.
@@ -94,13 +94,14 @@ pub fn key<A: Replicable>(
 ///
 /// # Errors
 /// Like [`Replicated::write_with_key`].
-pub async fn write_with_key<A: Replicable>(
+pub fn write_with_key<A: Replicable>(
     member: &Replicated<A>,
     key: Key,
     command: &A::Command,
     timeout: Duration,
-) -> Result<A::Answer, WriteError> {
-    member.forward(Kind::Keyed(key), command, timeout).await
+) -> impl Future<Output = Result<A::Answer, WriteError>> {
+    // This is no `async fn`, whose future would hold the key twice more.
+    member.forward(Kind::Keyed(key), command, timeout)
 }
 
 /// Like [`Stream::next`], but returns the answer in encoded form.
@@ -157,7 +158,19 @@ pub async fn read<A: Replicable, R>(
     member.read_state(|state| (read(&state.application().0), state.next_position())).await
 }
 
-/// The memory budget for the writes of a member. A binding checks the budget before it copies a command.
+/// Checks whether the member has room for a write with commands of these lengths, before a binding copies
+/// them. The write must end with the error, because the metrics have counted it.
+///
+/// # Errors
+/// Like [`Budget::check`], or [`WriteError::Stopped`].
+pub fn admit_write<A: Replicable>(
+    member: &Replicated<A>,
+    lengths: impl IntoIterator<Item = u64>,
+) -> Result<(), WriteError> {
+    member.inner.budget.check(lengths).map_err(|error| member.refusal_of_budget(error))
+}
+
+/// The memory budget for the writes of a member.
 #[must_use]
 pub fn budget<A: Replicable>(member: &Replicated<A>) -> &Budget {
     &member.inner.budget

@@ -36,10 +36,16 @@ impl<A: Replicable> Replicated<A> {
         &self,
         commands: impl IntoIterator<Item = &'a A::Command>,
     ) -> Result<Reservation<'_>, WriteError> {
-        self.inner.budget.take(commands).map_err(|error| match error {
-            WriteError::Busy => self.refusal(Refused::QueueFull),
-            error => error,
-        })
+        self.inner.budget.take(commands).map_err(|error| self.refusal_of_budget(error))
+    }
+
+    /// The result of a write that the budget has refused with `error`.
+    pub(super) fn refusal_of_budget(&self, error: WriteError) -> WriteError {
+        if !matches!(error, WriteError::Busy) {
+            return error;
+        }
+        self.inner.replica.shared().counters.write_refused(Refused::QueueFull);
+        self.refusal(Refused::QueueFull)
     }
 
     /// Encodes a command as a request. Returns `Ok(Err(_))` if the command cannot be submitted yet and has to

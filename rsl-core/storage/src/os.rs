@@ -249,6 +249,15 @@ impl DirLock for OsLock {
     }
 }
 
+impl OsDisk {
+    /// How many more files the volume of `directory` can hold. `None` if it has no such limit, or does not
+    /// tell.
+    #[must_use]
+    pub fn free_inodes(self, directory: &Path) -> Option<u64> {
+        sys::free_inodes(directory)
+    }
+}
+
 impl Disk for OsDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         sys::briefly(|| self.try_open(path, mode))

@@ -170,6 +170,20 @@ pub(super) fn free_space(directory: &Path) -> io::Result<u64> {
     }
 }
 
+/// How many more files the volume of a directory can hold, if it has a fixed number of inodes.
+#[cfg(unix)]
+pub(super) fn free_inodes(directory: &Path) -> Option<u64> {
+    let volume = rustix::fs::statvfs(directory).ok()?;
+    // A file system that makes its inodes on demand, such as btrfs, reports a total of zero.
+    if volume.f_files == 0 { None } else { Some(volume.f_favail) }
+}
+
+/// Always `None`, because Windows reports no limit on the number of files.
+#[cfg(windows)]
+pub(super) const fn free_inodes(_directory: &Path) -> Option<u64> {
+    None
+}
+
 /// Waits until the names in a directory are on stable storage.
 #[cfg(unix)]
 pub(super) fn sync_dir(directory: &Path) -> io::Result<()> {

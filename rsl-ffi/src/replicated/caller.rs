@@ -93,6 +93,32 @@ impl Done {
     }
 }
 
+/// An asynchronous call that has not begun. It stays in its task until its future has ended, so a future
+/// that borrows the arguments saves a second copy of them.
+pub(super) trait Call: Send + 'static {
+    /// Is called once.
+    fn run(&mut self) -> impl Future<Output = Outcome> + Send;
+}
+
+/// A call whose future takes over what the function has captured.
+pub(super) struct Once<Function>(Option<Function>);
+
+impl<Function> Once<Function> {
+    pub(super) const fn new(function: Function) -> Self {
+        Once(Some(function))
+    }
+}
+
+impl<Function, F> Call for Once<Function>
+where
+    Function: FnOnce() -> F + Send + 'static,
+    F: Future<Output = Outcome> + Send,
+{
+    fn run(&mut self) -> impl Future<Output = Outcome> + Send {
+        self.0.take().expect("a call runs once")()
+    }
+}
+
 /// Polls a call, and turns a panic into an outcome, so that even a call that panics is completed.
 fn poll<F: Future<Output = Outcome>>(call: Pin<&mut F>, context: &mut Context<'_>) -> Poll<Outcome> {
     catch_unwind(AssertUnwindSafe(|| call.poll(context))).unwrap_or_else(|payload| {
@@ -152,24 +178,20 @@ impl Caller {
     /// Creates the task that runs `call`. It uses `async_task`, because a tokio task cannot be polled first
     /// on the caller's thread. The future is created inside the task, because moving it in would double its
     /// memory use.
-    fn task<F: Future<Output = Outcome> + Send>(
-        self,
-        call: impl FnOnce() -> F + Send + 'static,
-        done: Done,
-    ) -> Runnable {
+    fn task(self, mut call: impl Call, done: Done) -> Runnable {
         let woken = self.0.woken.clone();
         let run = async move {
             let mut polls = 0;
-            // Drop the future before running the completion callback. The future holds a reference to the
-            // member, and the callback may stop that member.
             let outcome = {
-                let mut call = pin!(call());
+                let mut future = pin!(call.run());
                 poll_fn(|context| {
                     polls += 1;
-                    poll(call.as_mut(), context)
+                    poll(future.as_mut(), context)
                 })
                 .await
             };
+            // The call holds a reference to the member, and the completion callback may stop that member.
+            drop(call);
             // The first poll may run inside the exported function that started the call. The completion
             // callback must not run there, so yield first.
             if polls == 1 {
@@ -190,16 +212,12 @@ impl Caller {
         call: impl FnOnce() -> F + Send + 'static,
         done: Done,
     ) {
-        self.task(call, done).schedule();
+        self.task(Once::new(call), done).schedule();
     }
 
     /// Like [`spawn`](Self::spawn), for a call that runs no callback other than its completion callback. The
     /// call begins on the calling thread, so the completion thread wakes only when the call finishes.
-    pub(super) fn begin<F: Future<Output = Outcome> + Send>(
-        self,
-        call: impl FnOnce() -> F + Send + 'static,
-        done: Done,
-    ) {
+    pub(super) fn begin(self, call: impl Call, done: Done) {
         self.task(call, done).run();
     }
 }

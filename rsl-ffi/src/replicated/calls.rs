@@ -9,7 +9,7 @@ use rsl_core::replicated::{ReadError, Replicated, RequestId, WriteError, binding
 
 use super::application::{Command, Foreign, INLINE_COMMAND_LEN};
 use super::callback::{Inside, Opaque};
-use super::caller::{Done, Outcome};
+use super::caller::{Call, Done, Once, Outcome};
 use super::rsl_replica;
 use super::types::*;
 use super::waits::{LAST_WAIT, Wait};
@@ -88,34 +88,62 @@ pub unsafe extern "C" fn rsl_replica_write(
                 let request = request.map_err(|fail| fail.about("request"))?;
                 key = key.map(|key| bindings::with_request(key, request));
             }
-            let call = move || async move {
-                match (&command, key) {
-                    (Ok(command), Ok(key)) => bindings::write_with_key(&member, key, command, timeout).await.into(),
-                    // The command or the key was refused, and that error becomes the outcome.
-                    (_, key) => command.and(key).map(drop).into(),
-                }
-            };
-            caller.begin(call, done);
+            match (command, key) {
+                (Ok(command), Ok(key)) => caller.begin(KeyedWrite { member, command, key, timeout }, done),
+                (Err(error), _) | (_, Err(error)) => caller.begin(refused(error), done),
+            }
             return Ok(());
         }
         let id = RequestId { client: write.client, number: write.number };
         let id = has_flag(RSL_WRITE_ONCE).then_some(id);
         let is_at_leader = has_flag(RSL_WRITE_AT_LEADER);
-        let call = move || async move {
-            let Ok(command) = &command else { return command.map(drop).into() };
-            match (id, is_at_leader) {
-                (None, false) => member.write_anywhere(command, timeout).await,
-                (Some(id), false) => member.write_once_anywhere(id, command, timeout).await,
-                (None, true) => member.write(command).await,
-                // This future is boxed because it is the largest. Otherwise every write would need room for
-                // it.
-                (Some(id), true) => Box::pin(member.write_once(id, command)).await,
-            }
-            .into()
-        };
-        caller.begin(call, done);
+        match command {
+            Ok(command) => caller.begin(Write { member, command, id, is_at_leader, timeout }, done),
+            Err(error) => caller.begin(refused(error), done),
+        }
         Ok(())
     })
+}
+
+/// A write without a key.
+struct Write {
+    member: Replicated<Foreign>,
+    command: Command,
+    id: Option<RequestId>,
+    is_at_leader: bool,
+    timeout: Duration,
+}
+
+impl Call for Write {
+    async fn run(&mut self) -> Outcome {
+        match (self.id, self.is_at_leader) {
+            (None, false) => self.member.write_anywhere(&self.command, self.timeout).await,
+            (Some(id), false) => self.member.write_once_anywhere(id, &self.command, self.timeout).await,
+            (None, true) => self.member.write(&self.command).await,
+            // This future is boxed because it is the largest. Otherwise every write would need room for it.
+            (Some(id), true) => Box::pin(self.member.write_once(id, &self.command)).await,
+        }
+        .into()
+    }
+}
+
+/// A write with an idempotency key.
+struct KeyedWrite {
+    member: Replicated<Foreign>,
+    command: Command,
+    key: bindings::Key,
+    timeout: Duration,
+}
+
+impl Call for KeyedWrite {
+    async fn run(&mut self) -> Outcome {
+        bindings::write_with_key(&self.member, self.key, &self.command, self.timeout).await.into()
+    }
+}
+
+/// A write whose command or key was refused.
+fn refused(error: WriteError) -> impl Call {
+    Once::new(move || std::future::ready(Outcome::from(error)))
 }
 
 fn check_write_flags(flags: u32) -> Result<(), Fail> {
@@ -142,7 +170,7 @@ fn copy_command(
     required_version: u32,
 ) -> Result<Command, WriteError> {
     if bytes.len() > INLINE_COMMAND_LEN {
-        bindings::budget(member).check([bytes.len() as u64])?;
+        bindings::admit_write(member, [bytes.len() as u64])?;
     }
     Ok(Command { bytes: smallvec::SmallVec::from_slice(bytes), required_version })
 }
@@ -190,7 +218,7 @@ pub unsafe extern "C" fn rsl_replica_write_many(
         };
         // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let commands = unsafe { guard::items(commands, count) }.map_err(|fail| fail.about("commands"))?;
-        let commands = match bindings::budget(&member).check(commands.iter().map(|command| command.len as u64)) {
+        let commands = match bindings::admit_write(&member, commands.iter().map(|command| command.len as u64)) {
             Ok(()) => Ok(commands.iter().map(copy).collect::<Result<Vec<_>, Fail>>()?),
             Err(refusal) => Err(refusal),
         };
@@ -198,7 +226,7 @@ pub unsafe extern "C" fn rsl_replica_write_many(
             let answers = async { member.write_many(&commands?).await };
             answers.await.into()
         };
-        caller.begin(call, done);
+        caller.begin(Once::new(call), done);
         Ok(())
     })
 }

@@ -17,7 +17,8 @@ impl Shared {
         cookie: Cookie,
         until: Instant,
     ) -> Result<(), Refused> {
-        self.forward(Write { payload, token: RequestToken(cookie.0), until: self.clock.at(until) })?;
+        self.forward(Write { payload, token: RequestToken(cookie.0), until: self.clock.at(until) })
+            .inspect_err(|why| self.counters.write_refused(*why))?;
         if self.request_queue.is_due() {
             self.mailbox.wake();
         }

@@ -26,6 +26,15 @@ fn copy(request: &[u8], admits: impl FnOnce() -> Result<(), Refused>) -> Result<
 }
 
 impl Replica {
+    /// Like [`copy`], and counts a refusal for the metrics.
+    fn copy_write(
+        &self,
+        request: &[u8],
+        admits: impl FnOnce() -> Result<(), Refused>,
+    ) -> Result<Bytes, Refused> {
+        copy(request, admits).inspect_err(|why| self.shared().counters.write_refused(*why))
+    }
+
     /// [`replicate`](Self::replicate) with a copy of `request`. A large request that is refused is not
     /// copied.
     ///
@@ -33,7 +42,7 @@ impl Replica {
     /// As `replicate`; `QueueFull` also when there is no memory for the copy.
     pub fn replicate_copy(&self, request: &[u8], cookie: Cookie, grouping: Grouping) -> Result<(), Refused> {
         self.replicate(
-            copy(request, || self.shared().request_queue.admits(request.len() as u64))?,
+            self.copy_write(request, || self.shared().request_queue.admits(request.len() as u64))?,
             cookie,
             grouping,
         )
@@ -45,7 +54,7 @@ impl Replica {
     /// As `forward`; `QueueFull` also when there is no memory for the copy.
     pub fn forward_copy(&self, request: &[u8], cookie: Cookie, timeout: Duration) -> Result<(), Refused> {
         self.forward(
-            copy(request, || self.shared().request_queue.admits_forward(request.len() as u64))?,
+            self.copy_write(request, || self.shared().request_queue.admits_forward(request.len() as u64))?,
             cookie,
             timeout,
         )

@@ -88,7 +88,10 @@ impl Replica {
         grouping: Grouping,
     ) -> Result<(), Refused> {
         let shared = self.shared();
-        shared.request_queue.submit(request.into(), cookie, grouping)?;
+        shared
+            .request_queue
+            .submit(request.into(), cookie, grouping)
+            .inspect_err(|why| shared.counters.write_refused(*why))?;
         if shared.request_queue.is_due() {
             shared.mailbox.wake();
         }
@@ -98,7 +101,7 @@ impl Replica {
     /// Like [`replicate`](Self::replicate) for several requests. Either all of them are accepted, or none is.
     pub(crate) fn replicate_all(&self, requests: Vec<(Bytes, Cookie)>) -> Result<(), Refused> {
         let shared = self.shared();
-        shared.request_queue.submit_all(requests)?;
+        shared.request_queue.submit_all(requests).inspect_err(|why| shared.counters.write_refused(*why))?;
         if shared.request_queue.is_due() {
             shared.mailbox.wake();
         }

@@ -54,6 +54,7 @@ impl Driver {
                 // These forwarded writes have failed. Those that the application cannot abort on this thread
                 // stay in the list, and go to the callback thread.
                 writes.retain(|(write, fate)| {
+                    self.shared.counters.write_refused((*fate).into());
                     let is_aborted = self.machine.try_abort_on_loop((*fate).into(), Cookie(write.token.0));
                     !is_aborted
                 });

@@ -70,6 +70,7 @@ pub(crate) struct Reading {
     /// callback.
     pub(crate) completing_for: Duration,
     pub(crate) free_space: Option<u64>,
+    pub(crate) free_inodes: Option<u64>,
     /// The metrics that the loop has reported, or `None` if the loop has exited or did not reply in time.
     pub(crate) from_loop: Option<Box<LoopReading>>,
 }
@@ -228,6 +229,7 @@ impl Reading {
             writing_for,
             silent_for,
             free_space: directory_to_measure.and_then(|directory| OsDisk.free_space(directory).ok()),
+            free_inodes: directory_to_measure.and_then(|directory| OsDisk.free_inodes(directory)),
             from_loop,
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::histogram::{Sizes, Times};
+use crate::node::Refused;
 use crate::types::{Decree, Instant};
 
 /// How much each counter has changed since the statistics were last taken [API-29] [API-30]. Times are exact
@@ -80,6 +81,7 @@ pub(crate) struct Totals {
     /// When the most recent decree finished executing.
     pub(crate) executed_at: Option<std::time::Instant>,
     pub(crate) elections: u64,
+    pub(crate) busy_writes: u64,
     pub(crate) messages_in: u64,
     pub(crate) messages_out: u64,
 }
@@ -91,6 +93,7 @@ pub(crate) struct Counters {
     spans: Mutex<Spans>,
     execution: Mutex<ExecutionSpans>,
     elections: AtomicU64,
+    busy_writes: AtomicU64,
     turns: AtomicU64,
     messages_in: AtomicU64,
     messages_out: AtomicU64,
@@ -187,6 +190,14 @@ impl Counters {
         self.elections.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts a write that has failed, if the reason is an overload. Only the place where the refusal arises
+    /// calls this, so that no write counts twice.
+    pub(crate) fn write_refused(&self, why: Refused) {
+        if why == Refused::QueueFull {
+            self.busy_writes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
     pub(crate) fn turn(&self) {
         self.turns.fetch_add(1, Ordering::Relaxed);
     }
@@ -247,6 +258,7 @@ impl Counters {
             requests: execution.requests,
             executed_at: execution.ended_at,
             elections: self.elections.load(Ordering::Relaxed),
+            busy_writes: self.busy_writes.load(Ordering::Relaxed),
             messages_in: self.messages_in.load(Ordering::Relaxed),
             messages_out: self.messages_out.load(Ordering::Relaxed),
         }

@@ -53,6 +53,8 @@ fn a_replica_shows_what_it_does() {
     assert_eq!(value_of("rsl_checkpoints_total", "result=\"saved\""), Some(1.0));
     assert!(value_of("rsl_checkpoint_bytes", "") > Some(0.0));
     assert!(value_of("rsl_disk_free_bytes", "") > Some(0.0));
+    let has_inodes = crate::storage::OsDisk.free_inodes(place.path()).is_some();
+    assert_eq!(value_of("rsl_disk_free_inodes", "") > Some(0.0), has_inodes);
     assert_eq!((value_of("rsl_tls", ""), value_of("rsl_damaged_files", "")), (Some(0.0), Some(0.0)));
     assert!(value_of("rsl_elections_total", "") > Some(0.0));
     assert!(value_of("rsl_stage_seconds_count", "stage=\"log\"") > Some(0.0));
@@ -72,6 +74,31 @@ fn a_replica_shows_what_it_does() {
     drop((replica, recorder));
     // Nothing shows a replica that nobody holds. Its threads may do so for a moment.
     until(|| !is_named(health().not_ready));
+}
+
+/// [DEC-16]
+#[test]
+fn each_write_that_finds_the_queue_full_counts_once() {
+    use crate::replica::{ByteSize, Cookie, Grouping, Refused};
+    let small_queue = |setup: crate::replica::Setup| setup.queue_limit(ByteSize::bytes(100));
+    let cluster = TestCluster::set_up(ProtocolVersion::V6, |config| config, small_queue);
+    let (leader, recorder) = &cluster.replicas[cluster.settle(b"x", 1)];
+    until(|| leader.shared().request_queue.queued() == 0);
+    let count = || value(&text(), leader, "rsl_busy_writes_total", "").unwrap();
+    let before = count();
+    recorder.block();
+    replicate(leader, b"block", 2).unwrap();
+
+    // Only a large request is refused before it is copied.
+    let (timeout, large) = (std::time::Duration::from_secs(60), vec![0; 100_000]);
+    for request in [&b"small"[..], &large] {
+        assert_eq!(leader.replicate_copy(request, Cookie(3), Grouping::Batched), Err(Refused::QueueFull));
+        assert_eq!(leader.forward_copy(request, Cookie(3), timeout), Err(Refused::QueueFull));
+    }
+    assert_eq!(replicate(leader, b"", 3), Err(Refused::InvalidParameter));
+    assert_eq!(count() - before, 4.0);
+    recorder.unblock();
+    cluster.unload();
 }
 
 /// The figures come while the application hangs, and the primary names a member that is gone.

@@ -64,7 +64,10 @@ async fn writes_that_wait_outside_the_queue_count_against_its_limit() {
             "{polled:?}"
         );
         assert!(matches!(member.write_anywhere(&command, TEST_TIMEOUT).await, Err(WriteError::Busy)));
+        let early_check = crate::replicated::bindings::admit_write(&member, [400]);
+        assert!(matches!(early_check, Err(WriteError::Busy)), "{early_check:?}");
     }
+    assert_eq!(member.inner.replica.shared().counters.totals().busy_writes, 6);
     member.shutdown().await;
 }
 
