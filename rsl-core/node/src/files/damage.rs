@@ -1,8 +1,9 @@
-//! The files in which a transfer or a scrub has found damage, and what the replica offers in their place
-//! [XFER-56].
+//! The files in which a transfer or a scrub has found damage, and what the replica offers in their place. A
+//! file that transfers repeatedly fail to read counts as damaged too [XFER-56].
 
 use std::collections::BTreeMap;
-use std::mem;
+use std::ops::Range;
+use std::{io, mem};
 
 use rsl_core_protocol::format::FileName;
 use rsl_core_protocol::types::{Decree, RareBranch};
@@ -11,10 +12,30 @@ use rsl_core_storage::Listing;
 
 use super::Files;
 
+/// A file counts as damaged when this many transfers in a row have failed to read it. A single error may pass,
+/// and says nothing about the stored bytes.
+const READ_ERRORS_FOR_DAMAGE: u32 = 3;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct ReadErrors {
+    count: u32,
+    last_offset: u64,
+}
+
+/// The part of the runbook for trouble with this file.
+const fn runbook_for(name: FileName) -> &'static str {
+    match name {
+        FileName::Log(_) => "docs/RECOVERY.md#a-damaged-log",
+        FileName::Checkpoint(_) => "docs/RECOVERY.md#a-damaged-checkpoint",
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Damage {
     /// Each damaged file, with the offset of the last damage that is known in it.
     files: BTreeMap<FileName, u64>,
+    /// The failed reads of each file, since a transfer last got past the place of the failure.
+    read_errors: BTreeMap<FileName, ReadErrors>,
     /// What the replica offers in place of its current checkpoint and its logs.
     substitute: Option<LogRange>,
     /// A log that a restart may need is damaged, and the engine has not been told.
@@ -43,11 +64,32 @@ impl Files {
         }
     }
 
+    /// Records that a transfer has failed to read a file at `offset`.
+    pub(super) fn note_read_error(&self, name: FileName, offset: u64, error: &io::Error) {
+        let mut damage = self.damage.lock();
+        let errors = damage.read_errors.entry(name).or_default();
+        *errors = ReadErrors { count: errors.count.saturating_add(1), last_offset: offset };
+        let is_repeated = errors.count >= READ_ERRORS_FOR_DAMAGE;
+        drop(damage);
+        if is_repeated {
+            self.note_damage(name, offset, &format!("reading fails repeatedly: {error}"));
+        } else {
+            let path = self.directory.file(name);
+            let see = runbook_for(name);
+            tracing::warn!(path = %path.display(), %error, see, "a file cannot be read, so it is not sent");
+        }
+    }
+
+    /// Records that a transfer has read this part of a file.
+    pub(super) fn note_readable(&self, name: FileName, part: Range<u64>) {
+        let read_errors = &mut self.damage.lock().read_errors;
+        if read_errors.get(&name).is_some_and(|errors| part.contains(&errors.last_offset)) {
+            read_errors.remove(&name);
+        }
+    }
+
     pub(super) fn alert_damage(&self, name: FileName, reason: &str) {
-        let see = match name {
-            FileName::Log(_) => "docs/RECOVERY.md#a-damaged-log",
-            FileName::Checkpoint(_) => "docs/RECOVERY.md#a-damaged-checkpoint",
-        };
+        let see = runbook_for(name);
         let path = self.directory.file(name);
         tracing::error!(alert = true, path = %path.display(), reason, see, "a file is damaged; check the disk");
     }
@@ -56,6 +98,7 @@ impl Files {
     pub(super) fn note_intact(&self, name: FileName) {
         let mut damage = self.damage.lock();
         damage.files.remove(&name);
+        damage.read_errors.remove(&name);
         if self.current_checkpoint().map(FileName::Checkpoint) == Some(name) {
             damage.substitute = None;
         }
@@ -92,7 +135,7 @@ impl Files {
     /// Forgets the damaged files that are gone, and updates the substitute. Blocks on disk I/O.
     pub(super) fn review_damage(&self) {
         let mut damage = self.damage.lock();
-        if damage.files.is_empty() {
+        if damage.files.is_empty() && damage.read_errors.is_empty() {
             damage.substitute = None;
             return;
         }
@@ -114,14 +157,16 @@ impl Files {
         let mut damage = self.damage.lock();
         // New damage or a new checkpoint makes the result obsolete.
         if damage.files == files && self.current_checkpoint() == current {
-            files.retain(|name, _| match name {
+            let is_present = |name: &FileName| match name {
                 FileName::Log(log) => listing.logs.contains(log),
                 // The current checkpoint still needs a substitute if somebody has deleted it.
                 FileName::Checkpoint(decree) => {
                     listing.checkpoints.contains(decree) || Some(*decree) == current
                 }
-            });
+            };
+            files.retain(|name, _| is_present(name));
             damage.files = files;
+            damage.read_errors.retain(|name, _| is_present(name));
             damage.substitute = substitute;
         }
     }

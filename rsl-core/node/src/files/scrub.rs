@@ -107,7 +107,7 @@ impl Files {
                 Ok(()) => {}
                 Err(SendError::Damaged { offset, reason }) => self.note_damage(name, offset, &reason),
                 // The file stays on offer, because the next read may succeed. But no restart should need it.
-                Err(SendError::Unreadable(error)) => {
+                Err(SendError::Unreadable { error, .. }) => {
                     self.alert_damage(name, &format!("reading failed: {error}"));
                     // A damaged file is already counted as such.
                     if !was_damaged {

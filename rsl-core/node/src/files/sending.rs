@@ -19,6 +19,9 @@ use crate::shared::NodeState;
 /// How many bytes are sent at a time where a file has no blocks.
 const PIECE_LEN: u64 = 128 << 10;
 
+/// The number of an error of the device on Unix, for which `ErrorKind` has no name.
+const EIO: i32 = 5;
+
 /// Why a file was not sent to its end.
 #[derive(Debug)]
 pub(super) enum SendError {
@@ -27,7 +30,10 @@ pub(super) enum SendError {
         reason: String,
     },
     /// A read has failed, which says nothing about the stored bytes.
-    Unreadable(io::Error),
+    Unreadable {
+        offset: u64,
+        error: io::Error,
+    },
     Receiver(io::Error),
 }
 
@@ -36,7 +42,7 @@ impl SendError {
         if error.kind() == ErrorKind::UnexpectedEof {
             SendError::Damaged { offset, reason: "the file ends too early".to_owned() }
         } else {
-            SendError::Unreadable(error)
+            SendError::Unreadable { offset, error }
         }
     }
 
@@ -82,11 +88,13 @@ impl Files {
         // One file is open at a time, so that a long log does not exhaust the file descriptors.
         for (name, range) in self.logs_from(from) {
             let started = self.timer.elapsed();
-            let Ok(file) = self.open(name) else { break };
+            let opened = self.open(name).inspect_err(|error| self.note_open_error(name, range.start, error));
+            let Ok(file) = opened else { break };
             on_opened(range.end - range.start, self.timer.elapsed().saturating_sub(started));
-            if let Err(error) = send_log(&*file, range, into) {
+            if let Err(error) = send_log(&*file, range.clone(), into) {
                 return self.end_answer(name, error);
             }
+            self.note_readable(name, range);
         }
         Ok(())
     }
@@ -118,6 +126,9 @@ impl Files {
             self.note_sending(decree, Sending::Begins);
         }
         let sent = send_checkpoint(&file, decree, from, into);
+        if sent.is_ok() {
+            self.note_readable(name, from..u64::MAX);
+        }
         if can_resume {
             self.note_sending(decree, if sent.is_ok() { Sending::Done } else { Sending::Broken });
         }
@@ -142,6 +153,9 @@ impl Files {
         let file = self.open_to_send(decree)?;
         let head = Answer::File(file.size()?).encode().map_err(io::Error::other)?;
         let sent = send(&head, into).and_then(|()| send_checkpoint(&file, decree, 0, into));
+        if sent.is_ok() {
+            self.note_readable(name, 0..u64::MAX);
+        }
         Ok(sent.or_else(|error| self.end_answer(name, error)))
     }
 
@@ -149,13 +163,22 @@ impl Files {
     /// replica would otherwise keep offering it.
     fn open_to_send(&self, decree: Decree) -> io::Result<Arc<dyn DiskFile>> {
         let name = FileName::Checkpoint(decree);
-        let opened = self.open(name);
+        let opened = self.open(name).inspect_err(|error| self.note_open_error(name, 0, error));
         let is_gone = opened.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound);
         let is_current = self.current_checkpoint() == Some(decree);
         if is_gone && is_current && !self.has_checkpoint_after(decree, &self.listing_or_empty()) {
             self.note_damage(name, 0, "the file is missing");
         }
         opened
+    }
+
+    /// Counts a failure to open a file as a read error, if the file itself is the cause. A lack of file
+    /// descriptors or another program's lock passes by itself.
+    fn note_open_error(&self, name: FileName, offset: u64, error: &io::Error) {
+        let is_device_error = cfg!(unix) && error.raw_os_error() == Some(EIO);
+        if is_device_error || error.kind() == ErrorKind::PermissionDenied {
+            self.note_read_error(name, offset, error);
+        }
     }
 
     /// Opens a file, and fails at once if another program has locked it. If it waited, each repeated request
@@ -176,10 +199,7 @@ impl Files {
     pub(super) fn end_answer(&self, name: FileName, error: SendError) -> io::Result<()> {
         match error {
             SendError::Damaged { offset, reason } => self.note_damage(name, offset, &reason),
-            SendError::Unreadable(error) => {
-                let path = self.directory.file(name);
-                tracing::warn!(path = %path.display(), %error, "a file cannot be read, so it is not sent");
-            }
+            SendError::Unreadable { offset, error } => self.note_read_error(name, offset, &error),
             SendError::Receiver(error) => return Err(error),
         }
         Ok(())
@@ -271,7 +291,7 @@ fn send_range(
 
 fn read(file: &dyn DiskFile, range: Range<u64>, buffer: &mut Vec<u8>) -> Result<(), SendError> {
     let length = usize::try_from(range.end - range.start).map_err(io::Error::other);
-    buffer.resize(length.map_err(SendError::Unreadable)?, 0);
+    buffer.resize(length.map_err(|error| SendError::of_read(range.start, error))?, 0);
     read_exact_at(file, range.start, buffer).map_err(|error| SendError::of_read(range.start, error))
 }
 

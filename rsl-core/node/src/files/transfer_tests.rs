@@ -21,7 +21,7 @@ use rsl_core_storage::{
     RestoreTarget, Retention, SAVED_BY, SaveAnswer, restore,
 };
 
-use super::sending::{send_checkpoint, send_log};
+use super::sending::{SendError, send_checkpoint, send_log};
 use crate::files::{FileSettings, Files, StoppedTimer, check_directory};
 use crate::service_data::saved_by;
 use crate::shared::{CallbackLock, NodeState, RequestQueue};
@@ -357,6 +357,62 @@ fn a_read_error_is_no_damage() {
     files.end_answer(FileName::Checkpoint(EARLIER), error).unwrap();
     let error = send_log(&*log, 0..512, &mut Vec::new()).unwrap_err();
     files.end_answer(FileName::Log(Decree::ZERO), error).unwrap();
+    assert_eq!(files.checkpoints().damaged_files, 0);
+}
+
+/// Ends a transfer of this file with a read error at `offset`.
+fn fail_to_read(files: &Files, name: FileName, offset: usize) {
+    let error = SendError::Unreadable { offset: offset as u64, error: std::io::Error::other("a bad sector") };
+    files.end_answer(name, error).unwrap();
+}
+
+/// [XFER-56]
+#[test]
+fn an_older_checkpoint_stands_in_after_repeated_read_errors() {
+    let (disk, files) = start(Build(1));
+    files.set_checkpoint(NEWER);
+    let listing = || Listing::read(&disk, files.directory.path()).unwrap();
+    let before = listing();
+    for _ in 0..3 {
+        assert_eq!((substitute(&files), files.checkpoints().damaged_files), (None, 0));
+        fail_to_read(&files, FileName::Checkpoint(NEWER), PAGE);
+    }
+    assert_eq!(substitute(&files), Some((EARLIER, EARLIER.next())));
+    assert_eq!(files.checkpoints().damaged_files, 1);
+    files.clean_up();
+    assert_eq!(listing(), before, "nothing is deleted");
+
+    // The errors do not count against a new checkpoint of the same name.
+    files.set_checkpoint(NEWER);
+    fail_to_read(&files, FileName::Checkpoint(NEWER), PAGE);
+    assert_eq!((substitute(&files), files.checkpoints().damaged_files), (None, 0));
+}
+
+/// [XFER-56]
+#[test]
+fn a_checkpoint_leads_past_repeated_read_errors_in_a_log() {
+    let (_, files) = start(Build(1));
+    for _ in 0..3 {
+        assert!(!files.take_need_for_new_log());
+        fail_to_read(&files, FileName::Log(Decree::ZERO), 5 * PAGE);
+        // This transfer begins after entry 5, so it does not show that the error has passed.
+        assert_eq!(fetch(&files, Message::FetchVotes, NEWER.next()).len(), 3 * PAGE);
+    }
+    assert!(files.take_need_for_new_log());
+    files.set_checkpoint(NEWER);
+    assert_eq!(substitute(&files), Some((NEWER, NEWER.next())));
+}
+
+/// [XFER-56]
+#[test]
+fn read_errors_that_pass_do_not_add_up() {
+    let (_, files) = start(Build(1));
+    for _ in 0..3 {
+        fail_to_read(&files, FileName::Checkpoint(EARLIER), PAGE);
+        fail_to_read(&files, FileName::Log(Decree::ZERO), 5 * PAGE);
+        fetch(&files, Message::FetchCheckpoint, EARLIER);
+        fetch(&files, Message::FetchVotes, EARLIER.next());
+    }
     assert_eq!(files.checkpoints().damaged_files, 0);
 }
 
