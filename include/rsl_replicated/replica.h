@@ -112,7 +112,7 @@ public:
             for (const Command& command : commands) {
                 const rsl_write one = detail::write_of<State>(command, spaces[all.size()]);
                 all.push_back({one.bytes, one.len});
-                version = std::max(version, one.required_version);
+                version = (std::max)(version, one.required_version);
                 if ((size += one.len + 64) > limit) break;
             }
             return rsl_replica_write_many(handle(), all.data(), all.size(), version, done, ctx);

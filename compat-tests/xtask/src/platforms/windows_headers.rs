@@ -1,6 +1,7 @@
 //! The C++ headers for Windows: what services are written like compiles with mingw, and in clang's way of
 //! being Microsoft's compiler, with the options that change how a program's own code is compiled.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -16,6 +17,15 @@ const CLANG: &str = prerequisites::CLANG.0;
 
 /// Standard headers that `cpp/msvc/stl.h` stands for.
 const STANDARD: &str = "ctype.h exception limits new stdexcept stdio.h stdlib.h string string.h type_traits utility vector wchar.h";
+
+/// The macros of Microsoft's `<windows.h>` that mingw's lacks, or that its C++ library removes.
+const MICROSOFT_MACROS: &str = "\
+#undef min
+#undef max
+#define min(a, b) (((a) < (b)) ? (a) : (b))
+#define max(a, b) (((a) > (b)) ? (a) : (b))
+#define small char
+";
 
 /// What programs are compiled with. The first words say it as Microsoft's compiler does.
 const OPTIONS: [(&str, &[&str]); 8] = [
@@ -52,7 +62,11 @@ fn check_with(all: &[(&str, &[&str])], years: &[u8]) -> Result<Outcome> {
     // It needs a whole standard library, which the stand-ins for Microsoft's are not.
     let replicated = root().join("compat-tests/cpp/replicated/main.cc");
     for year in years {
-        run(windows::compiler(Language::Cpp(*year)).arg("-fsyntax-only").arg(&replicated))?;
+        let with_macros = directory.path().join("macros.cc");
+        fs::write(&with_macros, with_microsoft_macros(*year)?)?;
+        for source in [&with_macros, &replicated] {
+            run(windows::compiler(Language::Cpp(*year)).arg("-fsyntax-only").arg(source))?;
+        }
     }
 
     let system = directory.path().join("system");
@@ -71,6 +85,20 @@ fn check_with(all: &[(&str, &[&str])], years: &[u8]) -> Result<Outcome> {
         services::check(&some, |_: &Path| microsoft(&system, options))?;
     }
     Ok(Outcome::check(true))
+}
+
+/// A source that includes `rsl_replicated.h` after Microsoft's macros. The standard headers come first,
+/// because those of mingw remove `min` and `max`.
+fn with_microsoft_macros(year: u8) -> Result<String> {
+    let mut standard = BTreeSet::new();
+    for entry in fs::read_dir(root().join("include/rsl_replicated"))? {
+        let text = fs::read_to_string(entry?.path())?;
+        let included = text.lines().filter_map(|line| line.strip_prefix("#include <")?.split_once('>'));
+        standard.extend(included.map(|(name, _)| name.to_owned()));
+    }
+    standard.retain(|name| !name.contains('.') && (year >= 20 || name != "coroutine"));
+    let includes: String = standard.iter().map(|name| format!("#include <{name}>\n")).collect();
+    Ok(format!("{includes}#include <windows.h>\n{MICROSOFT_MACROS}#include <rsl_replicated.h>\n"))
 }
 
 /// clang as Microsoft's compiler, with our stand-ins for what only Microsoft gives away.
