@@ -147,6 +147,20 @@ tests:
           - { labels: '{alertname="RslSetNoPrimary",set="leaderless"}', value: 1 }
           - { labels: '{alertname="RslElections",set="leaderless"}', value: 1 }
       - { expr: 'count by (alertname, address, set) (ALERTS{alertstate="firing"})', eval_time: 19m, exp_samples: *firing }
+  - name: a held version whose logs fill the disk within a day, one with room for weeks, and a set without a hold
+    interval: 1m
+    input_series:
+      - { series: 'rsl_set_version_held{job="j",address=":1"}', values: 1x120 }
+      - { series: 'rsl_disk_free_bytes{job="j",address=":1"}', values: 100000000000-100000000x120 }
+      - { series: 'rsl_set_version_held{job="j",address=":2"}', values: 1x120 }
+      - { series: 'rsl_disk_free_bytes{job="j",address=":2"}', values: 100000000000-1000000x120 }
+      - { series: 'rsl_set_version_held{job="j",address=":3"}', values: 0x120 }
+      - { series: 'rsl_disk_free_bytes{job="j",address=":3"}', values: 100000000000-100000000x120 }
+    promql_expr_test:
+      - expr: count by (alertname, address) (ALERTS{alertstate="firing"})
+        eval_time: 1h
+        exp_samples:
+          - { labels: '{alertname="RslHeldVersionFillsDisk",address=":1"}', value: 1 }
   - name: a disk without bytes, one without inodes, one with enough of both, and one that has no limit on inodes
     interval: 1m
     input_series:

@@ -164,6 +164,15 @@ groups:
           summary: "Little space is left for replica {{ $labels.replica }}"
           description: "{{ if $labels.lacks }}{{ $value }} inodes{{ else }}{{ $value | humanize1024 }}B{{ end }} are free. A full disk ends the replica."
           runbook: "docs/RECOVERY.md#a-disk-is-full"
+      - alert: RslHeldVersionFillsDisk
+        expr: predict_linear(rsl_disk_free_bytes[6h], 86400) < 1e9 and rsl_set_version_held == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The logs of replica {{ $labels.replica }} at {{ $labels.address }} will fill its disk within a day"
+          description: "The setting max_set_version keeps all logs for a rollback. Finish the upgrade, take it back, or enlarge the volume."
+          runbook: "docs/RECOVERY.md#a-held-version-fills-a-disk"
       - alert: RslCertificateExpires
         expr: rsl_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels:

@@ -1,5 +1,6 @@
 //! The processes of a set, and the tool.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -29,6 +30,10 @@ pub(crate) struct Set {
     running: Vec<Option<Child>>,
     /// The directory below the base that holds those of the members.
     pub(crate) data: &'static str,
+    /// The members up to this id get a list of members. The others wait to be added.
+    pub(crate) founders: usize,
+    /// Further environment variables for the members that start from now on.
+    pub(crate) variables: BTreeMap<&'static str, &'static str>,
 }
 
 impl Drop for Set {
@@ -42,8 +47,15 @@ impl Drop for Set {
 
 impl Set {
     pub(crate) fn start(count: usize, version: u32) -> Set {
+        let mut set = Set::stopped(count);
+        set.ids().for_each(|id| set.restart(id, version));
+        set
+    }
+
+    pub(crate) fn stopped(count: usize) -> Set {
         let (base, ports) = (tempfile::tempdir().unwrap(), lease(count).unwrap());
-        let mut set = Set { base, ports, running: (0..count).map(|_| None).collect(), data: "data" };
+        let running = (0..count).map(|_| None).collect();
+        let set = Set { base, ports, running, data: "data", founders: count, variables: BTreeMap::new() };
         fs::write(set.path("clock.c"), CLOCK).unwrap();
         let mut compiler = Command::new("cc");
         assert!(
@@ -54,7 +66,6 @@ impl Set {
                 .unwrap()
                 .success()
         );
-        set.ids().for_each(|id| set.restart(id, version));
         set
     }
 
@@ -90,6 +101,7 @@ impl Set {
             .env("LUCK", if id == 3 && version < 3 { "bad" } else { "good" });
         member.env("DATA", self.data).env("RSL_ADMIN", "socket").env("RUST_BACKTRACE", "0");
         member.env("LD_PRELOAD", self.path("clock.so")).env("AHEAD", format!("ahead-{id}"));
+        member.env("FOUNDERS", self.founders.to_string()).envs(&self.variables);
         self.running[id - 1] = Some(member.spawn().unwrap());
     }
 

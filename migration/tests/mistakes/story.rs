@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use libtest_mimic::Trial;
 use test_support::until;
 
+use crate::held;
 use crate::set::Set;
 
 const YEAR: f64 = 365.0 * 86_400.0;
@@ -25,15 +26,29 @@ pub(crate) fn trials() -> Vec<Trial> {
         trial("the_operator_chooses_between_two_builds", the_operator_chooses_between_two_builds),
         trial("a_command_that_ends_the_process_is_named", a_command_that_ends_the_process_is_named),
         trial("a_kept_directory_with_a_skip_opens", a_kept_directory_with_a_skip_opens),
+        trial("a_held_set_in_memory_goes_back", held::a_held_set_in_memory_goes_back),
+        trial(
+            "a_held_set_without_an_earlier_checkpoint_goes_back_to_version_0",
+            held::a_held_set_without_an_earlier_checkpoint_goes_back_to_version_0,
+        ),
+        trial("a_held_set_on_disk_goes_back", held::a_held_set_on_disk_goes_back),
+        trial(
+            "a_held_set_goes_back_from_a_wrong_apply_and_is_then_upgraded",
+            held::a_held_set_goes_back_from_a_wrong_apply_and_is_then_upgraded,
+        ),
+        trial(
+            "a_held_member_without_its_old_files_goes_back_as_with_a_lost_disk",
+            held::a_held_member_without_its_old_files_goes_back_as_with_a_lost_disk,
+        ),
     ]
 }
 
-fn says(result: Result<String, String>, is_ok: bool, text: &str) {
+pub(crate) fn says(result: Result<String, String>, is_ok: bool, text: &str) {
     assert_eq!(result.is_ok(), is_ok, "{result:?}");
     assert!(result.as_ref().unwrap_or_else(|error| error).contains(text), "{text:?} is not in {result:?}");
 }
 
-fn all_read(set: &mut Set, state: &str) {
+pub(crate) fn all_read(set: &mut Set, state: &str) {
     set.ids().for_each(|id| assert_eq!(set.ask(id, "read").as_deref(), Ok(state), "at member {id}"));
 }
 

@@ -279,6 +279,8 @@ impl MetricWriter<'_, '_> {
                 ("set".to_owned(), u64::from(service.set_version)),
             ]
         })?;
+        let help = "1 while the setting max_set_version keeps the set below the version of this member";
+        self.loop_gauge("set_version_held", help, |sample| Some(sample.service?.is_version_held))?;
         let help =
             "How far the clock of this member is ahead of those of a majority; negative if it is behind";
         self.loop_gauge("clock_skew_seconds", help, |sample| sample.service?.skew)?;

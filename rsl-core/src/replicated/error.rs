@@ -24,15 +24,17 @@ pub enum WriteError {
     /// executed.
     #[error("the command cannot be replicated: {0}")]
     Invalid(io::Error),
-    /// The command needs a [version](super::Application::required_version) that not all members have yet.
-    /// Nothing was executed.
-    #[error("the command needs version {needs} of the service, and the set has version {version}")]
+    /// The command needs a [version](super::Application::required_version) that not all members have yet, or
+    /// that the setting `max_set_version` of a member forbids. Nothing was executed.
+    #[error("the command needs version {needs} of the service, and the set has version {version}{}", held(*.held_at))]
     #[non_exhaustive]
     TooEarly {
         /// The version that the command needs.
         needs: u32,
         /// The version of the set, as far as this member knows.
         version: u32,
+        /// The lowest setting `max_set_version` of any member, if that is below `needs`.
+        held_at: Option<u32>,
     },
     /// The replica has ended, or is being shut down. Nothing was executed.
     #[error("the replica has ended")]
@@ -88,6 +90,12 @@ pub enum WriteError {
     /// [`load`](super::Application::load) does not bring back the state that `save` has written.
     #[error("the application cannot take a checkpoint: {0} (see docs/RECOVERY.md#checkpoints-fail)")]
     Unproven(String),
+}
+
+/// The end of the message of [`WriteError::TooEarly`].
+fn held(held_at: Option<u32>) -> String {
+    let Some(max) = held_at else { return String::new() };
+    format!(": a member has the setting max_set_version = {max} (see docs/SERVICES.md#upgrade-your-service)")
 }
 
 /// What a caller should do after a failure.

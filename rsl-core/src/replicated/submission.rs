@@ -120,8 +120,8 @@ impl<A: Replicable> Replicated<A> {
                 matches!(why, TooEarly::Version { may_rise: false, .. } | TooEarly::Keys { may_come: false });
             if now >= deadline || cannot_become_ready {
                 return Err(match why {
-                    TooEarly::Version { version, .. } => {
-                        WriteError::TooEarly { needs: A::version_for(command), version }
+                    TooEarly::Version { version, held_at, .. } => {
+                        WriteError::TooEarly { needs: A::version_for(command), version, held_at }
                     }
                     TooEarly::Keys { .. } => WriteError::NoKeysYet,
                     TooEarly::Clocks => WriteError::NotTaken,

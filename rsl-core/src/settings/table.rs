@@ -238,6 +238,10 @@ settings! {
         /// log. If you have changed the digest on purpose, set this to the version of the service that made
         /// the change. The digests of lower versions are then ignored.
         digest_since_version: u32 = "0", by u32;
+        /// The version of a `Replicated` service's set does not rise above this value, which may be 0. Set it
+        /// to the present version during an upgrade, so that the earlier build can come back until you remove
+        /// the setting. The lowest value of any member counts. Meanwhile the upgraded members keep all logs.
+        max_set_version: Option<u32> = "", by u32;
         /// A read fails after this time. So does a subscription at a member that has not been current for
         /// this long.
         read_timeout: Duration = "30 s", under Replicated;

@@ -36,7 +36,8 @@ pub(crate) struct MemberArgs {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show the members, whether they vote, and their state. It needs no permission.
+    /// Show the members, whether they vote, their state, and who holds the version of the set. It needs no
+    /// permission.
     List(Common),
     /// Make the members of the set those of a list.
     ///

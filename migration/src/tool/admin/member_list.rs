@@ -8,6 +8,7 @@ use rsl_core::types::{Decree, MemberId, MemberSet, Node};
 use serde_json::{Value, json};
 
 use super::contact::{Contact, RUNS_LEGACY};
+use super::held_version::Hold;
 use super::set::Set;
 use super::{Done, escaped};
 use crate::tool::ask::host;
@@ -137,6 +138,12 @@ pub(super) fn list(set: &mut Set) -> Done {
         text = format!("{text}\n{}", escaped(format_args!("wanted members: {names}; waiting: {obstacle}")));
         fields["wanted"] = wanted.nodes.iter().map(node_json).collect();
         fields["waiting"] = obstacle.to_string().into();
+    }
+    if let Some(hold) = Hold::of(contacts.values().flatten()) {
+        for line in hold.lines() {
+            text = format!("{text}\n{}", escaped(line));
+        }
+        fields["hold"] = hold.json();
     }
     Done::new(text, fields)
 }

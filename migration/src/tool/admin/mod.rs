@@ -8,6 +8,7 @@ mod backup;
 mod check;
 mod contact;
 mod earlier;
+mod held_version;
 mod member;
 mod member_list;
 mod repair;

@@ -23,7 +23,7 @@ mod way_back;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
@@ -91,6 +91,8 @@ pub struct Files {
     copies: copies::Copies,
     /// `Some` while files are kept for the rollback of an upgrade.
     way_back: Mutex<Option<way_back::WayBack>>,
+    /// The setting `max_set_version` keeps those files until an operator removes it.
+    is_version_held: AtomicBool,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
     damage: Mutex<damage::Damage>,
@@ -221,6 +223,7 @@ impl Files {
             history_beside: None,
             chain: Mutex::default(),
             way_back: Mutex::default(),
+            is_version_held: AtomicBool::new(false),
             scrubbing: Mutex::default(),
             damage: Mutex::default(),
             unreadable: AtomicU64::new(0),
@@ -369,6 +372,7 @@ impl Files {
         }
         self.forget_deleted_logs();
         self.drop_overtaken_copy();
+        self.alert_about_kept_logs();
     }
 
     /// Drops deleted logs from the index, so that members that catch up are offered only existing

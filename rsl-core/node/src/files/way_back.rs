@@ -9,6 +9,8 @@
 //! After a rollback, version 1 skips the checkpoints of version 2 at its start. They are then called
 //! *withdrawn*.
 
+use std::sync::atomic::Ordering;
+
 use rsl_core_protocol::engine::CheckpointInfo;
 use rsl_core_protocol::format::FileName;
 use rsl_core_protocol::types::Decree;
@@ -26,7 +28,37 @@ pub(super) struct WayBack {
     pub(super) checkpoint: Option<CheckpointInfo>,
 }
 
+/// Whether logs of this size have taken half of the room that they can have. That room ends at the `reserve`,
+/// where they are deleted. A second reserve is the margin for a disk that was nearly full from the start.
+const fn have_taken_half(logs: u64, free: u64, reserve: u64) -> bool {
+    free.saturating_sub(reserve.saturating_mul(2)) < logs
+}
+
 impl Files {
+    /// Records whether the setting `max_set_version` keeps the set below the version of this build.
+    pub(crate) fn note_held_version(&self, is_held: bool) {
+        self.is_version_held.store(is_held, Ordering::Relaxed);
+    }
+
+    /// Raises an alert while there is still time to end a hold of the version. Blocks on disk I/O.
+    pub(super) fn alert_about_kept_logs(&self) {
+        if !self.is_version_held.load(Ordering::Relaxed) {
+            return;
+        }
+        let Ok(free) = self.directory.free_space() else { return };
+        let Ok(listing) = Listing::read(&**self.directory.disk(), self.directory.path()) else { return };
+        let logs = listing.logs.iter().map(|log| listing.size(FileName::Log(*log))).sum();
+        if have_taken_half(logs, free, self.settings.reserve) {
+            tracing::warn!(
+                alert = true,
+                logs,
+                free,
+                see = "docs/RECOVERY.md#a-held-version-fills-a-disk",
+                "the logs that max_set_version keeps are filling the disk"
+            );
+        }
+    }
+
     /// Keeps the files that a rollback to this version of the service needs. With `None`, old files are
     /// deleted as usual.
     pub(crate) fn keep_way_back(&self, version: Option<u32>) {
@@ -116,5 +148,18 @@ impl Files {
         // committed.
         let min_decree_in_log = if decree == Decree::ZERO { first } else { decree.next() };
         Some(LogRange { min_decree_in_log, checkpointed_decree: decree, checkpoint_size: size })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::have_taken_half;
+
+    #[test]
+    fn the_alert_comes_long_before_the_kept_logs_are_deleted() {
+        let reserve = 64;
+        for (logs, free, expected) in [(400, 600, false), (500, 500, true), (1, 128, true), (1, 10, true)] {
+            assert_eq!(have_taken_half(logs, free, reserve), expected, "{logs} of logs, {free} free");
+        }
     }
 }

@@ -36,8 +36,10 @@ pub enum TooEarly {
     Version {
         /// The version of the set in this member's applied state.
         version: u32,
-        /// No reachable member is known to lack the needed version, so waiting may help.
+        /// No member is known to lack or to forbid the needed version, so waiting may help.
         may_rise: bool,
+        /// The lowest `max_set_version` of any member, if that is below the needed version.
+        held_at: Option<u32>,
     },
     /// The command needs a timestamp, and this member has not received the clock readings of a majority.
     Clocks,
@@ -106,9 +108,11 @@ impl<A: Application> Core<A> {
     ) -> Result<(Kind, Option<Time>), TooEarly> {
         let version = self.version();
         if needs > version {
-            let may_rise = needs <= self.traits.version
+            let held_at = service.max_set_version().filter(|max| needs > *max);
+            let may_rise = held_at.is_none()
+                && needs <= self.traits.version
                 && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest);
-            return Err(TooEarly::Version { version, may_rise });
+            return Err(TooEarly::Version { version, may_rise, held_at });
         }
         if let Kind::Keyed(key) = &kind
             && service.common_features.load(Ordering::Acquire) & key.feature() == 0

@@ -38,11 +38,13 @@ pub struct Checks {
     pub proves_checkpoints: bool,
     /// This build need not reproduce the digests of builds below this version.
     pub digest_since_version: u32,
+    /// The version of the set must not rise above this one.
+    pub max_set_version: Option<u32>,
 }
 
 impl Default for Checks {
     fn default() -> Checks {
-        Checks { proves_checkpoints: true, digest_since_version: 0 }
+        Checks { proves_checkpoints: true, digest_since_version: 0, max_set_version: None }
     }
 }
 
@@ -65,6 +67,8 @@ pub struct ServiceState {
     pub(crate) refusal: OnceLock<String>,
     /// The lowest version of the service among the other members that this replica is connected to.
     pub(crate) lowest_version: Mutex<Option<u32>>,
+    /// The lowest `max_set_version` that another member has last reported.
+    pub(crate) max_set_version_of_others: Mutex<Option<u32>>,
     /// The feature bits that all members are known to have.
     pub(crate) common_features: AtomicU64,
     /// The feature bits that some member is known to lack.
@@ -129,6 +133,17 @@ impl ServiceState {
 
     pub(crate) fn checks(&self) -> Checks {
         self.checks.get().copied().unwrap_or_default()
+    }
+
+    /// The lowest setting `max_set_version` of any member, as far as this one knows [V7-53].
+    pub(crate) fn max_set_version(&self) -> Option<u32> {
+        self.checks().max_set_version.into_iter().chain(*self.max_set_version_of_others.lock()).min()
+    }
+
+    /// Whether `max_set_version` keeps the set below the version of this build.
+    pub(crate) fn is_version_held(&self) -> bool {
+        let Some(traits) = self.traits.get() else { return false };
+        self.max_set_version().is_some_and(|max| max.max(self.applied.lock().rules.version) < traits.version)
     }
 
     /// Returns the decree up to which commands are not checked for unknown fields.

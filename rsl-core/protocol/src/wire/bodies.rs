@@ -214,6 +214,8 @@ bodies! {
         pub checked: Option<Checked>,
         /// Why the sender's last digest has failed.
         pub failed_digest: Option<Bytes>,
+        /// The sender's setting `max_set_version`. Releases before 1.4.0 neither send nor obey it [V7-53].
+        pub max_set_version: Option<u32>,
     }
 
     /// The part of a [`ServiceReport`] about the sender's state. No field can be added, because this struct

@@ -75,6 +75,7 @@ impl Machine {
         let shared = &state.service;
         shared.configure(Checks {
             digest_since_version: build.digest_since(),
+            max_set_version: build.max_set_version,
             proves_checkpoints: service.has_proofs(),
         });
         let application = if service.stores_state {

@@ -209,6 +209,7 @@ impl Shared {
         state.service.configure(crate::node::Checks {
             proves_checkpoints: config.prove_checkpoints,
             digest_since_version: config.digest_since_version,
+            max_set_version: config.max_set_version,
         });
         Shared {
             node: setup.node.clone(),

@@ -115,11 +115,12 @@ impl Service {
         let lowest_of_others = others(cx).filter_map(|member| self.version_of(member, peers)).min();
         *shared.lowest_version.lock() = lowest_of_others;
         let lowest_version = lowest_of_others.unwrap_or(u32::MAX).min(traits.version);
-        // A member that has sent no report could be running any version.
+        let allowed_version = lowest_version.min(shared.max_set_version().unwrap_or(u32::MAX));
+        // A member that has sent no report could be running any version, and have any `max_set_version`.
         let knows_members = !cx.members.nodes.is_empty();
         let knows_all_versions =
             knows_members && others(cx).all(|member| self.version_of(member, peers).is_some());
-        let common_version = knows_all_versions.then_some(lowest_version);
+        let common_version = knows_all_versions.then_some(allowed_version);
 
         // Submit the library's own requests only if no connected member runs one of the oldest releases. Such
         // a member would stop, because these requests contain no application command.
@@ -151,9 +152,9 @@ impl Service {
         others(cx).filter_map(|member| self.report_of(member))
     }
 
-    /// Decides whether the set's version rises to `common_version`, the lowest version of any member. It does
-    /// once all members have matched the newest digest that the log had when the last of them was upgraded.
-    /// Returns whether that takes another digest.
+    /// Decides whether the set's version rises to `common_version`, the highest one that every member has and
+    /// allows. It does once all members have matched the newest digest that the log had when the last of them
+    /// was upgraded. Returns whether that takes another digest.
     fn plan_version(&mut self, cx: &Context, applied: &Applied, common_version: Option<u32>) -> bool {
         let reports = || self.reports_of_others(cx);
         let higher_version = common_version.filter(|version| *version > applied.rules.version);

@@ -85,6 +85,8 @@ pub struct ServiceStatus {
     /// The application version that the set has agreed on, according to the log entries that this replica has
     /// applied.
     pub set_version: u32,
+    /// The setting `max_set_version` of some member keeps the set below `own_version`.
+    pub is_version_held: bool,
     /// Some members are known to have given different answers.
     pub answers_differ: bool,
     /// Some members are known to have different states.
@@ -307,6 +309,7 @@ impl Service {
             self.schedule.update(applied.digest_count, applied.digest_took, now);
             drop(applied);
             self.watch_verdict(cx, now);
+            self.watch_max_set_version(cx);
             self.watch_rollout(cx);
             self.watch_agreement(cx, peers, now);
             self.watch_delegation(cx, now);
@@ -413,6 +416,7 @@ impl Service {
         report.incarnation = peers.identity.machine.announcement().incarnation;
         report.sent_at = now;
         report.version = shared.traits.get().map_or(0, |traits| traits.version);
+        report.max_set_version = shared.checks().max_set_version;
         let own_time = self.clock.time_at(now);
         report.clock = own_time.0;
         // Pass on the majority's clock only if this member has measured it. 0 means that it has not.
@@ -511,9 +515,11 @@ impl Service {
     pub(crate) fn status(&self, cx: &Context, peers: Peers<'_>, now: Instant) -> Option<ServiceStatus> {
         let differ = |subject| peers.summaries.findings.iter().any(|finding| finding.subject == subject);
         let leads = self.clock_leads(cx, now);
+        let is_version_held = cx.state.service.is_version_held();
         Some(ServiceStatus {
             own_version: cx.state.service.traits.get()?.version,
             set_version: cx.state.service.applied.lock().rules.version,
+            is_version_held,
             answers_differ: differ(Subject::Answers),
             states_differ: differ(Subject::State),
             skew: leads.map(|leads| leads.own_clock_seconds),

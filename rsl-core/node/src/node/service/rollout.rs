@@ -3,8 +3,10 @@
 //!
 //! During a rolling upgrade of the service, the set keeps the old version until all members run the new
 //! build. An old build cannot load what a new one saves. So an upgraded member offers its last old checkpoint
-//! instead of its newest, and a primary without a suitable source saves its own checkpoints.
+//! instead of its newest, and a primary without a suitable source saves its own checkpoints. An operator
+//! prolongs that time with the setting `max_set_version` [V7-53].
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use super::Service;
@@ -13,11 +15,14 @@ use crate::node::context::Context;
 use crate::types::MemberId;
 use crate::wire::{LogRange, ServiceReport};
 
-/// Caches the last `Event::Offers` and `Event::SavesItself`, so that only changes are sent to the engine.
 #[derive(Debug, Default)]
 pub(super) struct Rollout {
+    /// The last `Event::Offers` and `Event::SavesItself`, so that only changes are sent to the engine.
     offered: Option<LogRange>,
     saves_itself: bool,
+    /// The `max_set_version` of each other member that has one. An entry outlasts the report that it comes
+    /// from, because the version cannot rise while that member is away either.
+    max_set_versions: BTreeMap<MemberId, u32>,
 }
 
 /// Returns whether other members may copy new checkpoints from the sender of `report`.
@@ -26,6 +31,20 @@ pub(super) fn offers_checkpoints(report: &ServiceReport) -> bool {
 }
 
 impl Service {
+    /// Tells the other threads how far the members let the version of the set rise.
+    pub(super) fn watch_max_set_version(&mut self, cx: &Context) {
+        let known = &mut self.rollout.max_set_versions;
+        known.retain(|member, _| cx.members.contains(*member));
+        for (member, heard) in &self.heard {
+            match heard.report.max_set_version {
+                Some(max) => known.insert(*member, max),
+                None => known.remove(member),
+            };
+        }
+        *cx.state.service.max_set_version_of_others.lock() = known.values().copied().min();
+        cx.files.note_held_version(cx.state.service.is_version_held());
+    }
+
     /// Tells the engine which checkpoint to offer, and whether this member must save its own as primary.
     pub(super) fn watch_rollout(&mut self, cx: &mut Context) {
         let Some(own) = cx.state.service.traits.get().map(|traits| traits.version) else { return };

@@ -36,7 +36,7 @@ pub struct Findings {
 /// The fields that were added to `ServiceReport` after release 1.1.0. That release expects other fields
 /// directly after the report, so the report is encoded without these. They follow at the end of the answer,
 /// except `digest_took`, which tools do not get.
-const LATER_FIELDS: &[&str] = &["state", "digest_took", "checked", "failed_digest"];
+const LATER_FIELDS: &[&str] = &["state", "digest_took", "checked", "failed_digest", "max_set_version"];
 
 impl Findings {
     pub(super) fn put(&self, out: &mut BytesMut) {
@@ -62,6 +62,7 @@ impl Findings {
             report.state.put(out);
             report.checked.put(out);
             report.failed_digest.put(out);
+            report.max_set_version.put(out);
         }
     }
 
@@ -83,6 +84,7 @@ impl Findings {
             report.state = Field::read(reader)?;
             report.checked = Field::read(reader)?;
             report.failed_digest = Field::read(reader)?;
+            report.max_set_version = Field::read(reader)?;
         }
         Ok(findings)
     }

@@ -123,6 +123,7 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
             state: Some(crate::wire::StateReport { set_version: 6, ..Default::default() }),
             checked: Some(crate::wire::Checked::Unchecked),
             failed_digest: Some("why".into()),
+            max_set_version: Some(0),
             ..ServiceReport::default()
         }),
         differences: "which".into(),

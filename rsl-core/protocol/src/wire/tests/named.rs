@@ -142,7 +142,7 @@ fn own_messages() -> Vec<(Named, Message)> {
             Named::ForwardsEnded(sender(), vec![BatchId { run: 5, number: 6 }]),
             Message::Prepare(carrier(11, &[1, 5, 6], b"")),
         ),
-        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, &[0; 8]))),
+        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, &[0; 9]))),
         (
             Named::ServiceAnswer(
                 sender(),
@@ -150,6 +150,7 @@ fn own_messages() -> Vec<(Named, Message)> {
                     state: Some(state),
                     digest_took: Some(Duration::from_micros(3)),
                     checked: Some(crate::wire::Checked::Contradicted),
+                    max_set_version: Some(5),
                     ..report
                 },
             ),
@@ -160,6 +161,7 @@ fn own_messages() -> Vec<(Named, Message)> {
                     b"\0\0\0\0\x01",
                     stated.as_flattened(),
                     b"\0\x01\x03\0\0\0\0\0\0\0\x01\x04\0\0\0\0\0\0\0\0",
+                    b"\x01\x05\0\0\0\0\0\0\0",
                 ]
                 .concat(),
             )),

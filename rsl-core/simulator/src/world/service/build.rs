@@ -105,6 +105,8 @@ pub(crate) struct Build {
     pub(crate) objects: Objects,
     pub(crate) stream_memory: usize,
     pub(crate) version: u32,
+    /// The setting with which the operator starts this build.
+    pub(crate) max_set_version: Option<u32>,
     pub(crate) has_digest: bool,
     pub(crate) fails_at_poison: bool,
     /// This build gives a `STRAY` command another answer and effect.
