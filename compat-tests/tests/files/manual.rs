@@ -42,13 +42,15 @@ fn without_spaces(code: &str) -> String {
 #[test]
 fn the_code_of_the_tutorial_is_that_of_its_test() {
     let page = read(&path("docs/SERVICES.md"));
-    let upgrade = read(&path("rsl-core/src/testing/tests/upgrade.rs"));
+    let recipes = ["upgrade", "recipes"]
+        .map(|name| read(&path(&format!("rsl-core/src/testing/tests/{name}.rs"))))
+        .concat();
     for (language, file) in [
         ("```rust", "rsl-core/tests/services/manual.rs"),
         ("```cpp", "compat-tests/cpp/guide.cc"),
         ("```csharp", "csharp-bindings/Replicated/Guide/Program.cs"),
     ] {
-        let tested = without_spaces(&(read(&path(file)) + &upgrade));
+        let tested = without_spaces(&(read(&path(file)) + &recipes));
         let blocks = page.split(language).skip(1).map(|rest| rest.split_once("```").unwrap().0);
         assert_ne!(blocks.clone().count(), 0);
         for block in blocks {

@@ -2,6 +2,7 @@
 
 mod in_memory;
 mod on_disk;
+mod recipes;
 mod upgrade;
 
 use std::time::{SystemTime, UNIX_EPOCH};
