@@ -4,8 +4,8 @@
 //! for the set's version, the set's time or a restart, and then for its caller to take the answer. So each
 //! write reserves its bytes before it copies anything, and releases them when it returns.
 //!
-//! A small write uses far more memory than `queue_limit` counts for it. So in a process with a memory limit,
-//! the writes must also fit into a second allowance, which counts what they really cost.
+//! A write uses more memory than `queue_limit` counts for it, and a small one far more. So in a process with
+//! a memory limit, the writes must also fit into a second allowance, which counts what they really cost.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,10 +14,13 @@ use super::request::too_large;
 use super::{Codec, WriteError};
 use crate::node::RequestQueue;
 
-/// The memory that an open call uses beyond its commands, in the costliest language.
-const COST_OF_CALL: u64 = 1024;
-/// The memory that each command of a call uses beyond what `queue_limit` counts for it.
-const COST_OF_COMMAND: u64 = 256;
+/// The memory that an open call uses beyond its commands. The costs are those of the costliest language, as
+/// `docs/spec/security.md` lists them.
+const COST_OF_CALL: u64 = 1280;
+/// The memory that each command of a call uses beyond its bytes.
+const COST_OF_COMMAND: u64 = 320;
+/// A command's bytes are in the call of a binding, in the request, and in the log entry.
+const COPIES_OF_COMMAND: u64 = 3;
 
 /// A number of bytes that calls share. A sole call always fits.
 #[derive(Debug)]
@@ -129,7 +132,7 @@ impl Budget {
     /// The bytes that a call has to reserve for commands of these lengths.
     fn size_of(&self, lengths: impl IntoIterator<Item = io::Result<u64>>) -> Result<Size, WriteError> {
         let mut size = 0;
-        let mut overhead = COST_OF_CALL;
+        let mut memory = COST_OF_CALL;
         let largest_call = self.largest_call();
         for length in lengths {
             let length = length.map_err(WriteError::Invalid)?;
@@ -137,7 +140,7 @@ impl Budget {
                 return Err(WriteError::Invalid(too_large()));
             }
             size += RequestQueue::size_of(length);
-            overhead += COST_OF_COMMAND;
+            memory += COST_OF_COMMAND + COPIES_OF_COMMAND * length;
             if size > largest_call {
                 let why = format!(
                     "the commands of one call may count {largest_call} bytes: split them, or raise queue_limit"
@@ -145,7 +148,7 @@ impl Budget {
                 return Err(WriteError::Invalid(io::Error::other(why)));
             }
         }
-        Ok(Size { queued: size, memory: size + overhead })
+        Ok(Size { queued: size, memory })
     }
 
     /// Checks whether a call with commands of these lengths would fit into the budget now.
@@ -202,16 +205,20 @@ mod tests {
 
     /// [DEC-16]
     #[test]
-    fn a_memory_limit_bounds_the_number_of_small_calls() {
+    fn a_memory_limit_bounds_what_the_open_calls_really_use() {
         let budget = Budget::new(1 << 20, 1000).within_memory(Some(1 << 20));
         let fill = |commands: usize| -> Vec<Reservation<'_>> {
             std::iter::from_fn(|| budget.take(std::iter::repeat_n(&(), commands)).ok()).collect()
         };
         let open = fill(1);
-        assert_eq!(open.len(), 780);
+        assert_eq!(open.len(), 655);
         assert!(matches!(budget.check([0]), Err(WriteError::Busy)));
         drop(open);
         assert_eq!(fill(100).len(), 31);
+        let long = vec![0_u8; 1000];
+        let open: Vec<_> = std::iter::from_fn(|| budget.take([&long]).ok()).collect();
+        assert_eq!(open.len(), 227);
+        drop(open);
         assert_eq!(fill(10_000).len(), 1, "a sole call always fits");
         assert_eq!(budget.queued.reserved.load(Ordering::Relaxed), 0);
         assert_eq!(budget.memory.unwrap().reserved.load(Ordering::Relaxed), 0);
