@@ -302,7 +302,9 @@ settings! {
         /// This setting limits the total size of the queued requests. The same limit applies separately to
         /// the queued reads. If the queue is empty, a single request or read may exceed this limit, up to
         /// `max_message_size`. If `ulimit -v` limits the process's memory, the default is at most a quarter
-        /// of that limit [DEC-16].
+        /// of that limit [DEC-16]. An open write of a `Replicated` counts as its size plus 64 bytes, but uses
+        /// up to three times its size plus 1,600 bytes. So under such a limit, the default also keeps that
+        /// true cost within the quarter, and refuses further writes as `Busy`.
         queue_limit: ByteSize = "1 GiB", new "512 MiB", also "request-queue-limit-mb", by ByteSize;
         /// The replica saves or copies a checkpoint at no more than this many bytes per second, which leaves
         /// disk bandwidth for the log. `off` or zero means no limit. A low rate makes saving slow, and a
