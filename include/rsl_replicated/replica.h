@@ -197,6 +197,10 @@ public:
             return detail::progress_of(now);
         });
     }
+    // The version of the set, as far as this member has applied the log.
+    Result<std::uint32_t> version() const {
+        return detail::attempt<std::uint32_t>([&] { return progress().value().version; });
+    }
     // The present members.
     Result<std::vector<Member>> members() const {
         return detail::attempt<std::vector<Member>>([&] {
