@@ -27,6 +27,15 @@ await set.WriteAsync(5);
 await set.StopAsync(await set.LeaderAsync());
 if (await set.WriteAsync(2) != 7) throw new InvalidOperationException("a write is lost");
 
+// A record as a key survives a checkpoint.
+await using (var stock = await TestSet.StartAsync<Warehouse>(1))
+{
+    await stock.WriteAsync(new Shelf("north", "nails"));
+    await stock[0].CheckpointAsync();
+    await stock.RestartAsync(0);
+    if (await stock.WriteAsync(new Shelf("north", "nails")) != 2) throw new InvalidOperationException("a count is lost");
+}
+
 // The backup of a state in memory becomes a state on disk.
 var settings = ReplicatedSettings.From(builder.Configuration.GetSection("Rsl"));
 settings.Directory = "stored";
@@ -40,6 +49,19 @@ for (int start = 0; start < 2; start++)
 sealed class Sum : RecordState<long>, IReplicatedState<long, long>
 {
     public long Apply(long more) => Data += more;
+}
+
+sealed record Shelf(string Store, string Item);
+
+sealed class Stock
+{
+    // In place of Dictionary<string, Dictionary<string, long>>.
+    public Dictionary<Shelf, long> Counts { get; } = [];
+}
+
+sealed class Warehouse : RecordState<Stock>, IReplicatedState<Shelf, long>
+{
+    public long Apply(Shelf shelf) => Data.Counts[shelf] = Data.Counts.GetValueOrDefault(shelf) + 1;
 }
 
 // Sum, with a Database of your own that has transactions.

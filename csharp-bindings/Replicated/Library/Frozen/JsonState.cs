@@ -13,7 +13,7 @@ namespace Rsl;
 /// All fields of the data are saved, also private ones, unless they or their properties have [JsonIgnore]. Loading runs the constructors
 /// and initializers first, so a field that a checkpoint lacks keeps its initial value. The digest is the same in every process. It ignores
 /// the order of sets and dictionaries, and fields that are empty or equal in many objects, so a later build can add one. A member names
-/// what it cannot save when it starts, and warns of each field that a load may change. docs/SERVICES.md has the
+/// what it cannot save when it starts, and warns of each field that a load may change. CHANGELOG.md has the
 /// steps of a move. Commands and answers have enums by name.
 /// </remarks>
 /// <typeparam name="TData">All that the commands change.</typeparam>
