@@ -51,7 +51,9 @@ jobs:
       - run: git config --global core.autocrlf false
       - uses: actions/checkout@v4
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: cargo build --locked
+      # One after the other, because Microsoft's linker writes `rsl.pdb` for both `rsl.dll` and `rsl.exe`.
+      - run: cargo build --locked --package rsl-ffi
+      - run: cargo build --locked --package rsl-cli
       - run: cargo run --locked --bin rsl -- demo
       - if: runner.os == 'Windows'
         run: cargo test --locked --no-fail-fast --lib --test formats

@@ -66,6 +66,16 @@ fn windows_dll_exports_the_header() {
     assert!(exports.iter().all(|name| definition.lines().any(|line| line.trim() == name)));
 }
 
+/// An installer replaces the legacy DLL only with one of a higher version.
+#[test]
+#[ignore = "needs the Windows build"]
+fn windows_dll_has_the_file_version_of_the_assembly() {
+    let reader = bin().join("file_version.exe");
+    run(compiler(Language::C).arg(c("file_version.c")).arg("-o").arg(&reader).arg("-lversion")).unwrap();
+    let version = format!("6.{}", env!("CARGO_PKG_VERSION").split('-').next().unwrap());
+    assert_eq!(output(&reader, &["rsl.dll"]), (Some(0), format!("{version} {version}\n")));
+}
+
 /// Library, tools and C++ host need DLLs of Windows 10 and nothing else.
 #[test]
 #[ignore = "needs the Windows build"]
