@@ -220,7 +220,7 @@ impl<'a> TempFile<'a> {
         };
         // An existing file needs this sync as well: an earlier process may have renamed it without one.
         self.directory.disk.sync_dir(self.directory.path())?;
-        if !bars_legacy && let Err(error) = self.directory.update_guard() {
+        if !bars_legacy && let Err(error) = self.directory.try_update_guard() {
             // The checkpoint is published all the same, and the next start corrects the guard.
             tracing::warn!(%error, "cannot update the guard against legacy programs");
         }

@@ -135,8 +135,9 @@ pub struct Directory {
     temp: PathBuf,
     next_temp: AtomicU64,
     /// Serializes changes to the promise file, to the guard file that keeps legacy programs from starting,
-    /// and to the files that make the guard necessary. Several threads make such changes.
-    change_lock: Mutex<()>,
+    /// and to the files that make the guard necessary. Several threads make such changes. It holds the number
+    /// of changes that need the guard file, and are running without this lock.
+    change_lock: Mutex<usize>,
     /// Whether the directory contained neither a log nor a checkpoint when it was opened.
     is_new: bool,
     pub(super) lock: Mutex<Option<Box<dyn DirLock>>>,
@@ -256,32 +257,15 @@ impl Directory {
             path: path.to_owned(),
             temp,
             next_temp: AtomicU64::new(1),
-            change_lock: Mutex::new(()),
+            change_lock: Mutex::new(0),
             is_new: false,
             lock: Mutex::default(),
             journal: Mutex::default(),
         })
     }
 
-    fn lock_changes(&self) -> MutexGuard<'_, ()> {
+    pub(super) fn lock_changes(&self) -> MutexGuard<'_, usize> {
         self.change_lock.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Creates the guard file, which keeps a legacy program from starting here, and then runs `change`.
-    pub(super) fn guarded(&self, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let _changing = self.lock_changes();
-        guard::raise(&*self.disk, &self.path)?;
-        change()
-    }
-
-    /// Creates the guard file if a [`LegacyBarrier`](super::LegacyBarrier) forbids starting a legacy program
-    /// here, and removes it otherwise.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    pub fn update_guard(&self) -> io::Result<()> {
-        let _changing = self.lock_changes();
-        guard::update(&*self.disk, &self.path)
     }
 
     /// Deletes the files that record a data loss. This prepares the directory for the first member of a new
@@ -449,10 +433,14 @@ impl Directory {
 
     /// Replaces a small file atomically: after a crash the file is the old or the new one.
     pub(super) fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.replace_on(&*self.disk, name, bytes)
+    }
+
+    pub(super) fn replace_on(&self, disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
         let (temp, file) = self.new_temp()?;
         let written = file.write_at(0, bytes).and_then(|()| file.sync());
         drop(file);
-        let replaced = written.and_then(|()| self.disk.rename(&temp, &self.path.join(name)));
+        let replaced = written.and_then(|()| disk.rename(&temp, &self.path.join(name)));
         if let Err(error) = replaced {
             // The temporary file is useless. If it cannot be removed, it is deleted at the next start.
             let _ = self.disk.try_remove(&temp);

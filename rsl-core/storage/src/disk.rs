@@ -282,6 +282,12 @@ pub trait Disk: Send + Sync {
         None
     }
 
+    /// Returns a view of this disk that fails instead of waiting for a file that another program has open.
+    /// `None` if this disk never waits long for another program.
+    fn without_waiting(&self) -> Option<Box<dyn Disk>> {
+        None
+    }
+
     /// Opens a file for reading as a `std::fs::File`. Only programs of release 1.2.0 use this.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use std::io::{self, Seek as _};
 use std::path::Path;
 
 use super::checkpoint_reader::{CheckpointError, CheckpointReader};
-use super::directory::{Listing, read_promise};
+use super::directory::{Directory, Listing, read_promise};
 use super::disk::{Disk, OpenMode};
 use super::plan::PlannedStart;
 use super::right_to_vote::identity::read_record;
@@ -199,5 +199,49 @@ pub(super) fn update(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
             disk.sync_dir(dir)
         }
         (Some(_), true) | (None, false) => Ok(()),
+    }
+}
+
+impl Directory {
+    /// Creates the guard file, which keeps a legacy program from starting here, and then runs `change`.
+    pub(super) fn guarded(&self, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let _changing = self.lock_changes();
+        raise(&*self.disk, self.path())?;
+        change()
+    }
+
+    /// Like [`guarded`](Self::guarded), but other changes may run while `change` waits for its file.
+    pub(super) fn guarded_without_lock(
+        &self,
+        disk: &dyn Disk,
+        change: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut running = self.lock_changes();
+        raise(disk, self.path())?;
+        *running += 1;
+        drop(running);
+        let changed = change();
+        *self.lock_changes() -= 1;
+        changed
+    }
+
+    /// Creates the guard file if a [`LegacyBarrier`] forbids starting a legacy program
+    /// here, and removes it otherwise.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn update_guard(&self) -> io::Result<()> {
+        self.update_guard_on(&*self.disk)
+    }
+
+    /// Like [`update_guard`](Self::update_guard), but does not wait for a file that another program has open.
+    pub(super) fn try_update_guard(&self) -> io::Result<()> {
+        self.update_guard_on(self.disk.without_waiting().as_deref().unwrap_or(&*self.disk))
+    }
+
+    pub(super) fn update_guard_on(&self, disk: &dyn Disk) -> io::Result<()> {
+        let running = self.lock_changes();
+        // A running change has created the guard file, and the directory may not show the reason yet.
+        if *running > 0 { Ok(()) } else { update(disk, self.path()) }
     }
 }

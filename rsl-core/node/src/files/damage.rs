@@ -1,7 +1,7 @@
 //! The files in which a transfer or a scrub has found damage, and what the replica offers in their place. A
 //! file that transfers repeatedly fail to read counts as damaged too [XFER-56].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::{io, mem};
 
@@ -36,6 +36,8 @@ pub(super) struct Damage {
     files: BTreeMap<FileName, u64>,
     /// The failed reads of each file, since a transfer last got past the place of the failure.
     read_errors: BTreeMap<FileName, ReadErrors>,
+    /// The files that the last scrub could not read.
+    unreadable: BTreeSet<FileName>,
     /// What the replica offers in place of its current checkpoint and its logs.
     substitute: Option<LogRange>,
     /// A log that a restart may need is damaged, and the engine has not been told.
@@ -99,6 +101,7 @@ impl Files {
         let mut damage = self.damage.lock();
         damage.files.remove(&name);
         damage.read_errors.remove(&name);
+        damage.unreadable.remove(&name);
         if self.current_checkpoint().map(FileName::Checkpoint) == Some(name) {
             damage.substitute = None;
         }
@@ -108,8 +111,15 @@ impl Files {
         self.damage.lock().files.contains_key(&name)
     }
 
+    pub(super) fn set_unreadable(&self, files: BTreeSet<FileName>) {
+        self.damage.lock().unreadable = files;
+    }
+
+    /// The number of files that are damaged, or that the last scrub could not read.
     pub(super) fn count_damaged(&self) -> u64 {
-        self.damage.lock().files.len() as u64
+        let damage = self.damage.lock();
+        let only_unreadable = damage.unreadable.iter().filter(|name| !damage.files.contains_key(name));
+        (damage.files.len() + only_unreadable.count()) as u64
     }
 
     /// Whether a member that fetches the votes from this decree on would meet known damage.

@@ -7,6 +7,7 @@
 
 mod copies;
 mod damage;
+mod identity;
 mod journal;
 mod pacing;
 mod presence;
@@ -44,7 +45,7 @@ pub use watch::Watch;
 use pacing::{LogTime, RateLimited};
 use read_once::ReadOnce;
 use rsl_core_protocol::engine::{CheckpointInfo, SaveRequest};
-use rsl_core_protocol::format::{DirectoryRecord, FileName};
+use rsl_core_protocol::format::FileName;
 use rsl_core_protocol::types::{
     Ballot, Configuration, Decree, MemberId, MemberSet, Position, ProtocolVersion,
 };
@@ -96,14 +97,9 @@ pub struct Files {
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
     damage: Mutex<damage::Damage>,
-    /// The number of files that the last scrub could not read.
-    unreadable: AtomicU64,
     /// The bytes that saves and copies of checkpoints have written since startup.
     written: AtomicU64,
-    /// The newest contents for the identity file.
-    identity: Mutex<Option<DirectoryRecord>>,
-    /// Held while the identity file is written, so that older contents never overwrite newer ones.
-    writing_identity: Mutex<()>,
+    identity: identity::IdentityFile,
 }
 
 /// The settings for checkpoint files.
@@ -226,10 +222,8 @@ impl Files {
             is_version_held: AtomicBool::new(false),
             scrubbing: Mutex::default(),
             damage: Mutex::default(),
-            unreadable: AtomicU64::new(0),
             written: AtomicU64::new(0),
-            identity: Mutex::default(),
-            writing_identity: Mutex::default(),
+            identity: identity::IdentityFile::default(),
         }
     }
 
@@ -293,7 +287,7 @@ impl Files {
 
     /// Returns the newest checkpoint, and statistics about the checkpoints since startup.
     pub fn checkpoints(&self) -> Checkpoints {
-        let damaged_files = self.count_damaged() + self.unreadable.load(Ordering::Relaxed);
+        let damaged_files = self.count_damaged();
         Checkpoints { damaged_files, ..*self.checkpoints.lock() }
     }
 
@@ -323,23 +317,6 @@ impl Files {
         if let Err(error) = self.directory.write_defunct(number) {
             tracing::error!(number, %error, "cannot write the defunct configuration number");
         }
-    }
-
-    /// Sets the contents for the next write of the identity file.
-    pub(crate) fn set_identity(&self, record: DirectoryRecord) {
-        *self.identity.lock() = Some(record);
-    }
-
-    /// Writes the identity file with its newest contents.
-    pub fn write_identity(&self) -> io::Result<()> {
-        let _writing = self.writing_identity.lock();
-        let Some(mut record) = self.identity.lock().clone() else { return Ok(()) };
-        // A provisional identity is tied to the current checkpoint, because the set may still return to the
-        // legacy library [V7-48].
-        let bound_to = if record.is_provisional { self.current_checkpoint() } else { None };
-        record.checkpoint =
-            crate::storage::checkpoint_fingerprint(&**self.directory.disk(), self.directory.path(), bound_to);
-        self.directory.write_record(&record)
     }
 
     /// Writes or removes the on-disk marker which says that this replica has lost log entries and must fetch
@@ -535,9 +512,8 @@ impl Files {
 
     /// Completes a save by publishing the checkpoint under its final name.
     pub(crate) fn publish(&self, draft: Draft) -> Saved {
-        // The checkpoint header has no room for the history's hash, so the identity file holds it. The node
-        // retries a failed write.
-        let _ = self.write_identity();
+        // The checkpoint header has no room for the history's hash, so the identity file holds it.
+        self.try_write_identity();
         let info = match draft.file.publish(&self.directory) {
             Ok(info) => info,
             Err(error) => return self.failed_save(draft.decree, &error),

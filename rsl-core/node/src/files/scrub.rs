@@ -1,9 +1,9 @@
 //! Periodically rereads all files of a running replica, so that damage is found while other members can still
 //! repair it.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::sending::{SendError, send_checkpoint, send_log};
@@ -91,7 +91,7 @@ impl Files {
         let checkpoints = listing.checkpoints.into_iter().map(|decree| (FileName::Checkpoint(decree), 0));
         let mut sink = SlowSink { timer: &*self.timer, is_running };
         let mut must_replace = false;
-        let mut unreadable = 0;
+        let mut unreadable = BTreeSet::new();
         for (name, durable_len) in logs.chain(checkpoints) {
             let Some(file) = self.open_from_device(name) else { continue };
             let was_damaged = self.is_damaged(name);
@@ -109,16 +109,13 @@ impl Files {
                 // The file stays on offer, because the next read may succeed. But no restart should need it.
                 Err(SendError::Unreadable { error, .. }) => {
                     self.alert_damage(name, &format!("reading failed: {error}"));
-                    // A damaged file is already counted as such.
-                    if !was_damaged {
-                        unreadable += 1;
-                    }
+                    unreadable.insert(name);
                 }
                 // The replica is stopping.
                 Err(SendError::Receiver(_)) => return false,
             }
         }
-        self.unreadable.store(unreadable, Ordering::Relaxed);
+        self.set_unreadable(unreadable);
         self.take_need_for_new_log() || must_replace
     }
 }

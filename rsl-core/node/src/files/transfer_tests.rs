@@ -378,7 +378,8 @@ fn an_older_checkpoint_stands_in_after_repeated_read_errors() {
         fail_to_read(&files, FileName::Checkpoint(NEWER), PAGE);
     }
     assert_eq!(substitute(&files), Some((EARLIER, EARLIER.next())));
-    assert_eq!(files.checkpoints().damaged_files, 1);
+    files.set_unreadable([FileName::Checkpoint(NEWER)].into());
+    assert_eq!(files.checkpoints().damaged_files, 1, "a scrub has failed at the same file");
     files.clean_up();
     assert_eq!(listing(), before, "nothing is deleted");
 

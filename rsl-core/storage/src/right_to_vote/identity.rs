@@ -40,18 +40,25 @@ impl Directory {
     /// # Panics
     /// If `record` [breaks an invariant](DirectoryRecord::broken_invariant).
     pub fn write_record(&self, record: &DirectoryRecord) -> io::Result<()> {
+        self.write_record_on(&*self.disk, record)
+    }
+
+    /// Like [`write_record`](Self::write_record), through a [view](Disk::without_waiting) of the disk.
+    #[doc(hidden)]
+    pub fn write_record_on(&self, disk: &dyn Disk, record: &DirectoryRecord) -> io::Result<()> {
         assert_eq!(record.broken_invariant(), None, "the identity file keeps its invariants");
-        let write = || self.replace(IDENTITY_FILE, &record.encode());
+        let write = || self.replace_on(disk, IDENTITY_FILE, &record.encode());
         // The guard file keeps legacy programs from starting. It is created before a record that needs it,
         // and removed only after such a record is replaced.
         if LegacyBarrier::in_record(record).is_some() {
-            return self.guarded(write);
+            // A checkpoint must be able to finish while this write waits for another program.
+            return self.guarded_without_lock(disk, write);
         }
-        let previous = read_record(&*self.disk, self.path()).ok().flatten();
+        let previous = read_record(disk, self.path()).ok().flatten();
         let needed_guard = previous.as_ref().and_then(LegacyBarrier::in_record).is_some();
         write()?;
         if needed_guard {
-            self.update_guard()?;
+            self.update_guard_on(disk)?;
         }
         Ok(())
     }

@@ -22,11 +22,17 @@ const DELETED: &str = "deleted";
 
 pub(crate) struct WaitingDisk {
     temp: PathBuf,
+    /// False in the view [`without_waiting`](Disk::without_waiting).
+    waits: bool,
 }
 
 impl WaitingDisk {
     pub(crate) fn new(directory: &Path) -> WaitingDisk {
-        WaitingDisk { temp: directory.join(TEMP_DIRECTORY) }
+        WaitingDisk { temp: directory.join(TEMP_DIRECTORY), waits: true }
+    }
+
+    fn run<T>(&self, action: impl Fn() -> io::Result<T>) -> io::Result<T> {
+        if self.waits { wait_for(action) } else { action() }
     }
 }
 
@@ -55,7 +61,7 @@ fn wait_for<T>(action: impl Fn() -> io::Result<T>) -> io::Result<T> {
 
 impl Disk for WaitingDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        wait_for(|| self.try_open(path, mode))
+        self.run(|| self.try_open(path, mode))
     }
 
     fn try_open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
@@ -67,15 +73,16 @@ impl Disk for WaitingDisk {
     }
 
     fn open_protected(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        wait_for(|| sharing::open_protected(path)).map(OsDisk::adopt)
+        self.run(|| sharing::open_protected(path)).map(OsDisk::adopt)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        wait_for(|| sharing::rename(from, to))
+        // `sharing::rename` itself keeps trying for a second.
+        if self.waits { wait_for(|| sharing::rename(from, to)) } else { std::fs::rename(from, to) }
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        wait_for(|| self.try_remove(path))
+        self.run(|| self.try_remove(path))
     }
 
     /// Moves the file into `Temp` first. While a reader has a deleted file open, Windows may keep its name,
@@ -110,7 +117,7 @@ impl Disk for WaitingDisk {
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        wait_for(|| OsDisk.sync_dir(directory))
+        self.run(|| OsDisk.sync_dir(directory))
     }
 
     fn free_space(&self, directory: &Path) -> io::Result<u64> {
@@ -119,5 +126,9 @@ impl Disk for WaitingDisk {
 
     fn lock(&self, directory: &Path) -> Result<Box<dyn DirLock>, LockError> {
         OsDisk.lock(directory)
+    }
+
+    fn without_waiting(&self) -> Option<Box<dyn Disk>> {
+        Some(Box::new(WaitingDisk { temp: self.temp.clone(), waits: false }))
     }
 }

@@ -39,7 +39,7 @@ impl IdentityState {
             && (is_periodic || current.checkpoint != self.announced.checkpoint)
         {
             was_copied = self.resume_history_if_copied(checkpoint);
-            lacks_hash = !self.has_recorded_hash(checkpoint);
+            lacks_hash = self.files.take_overdue_identity() || !self.has_recorded_hash(checkpoint);
         }
         // The file ties a provisional identity to the current checkpoint, so each new one needs a write.
         let has_new_provisional_checkpoint =
