@@ -158,6 +158,9 @@ pub use right_to_vote::takeover::{SIGN_DIRECTORY, SIGN_FILE, Takeover, checkpoin
 pub use stored_state::{Mismatch, Provenance, Resume, StoredPosition};
 #[cfg(feature = "os")]
 pub use tool_disk::ToolDisk;
+#[cfg(all(feature = "os", unix))]
+#[doc(hidden)]
+pub use tool_disk::guarded::copy_owner;
 
 #[cfg(test)]
 mod tests;

@@ -68,7 +68,7 @@ impl Disk for ToolDisk {
 }
 
 #[cfg(unix)]
-mod guarded {
+pub(crate) mod guarded {
     use std::ffi::OsStr;
     use std::fs::{File, Metadata, Permissions};
     use std::io;
@@ -132,13 +132,23 @@ mod guarded {
         }
     }
 
+    /// Gives `file` the owner and the group of `model`, as far as this process may. Returns whether `file`
+    /// has that group afterwards.
+    pub fn copy_owner(file: &File, model: &Metadata) -> bool {
+        let Ok(present) = file.metadata() else { return false };
+        // Make no call that changes nothing, because a filter of system calls may end the process for it.
+        let has_group = present.gid() == model.gid();
+        let has_set_both =
+            present.uid() != model.uid() && fchown(file, Some(model.uid()), Some(model.gid())).is_ok();
+        // Only root may change the owner. If that fails, set only the group.
+        has_group || has_set_both || fchown(file, None, Some(model.gid())).is_ok()
+    }
+
     /// Gives a new file or directory the same owner as its parent directory. With `ToolDisk::InPlace`, also
     /// copies the parent's permissions, masked by `inherited`.
     fn inherit_owner(disk: ToolDisk, new: &File, directory: &File, inherited: u32) -> io::Result<()> {
         let above = directory.metadata()?;
-        // Only root may change the owner. If that fails, set only the group.
-        let _ = fchown(new, Some(above.uid()), Some(above.gid()))
-            .or_else(|_| fchown(new, None, Some(above.gid())));
+        copy_owner(new, &above);
         if disk == ToolDisk::InPlace {
             // Ignore a failure, because some file systems do not support permissions.
             let _ = new.set_permissions(Permissions::from_mode(above.mode() & inherited));
@@ -246,6 +256,16 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    /// Every `fchown` clears the set-user-id bit, even one that changes nothing.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn an_owner_that_is_right_already_is_not_set() {
+        let [file, model] = [(); 2].map(|()| tempfile::tempfile().unwrap());
+        file.set_permissions(fs::Permissions::from_mode(0o4700)).unwrap();
+        assert!(guarded::copy_owner(&file, &model.metadata().unwrap()));
+        assert_eq!(file.metadata().unwrap().mode() & 0o7777, 0o4700);
     }
 
     #[test]

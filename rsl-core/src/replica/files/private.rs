@@ -7,7 +7,7 @@
 use std::fs;
 use std::io;
 #[cfg(unix)]
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
@@ -123,9 +123,7 @@ pub fn make_private(directory: &Path) {
 /// access to the new backup if the earlier file was open to all users, or if its group cannot be kept.
 #[cfg(unix)]
 pub(super) fn inherit(file: &fs::File, earlier: &fs::Metadata) -> io::Result<()> {
-    let has_group = fchown(file, Some(earlier.uid()), Some(earlier.gid()))
-        .or_else(|_| fchown(file, None, Some(earlier.gid())))
-        .is_ok();
+    let has_group = crate::storage::copy_owner(file, earlier);
     let was_open_to_all = earlier.mode() & 0o007 != 0;
     let kept_bits = if has_group && !was_open_to_all { 0o770 } else { 0o700 };
     file.set_permissions(fs::Permissions::from_mode(earlier.mode() & kept_bits))
