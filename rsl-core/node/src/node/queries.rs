@@ -145,6 +145,13 @@ impl ReplicaNode {
         let features = |node: &Node| Some((node.id, self.member.identity.features_of(node.id)?));
         *self.cx.state.features.lock() =
             members.nodes.iter().chain(&self.cx.members.nodes).filter_map(features).collect();
+        // This record outlasts the entries of version 7. A directory that a tool has made has it too, so it
+        // does not count while that set cannot pipeline.
+        let identity = &self.member.identity;
+        let can_pipeline = self.cx.core.version() >= ProtocolVersion::V6 && !identity.is_provisional();
+        if identity.resumes_pipelining() && can_pipeline {
+            self.cx.state.progress.note_pipelined();
+        }
         add_newcomers(&self.cx.state, probes, &mut self.cx.events);
         let mut absent = self.cx.core.absent_from(members, probes);
         for probe @ (member, _) in probes {

@@ -24,6 +24,7 @@ pub struct Progress {
     saving: AtomicBool,
     taking_snapshot: AtomicBool,
     pipelining: AtomicBool,
+    has_pipelined: AtomicBool,
     /// When the oldest unanswered liveness check of the event loop began, in microseconds of the replica's
     /// clock. 0 if there is no such check.
     probed: AtomicU64,
@@ -178,6 +179,19 @@ impl Progress {
 
     pub(crate) fn set_pipelining(&self, yes: bool) {
         self.pipelining.store(yes, Ordering::Relaxed);
+        if yes {
+            self.note_pipelined();
+        }
+    }
+
+    /// Whether the set is known to have used pipelining. Each configuration begins without it, but the legacy
+    /// library cannot read the earlier entries and checkpoints.
+    pub(crate) fn has_pipelined(&self) -> bool {
+        self.has_pipelined.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_pipelined(&self) {
+        self.has_pipelined.store(true, Ordering::Relaxed);
     }
 
     /// Records the start of a liveness check of the event loop. Returns how long the oldest unanswered check

@@ -413,7 +413,7 @@ impl Change {
     /// features of those that answered.
     fn check_releases(&self, state: &NodeState, announced: &[(MemberId, u64)]) -> Result<(), ChangeRefused> {
         let usage = Usage {
-            is_pipelining: state.progress.is_pipelining(),
+            is_pipelining: state.progress.has_pipelined(),
             stores_state: state.stored.is_on(),
             ipv6_names: &self.names.only_ipv6(),
         };
