@@ -54,6 +54,16 @@ fn members(world: &World<'_>) -> MemberSet {
     world.checker.history.configurations().next_back().unwrap().2.clone()
 }
 
+/// The nodes that have had a vote beside the three first members, in the order of the configurations.
+fn early_voters(world: &World<'_>) -> Vec<usize> {
+    let configurations = world.checker.history.configurations();
+    let early_voter = |members: &MemberSet| match voters_of(members)[..] {
+        [0, 1, 2, node] => Some(node),
+        _ => None,
+    };
+    configurations.filter_map(|(_, _, members)| early_voter(members)).collect()
+}
+
 /// Repeats the edit, because the simulated operators give up at random, until these nodes are the voters.
 #[track_caller]
 fn change(world: &mut World<'_>, edit: &Edit, voters: &[usize]) {
@@ -87,19 +97,38 @@ fn assert_serves(world: &mut World<'_>) {
 #[test]
 fn new_voters_that_decline_lose_their_votes_until_a_willing_one_leads() {
     let faults = [3, 4].map(|node| (0, Fault::Unelectable { node, lasts: LASTS }));
+    let mut has_taken_vote_back = false;
     for plan in plans(&faults) {
         let mut world = begin(&plan);
-        for voters in [&[0, 1, 2, 3][..], &[0, 1, 2], &[3, 4, 5]] {
-            change(&mut world, &list(&[3, 4, 5]), voters);
-        }
+        change(&mut world, &list(&[3, 4, 5]), &[3, 4, 5]);
         assert_serves(&mut world);
+        has_taken_vote_back |= early_voters(&world).len() > 1;
+    }
+    assert!(has_taken_vote_back);
+}
+
+/// No primary knows of the earlier attempts, whichever successor is the willing one.
+#[test]
+fn a_service_that_exits_when_deposed_finds_the_willing_successor() {
+    for declining in [[3, 4], [3, 5], [4, 5]] {
+        let faults = declining.map(|node| (0, Fault::Unelectable { node, lasts: LASTS }));
+        for plan in plans(&faults).take(2) {
+            let mut world = begin(&plan);
+            world.let_deposed_primaries_exit(LASTS);
+            let crashes_before = world.counts.crashes;
+            change(&mut world, &list(&[3, 4, 5]), &[3, 4, 5]);
+            assert!(world.counts.crashes > crashes_before, "seed {}", plan.seed);
+            let tried = early_voters(&world);
+            assert!(tried.len() <= 3, "seed {}: {tried:?}", plan.seed);
+        }
     }
 }
 
 #[test]
 fn a_successor_that_reaches_no_other_new_voter_hands_back_at_a_cancellation() {
     let block = |(from, to)| (0, Fault::Block { from, to, stop: Stop::Lose, lasts: LASTS });
-    let faults = [(3, 4), (4, 3), (3, 5), (5, 3)].map(block);
+    let mut faults = [(3, 4), (4, 3), (3, 5), (5, 3)].map(block).to_vec();
+    faults.extend([4, 5].map(|node| (0, Fault::Unelectable { node, lasts: LASTS })));
     for plan in plans(&faults) {
         let mut world = begin(&plan);
         change(&mut world, &list(&[3, 4, 5]), &[0, 1, 2, 3]);

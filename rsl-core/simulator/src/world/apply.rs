@@ -353,6 +353,9 @@ impl World<'_> {
                 self.trace.note(self.now, &[9, node as u64, u64::from(is_primary)], || {
                     format!("node {node} is primary: {is_primary}")
                 });
+                if !is_primary && self.nodes[node].conditions.exits_when_deposed_until > self.now {
+                    self.at(self.now, Event::Exit(pid));
+                }
             }
             // Only the primary that has proposed the change gets a cookie other than 0.
             Notification::ConfigurationChanged(Cookie(token @ 1..)) => {

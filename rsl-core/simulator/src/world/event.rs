@@ -56,6 +56,8 @@ pub(crate) enum Event {
     Procedure(ProcessId, Instant, Procedure),
     /// The operator ends a replica that has taken its last request.
     KillDrainedPrimary(ProcessId),
+    /// The application ends its process, because it is no longer the primary.
+    Exit(ProcessId),
     /// The operator gives the first member set to a replica.
     Bootstrap,
     /// The change of members with this index takes its next step.

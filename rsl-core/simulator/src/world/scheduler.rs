@@ -59,6 +59,8 @@ pub(crate) struct Conditions {
     pub(crate) hung_save_until: Instant,
     pub(crate) refuses_saves_until: Instant,
     pub(crate) unelectable_until: Instant,
+    /// The application ends its process when it is notified that it is no longer the primary.
+    pub(crate) exits_when_deposed_until: Instant,
     /// The application declines the messages of other members.
     pub(crate) gate_closed_until: Instant,
     /// The next sync fails, and the replica then stays down for this long.

@@ -20,6 +20,7 @@ use super::{Check, Event, World};
 use crate::checks::checker::Violation;
 use crate::checks::soundness::voters_of;
 use crate::plan::member;
+use crate::rng::Rng;
 use rsl_core_node::{Change, Wish, WishState};
 use rsl_core_protocol::engine::{ConnectionId, Engine, Probe};
 use rsl_core_protocol::types::{Decree, MemberId, MemberSet, Node};
@@ -160,7 +161,8 @@ impl World<'_> {
         }
     }
 
-    /// If the primary is to leave, some of the wanted voters decline to lead or are busy for a while.
+    /// If the primary is to leave, some of the wanted voters decline to lead or are busy for a while. In some
+    /// runs, each former primary also ends its process.
     fn hinder_successors(&mut self, wanted: &MemberSet) {
         let voters = voters_of(wanted);
         if self.is_healed() {
@@ -170,6 +172,9 @@ impl World<'_> {
         if primary_stays {
             return;
         }
+        if Rng::new(self.plan.seed, 1190).chance(250) {
+            self.let_deposed_primaries_exit(Duration::from_secs(20));
+        }
         for node in voters {
             let until = self.now + self.rng.millis(200, 12_000);
             match self.rng.below(4) {
@@ -177,6 +182,22 @@ impl World<'_> {
                 1 => self.nodes[node].conditions.slow_execution_until = until,
                 _ => {}
             }
+        }
+    }
+
+    /// For this long, the service ends its process whenever it stops being the primary, as many ported ones do.
+    pub(crate) fn let_deposed_primaries_exit(&mut self, lasts: Duration) {
+        for node in &mut self.nodes {
+            node.conditions.exits_when_deposed_until = self.now + lasts;
+        }
+    }
+
+    /// Ends the process of a former primary. Its service manager starts it again.
+    pub(crate) fn exit_as_deposed(&mut self, pid: ProcessId) {
+        let have_faults_ended = self.is_healed() || self.incident_state.is_calm;
+        if self.process(pid).is_some() && !have_faults_ended {
+            let down = self.rng.millis(10, 3_000);
+            self.crash(pid.node, Crash::Kill, down);
         }
     }
 

@@ -3,6 +3,9 @@
 //! Such a primary must first make another member the primary. If that successor does not take over, the
 //! primary pauses and tries the next one. This record is kept across elections, because an attempt can itself
 //! cause some: making the successor a voter, and undoing that, each begin a new configuration.
+//!
+//! Many ported services end their process when it stops being the primary, and the record is then lost. So
+//! neither the order of the successors nor the pause may depend on it alone: see `Facts` in `step.rs`.
 
 use std::time::Duration;
 
@@ -15,7 +18,7 @@ use crate::types::{Instant, MemberId, MemberSet, RareBranch};
 /// How often a running attempt is checked, and its order to the engine renewed.
 const ORDER_INTERVAL: Duration = Duration::from_secs(1);
 /// An attempt disturbs the clients, so the pause before the next one grows by this much with each failure.
-const PAUSE_STEP: Duration = Duration::from_secs(2);
+pub(super) const PAUSE_STEP: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use super::attempts::Attempts;
+use super::attempts::{Attempts, PAUSE_STEP};
 use super::judge::{is_same, votes};
 use super::notes::Moment;
 use super::step::{Facts, Step, needs_known_releases, next_step};
@@ -18,7 +18,7 @@ use super::{Poll, Term};
 use crate::engine::{Command, Engine, Event, Role};
 use crate::node::context::Context;
 use crate::shared::Cookie;
-use crate::types::{Decree, MemberId, MemberSet, Node, RareBranch};
+use crate::types::{Decree, Instant, MemberId, MemberSet, Node, RareBranch};
 use crate::wire::{Announcement, Obstacle, WishOffer};
 
 /// The feature bit of the releases that support non-voting members.
@@ -55,6 +55,10 @@ struct UnrecordedVoter {
 
 #[derive(Debug, Default)]
 pub(super) struct Leading {
+    /// A random number of this process.
+    random: u64,
+    /// The last term in which this member has served as the primary, and since when.
+    serving: Option<(Term, Instant)>,
     last_proposal: Option<Proposal>,
     leadership_check: Option<LeadershipCheck>,
     /// The notes that the last completed check has confirmed.
@@ -76,6 +80,10 @@ pub(super) struct PrimaryReport {
 }
 
 impl Leading {
+    pub(super) fn new(random: u64) -> Leading {
+        Leading { random, ..Leading::default() }
+    }
+
     /// Records each membership change that is passed to the engine, whether an operator or the application
     /// has requested it.
     pub(super) fn note_change(&mut self, core: &Engine, command: &Command) {
@@ -115,6 +123,10 @@ impl Leading {
         if status.role != Role::Primary || !cx.state.request_queue.is_open() {
             self.confirmed.clear();
             return PrimaryReport::default();
+        }
+
+        if self.serving.is_none_or(|(term, _)| term != Term::of(status)) {
+            self.serving = Some((Term::of(status), now));
         }
 
         // Wait until the previous step is committed and executed.
@@ -189,6 +201,10 @@ impl Leading {
             has_checkpoint: cx.files.current_checkpoint().is_some(),
             failed: &self.attempts.failed,
             is_pausing: self.attempts.is_pausing(now),
+            is_new: self.serving.is_none_or(|(_, since)| now.since(since) < PAUSE_STEP),
+            lot: self.random,
+            // Giving an early vote and taking it back begin two configurations.
+            turn: lists.number / 2,
             early_voter,
             is_forced,
             is_unforced_list: is_whole_list && !is_forced,

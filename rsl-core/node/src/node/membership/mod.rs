@@ -204,7 +204,7 @@ impl Wishes {
             lists: Lists::of(configuration),
             open: Vec::new(),
             notes: Notes::new(own, configuration.number, random, now),
-            leading: Leading::default(),
+            leading: Leading::new(random),
             poll_at: None,
             unconfigured: BTreeSet::new(),
             needs_checkpoint: false,

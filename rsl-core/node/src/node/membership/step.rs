@@ -25,6 +25,13 @@ pub(super) struct Facts<'a> {
     pub(super) failed: &'a [MemberId],
     /// A handover has failed a short time ago, so the next one has to wait.
     pub(super) is_pausing: bool,
+    /// The primary has served only for a moment, so it gives no early vote yet.
+    pub(super) is_new: bool,
+    /// A random number, which decides between equally good successors that vote.
+    pub(super) lot: u64,
+    /// Decides between equally good successors that need an early vote. It grows by one with each early vote
+    /// that is taken back, so they get their turns even if each primary knows nothing of the earlier ones.
+    pub(super) turn: u32,
     pub(super) early_voter: Option<MemberId>,
     pub(super) is_forced: bool,
     /// The caller has given a complete list of members, instead of an edit of one member, and has not forced
@@ -230,20 +237,28 @@ fn lagging_new_voters(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>
 fn step_to_successor(present: &MemberSet, wanted: &MemberSet, facts: &Facts<'_>) -> Option<Step> {
     // A primary that has the early vote itself gives no second one, and returns the leadership instead.
     let voters = if facts.early_voter.is_some() { present } else { wanted };
+    let others = ids_where(voters, |node| node.is_voting() && node.id != facts.primary);
+    // A tie goes to the next member of the list, from a starting point that varies.
+    let place_in_turn = |member: MemberId| {
+        let start = if votes(present, member) { facts.lot } else { u64::from(facts.turn) };
+        let skipped = usize::try_from(start % others.len() as u64).unwrap_or(0);
+        others.iter().cycle().skip(skipped).position(|other| *other == member)
+    };
     // Prefer an untried member, or else the one that failed longest ago. In a tie, prefer one that can finish
     // the change, then one that is ready, because the writes wait for a successor's backlog, and then one
     // that votes before and after the change. The lowest key wins, and `None` and `false` sort first.
     let preference = |member: &MemberId| {
         let last_failure = facts.failed.iter().position(|failed| failed == member);
         let keeps_vote = votes(present, *member) && votes(wanted, *member);
-        (last_failure, !(facts.takes_wishes)(*member), !(facts.is_ready)(*member), !keeps_vote)
+        let is_ready = (facts.is_ready)(*member);
+        (last_failure, !(facts.takes_wishes)(*member), !is_ready, !keeps_vote, place_in_turn(*member))
     };
-    let others = ids_where(voters, |node| node.is_voting() && node.id != facts.primary);
     let successor = others.iter().copied().filter(|member| (facts.follows)(*member)).min_by_key(preference);
     match successor {
         None => Some(Step::Wait(Obstacle::NoMajority(others))),
         Some(member) if !(facts.takes_wishes)(member) => None,
         Some(_) if facts.is_pausing => Some(Step::Wait(Obstacle::NoSuccessor(facts.failed.to_vec()))),
+        Some(member) if !votes(present, member) && facts.is_new => Some(Step::Wait(Obstacle::Changing)),
         Some(member) if votes(present, member) => Some(Step::HandOver(member)),
         Some(member) => Some(give_early_vote(present, member, facts)),
     }

@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use super::Wishes;
 use super::judge::{EditError, Lists, edited, is_met, is_settled};
+use super::review::ChangeRefused;
 use super::step::{Facts, Step, needs_known_releases, next_step};
 use super::wish::{OpenWish, View, Wish, WishState};
 use crate::engine::{Role, Status};
 use crate::node::queries::questions_for;
+use crate::shared::{CallbackLock, NodeState, RequestQueue};
 use crate::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion,
 };
 use crate::wire::admin::{Edit, MAX_LISTED};
-use crate::wire::{LogRange, MemberNote, Obstacle};
+use crate::wire::{Header, LogRange, MemberNote, Obstacle, StatusResponse};
 
 /// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address. "4h" has
 /// a host name too, and "4hu" has only that name.
@@ -54,7 +56,7 @@ fn step_with(
     present: &str,
     wanted: &str,
     [down, behind, legacy, failed]: [&str; 4],
-    adjust: fn(&mut Facts<'_>),
+    adjust: impl Fn(&mut Facts<'_>),
 ) -> Step {
     let lists = lists(present);
     let mut facts = Facts {
@@ -62,6 +64,9 @@ fn step_with(
         has_checkpoint: true,
         failed: &ids(failed),
         is_pausing: false,
+        is_new: false,
+        lot: 0,
+        turn: 0,
         early_voter: lists.early_voter(),
         is_forced: false,
         is_unforced_list: true,
@@ -157,6 +162,55 @@ fn a_failed_handover_takes_the_early_vote_back() {
     assert_eq!(pausing("1 2 3 + 4 5n > 3 4 5"), change("1 2 3 4n 5n"));
     assert_eq!(pausing("1 2 3 + 4n 5n > 3 4 5"), Step::Wait(Obstacle::NoSuccessor(ids("3 4"))));
     assert_eq!(step("1 2 3 + 4n 5n > 3 4 5", "3 4 5", ["", "", "", "3 4"]), change("1 2 3 4n 5"));
+}
+
+#[test]
+fn primaries_that_know_of_no_failure_try_different_successors() {
+    let joined = "1 2 3 + 4n 5n 6n > 4 5 6";
+    let in_turn = |turn| step_with(joined, "4 5 6", [""; 4], |facts| facts.turn = turn);
+    assert_eq!([4, 5, 6].map(in_turn), ["1 2 3 4n 5 6n", "1 2 3 4n 5n 6", "1 2 3 4 5n 6n"].map(change));
+    let by_lot = |lot| step_with("1 2 3", "2 3", [""; 4], |facts| facts.lot = lot);
+    assert_eq!([8, u64::MAX].map(by_lot), ["2", "3"].map(|word| Step::HandOver(node(word).id)));
+}
+
+#[test]
+fn a_new_primary_delays_only_an_early_vote() {
+    let as_new = |present, wanted| step_with(present, wanted, [""; 4], |facts| facts.is_new = true);
+    assert_eq!(as_new("1 2 3 + 4n 5n > 4 5", "4 5"), Step::Wait(Obstacle::Changing));
+    assert_eq!(as_new("1 2 3 + 4 5n > 4 5", "4 5"), Step::HandOver(node("4").id));
+    assert_eq!(as_new("1 2 3", "2 3"), Step::HandOver(node("2").id));
+    assert_eq!(as_new("1 2 3 + 4n > 1 2 4", "1 2 4"), change("1 2 4"));
+}
+
+/// Each configuration begins at version 6, but a legacy member could not read what came before.
+#[test]
+fn a_legacy_newcomer_is_refused_after_pipelining_has_paused() {
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+    let newcomer = node("4");
+    let header = Header::new(ProtocolVersion::V6, newcomer.id, Decree::ZERO, 0, Ballot::EMPTY);
+    let status = StatusResponse {
+        header,
+        query: Position::default(),
+        last_received_ago: 0,
+        log: LogRange::default(),
+        max_ballot: Ballot::EMPTY,
+        state: 0,
+    };
+    let legacy_answer = (status, None);
+    let review = |is_forced| {
+        let shown = lists("1 2 3").shown(None);
+        let change = questions_for(shown, ProtocolVersion::V6, &Edit::Add(node("4")), is_forced).unwrap();
+        change.review_newcomers(&state, vec![(newcomer.id, Some(legacy_answer))], |_, _| Vec::new())
+    };
+    assert_eq!(review(false), Ok(vec![(newcomer.id, 0)]));
+    state.progress.set_pipelining(true);
+    state.progress.set_pipelining(false);
+    for is_forced in [false, true] {
+        assert_eq!(
+            review(is_forced),
+            Err(ChangeRefused::EarlierRelease(newcomer.id, "several votes in flight"))
+        );
+    }
 }
 
 #[test]

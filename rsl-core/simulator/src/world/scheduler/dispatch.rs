@@ -72,6 +72,10 @@ impl<'a> World<'a> {
                 self.kill_drained_primary(pid);
                 Ok(())
             }
+            Event::Exit(pid) => {
+                self.exit_as_deposed(pid);
+                Ok(())
+            }
             Event::Bootstrap => {
                 self.bootstrap();
                 Ok(())
