@@ -12,8 +12,8 @@ use rsl_core_storage::Listing;
 
 use super::Files;
 
-/// A file counts as damaged when this many transfers in a row have failed to read it. A single error may pass,
-/// and says nothing about the stored bytes.
+/// A file counts as damaged when this many transfers in a row have failed to read it. A single error may
+/// pass, and says nothing about the stored bytes.
 const READ_ERRORS_FOR_DAMAGE: u32 = 3;
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -185,7 +185,7 @@ impl World<'_> {
         }
     }
 
-    /// For this long, the service ends its process whenever it stops being the primary, as many ported ones do.
+    /// For this long, the service ends its process whenever it stops being the primary.
     pub(crate) fn let_deposed_primaries_exit(&mut self, lasts: Duration) {
         for node in &mut self.nodes {
             node.conditions.exits_when_deposed_until = self.now + lasts;

@@ -84,8 +84,8 @@ fn assert_saves_without_waiting(files: &Arc<Files>, decree: u64) {
     assert!(matches!(saved, Saved::Done { .. }), "{saved:?}");
 }
 
-/// With non-voting members, a write of the identity file also needs the guard file, which a checkpoint updates
-/// too [V7-47] [V7-48].
+/// With non-voting members, a write of the identity file also needs the guard file, which a checkpoint
+/// updates too [V7-47] [V7-48].
 #[test]
 fn a_checkpoint_does_not_wait_for_a_held_identity_file() {
     for (share_mode, has_non_voting) in SHARE_MODES.into_iter().flat_map(|mode| [(mode, false), (mode, true)])
