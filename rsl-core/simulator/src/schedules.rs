@@ -1,6 +1,7 @@
 //! Rare courses of events, written as schedules of faults. A pinned seed loses its meaning when the generator
 //! changes, so each test names its faults, and asserts that a run gets where it is meant to.
 
+mod overload;
 mod successors;
 
 use std::time::Duration;
@@ -216,17 +217,21 @@ fn the_only_log_with_the_newest_entries_goes_bad() {
 }
 
 /// Each log entry holds one request, and the disks commit fewer entries than the clients write. The queues
-/// grow until every write times out before its turn. The set must answer again when the load has fallen.
+/// of a service with callbacks grow until every write times out before its turn. The set must answer again
+/// when the load has fallen. `Replicated` must answer throughout.
 #[test]
 fn an_overloaded_set_answers_when_the_load_falls() {
-    let plans = sets(3, &[]).map(|mut plan| {
+    let overloaded = |mut plan: Plan, is_replicated| {
+        plan.service.is_replicated = is_replicated;
         plan.node.limits.batched_bytes = 1;
         plan.node.limits.forwarded_bytes = 1;
         plan.node.found_with_pipelining = false;
         plan.service.forwards = 1000;
         Plan { sync: MOMENT, load: MOMENT / 5, safety: SECOND * 10, loses_minority: true, ..plan }
-    });
-    reach(plans, |world| world.checker.excuses.contains(Excuse::Overload));
+    };
+    let plans = |is_replicated| sets(3, &[]).map(move |plan| overloaded(plan, is_replicated));
+    reach(plans(false), |world| world.checker.excuses.contains(Excuse::Overload));
+    reach(plans(true), |world| world.checker.busy > 0);
 }
 
 /// A member on an unnoticed old directory helps to replace a committed change of the members. The one member

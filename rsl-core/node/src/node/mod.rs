@@ -8,6 +8,7 @@
 //! | `batch.rs` | the records of a turn, and the small files that are written with them |
 //! | `log/` | the writes that are not durable yet, the messages that wait for them, and when requests go to the engine |
 //! | `readiness/` | whether the set can count on this replica and on its peers |
+//! | `pauses.rs` | the pauses of the application, which the engine must not take for an overload |
 //! | `member.rs` | calls the parts below in their order |
 //! | `right_to_vote/` | the identity and the metadata of this directory, and the check of every sender's set, address, history and directory |
 //! | `peers/` | the connections to the other members, their releases, and the sources of a copy |
@@ -31,6 +32,7 @@ mod legacy;
 mod log;
 mod member;
 pub(crate) mod membership;
+mod pauses;
 mod peers;
 mod queries;
 mod readiness;
@@ -53,6 +55,7 @@ pub use self::interface::{Action, Environment, NodeEvent, Observation};
 pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
 pub use self::membership::{CookieMaker, Wish, WishState, check_list, edited, is_met, is_settled, named_by};
+use self::pauses::Pauses;
 pub(crate) use self::peers::releases;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::{MetadataWrite, could_found_second_set};
@@ -118,6 +121,7 @@ pub struct ReplicaNode {
     cx: Context,
     member: Member,
     dispatcher: Dispatcher,
+    pauses: Pauses,
     /// The arrival time of the oldest unhandled bookkeeping event. The event loop does not have to handle
     /// such events immediately.
     waiting_since: Option<Instant>,
@@ -152,6 +156,7 @@ impl ReplicaNode {
             dispatcher: Dispatcher::new(&cx.settings.engine, state, &started.files),
             cx,
             member,
+            pauses: Pauses::default(),
             waiting_since: None,
             arrived: Vec::new(),
         };
@@ -168,6 +173,7 @@ fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Star
     restart.progress = started.progress;
     restart.lacks_state = state.progress.lacks_state();
     settings.engine.stores_state = state.stored.is_on();
+    settings.engine.limits_overload = state.service.is_on();
     state.service.applied.lock().command_checksums.set_limits(settings.engine.limits);
     let own_address = settings.client_address.clone().map(|address| (settings.engine.member, address));
     state.client_addresses.lock().extend(own_address);

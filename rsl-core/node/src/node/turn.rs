@@ -120,6 +120,7 @@ impl ReplicaNode {
         let turn = Turn { now, is_periodic: now >= self.cx.absences.check_at(), environment };
         self.dispatcher.note_served_logs(&mut self.cx.events);
         self.member.begin_turn(&mut self.cx, turn, actions);
+        self.pauses.watch(&mut self.cx, now);
         let core = &self.cx.core;
         self.dispatcher.add_requests(now, core.role(), core.is_pipelining(), &mut self.cx.events, actions);
         match self.concern(turn) {

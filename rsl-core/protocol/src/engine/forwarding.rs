@@ -9,8 +9,12 @@
 //!
 //! A primary that steps down voluntarily tells each sender which batches it has not proposed. Those batches
 //! can safely go to the next primary.
+//!
+//! Under [overload], the member holds requests back, and refuses those that would come too late.
 
+mod overload;
 mod recognition;
+mod trips;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -18,6 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::overload::{Allowance, Demand, Overload};
 use self::recognition::Occurrences;
 use super::context::{Context, Role, Term, is_due};
 use super::effect::{Destination, RequestToken};
@@ -49,7 +54,7 @@ pub struct Write {
 pub enum Fate {
     /// The request timed out before a primary accepted it. It will never be executed.
     NotTaken,
-    /// The primary had no room for the request, so the request will never be executed.
+    /// The set is overloaded, or the primary had no room for the request. It will never be executed.
     Busy,
     /// The request may have been executed, or may still be executed.
     Unknown,
@@ -115,14 +120,20 @@ pub(super) struct Forwarder {
     returned: Vec<(Write, Fate)>,
     /// Whether requests have arrived since the last call of `run`.
     has_new_writes: bool,
+    overload: Overload,
 }
 
 impl Forwarder {
-    pub(super) fn add(&mut self, writes: Vec<Write>) {
+    pub(super) fn add(&mut self, cx: &Context, writes: Vec<Write>) {
+        let mut last_deadline = cx.now;
         for write in &writes {
+            last_deadline = last_deadline.max(write.until);
             if self.expires_at.is_none_or(|expires_at| write.until < expires_at) {
                 self.expires_at = Some(write.until);
             }
+        }
+        if cx.settings.limits_overload {
+            self.overload.on_arrival(writes.len(), last_deadline.since(cx.now));
         }
         self.waiting.extend(writes);
         self.has_new_writes = true;
@@ -130,6 +141,20 @@ impl Forwarder {
 
     pub(super) fn has_writes(&self) -> bool {
         !self.waiting.is_empty() || !self.sent.is_empty()
+    }
+
+    /// Whether a write has arrived that is neither refused nor applied here.
+    pub(super) fn has_unapplied_writes(&self) -> bool {
+        !self.waiting.is_empty() || self.overload.trips.under_way() > 0
+    }
+
+    /// Whether writes wait here because the set is overloaded.
+    pub(super) fn holds_writes(&self) -> bool {
+        self.overload.is_limiting() && !self.waiting.is_empty()
+    }
+
+    pub(super) const fn set_execution_paused(&mut self, is_paused: bool) {
+        self.overload.is_execution_paused = is_paused;
     }
 
     /// Forgets a batch, and returns its requests in order.
@@ -162,11 +187,12 @@ impl Forwarder {
         }
     }
 
-    /// Fails the requests whose deadline has passed at `now`, and schedules the next check.
-    fn expire(&mut self, now: Instant) {
+    /// Fails the requests whose deadline has passed at `now`, and schedules the next check. Those that were
+    /// never sent get `fate_of_unsent`.
+    fn expire(&mut self, now: Instant, fate_of_unsent: Fate) {
         for write in mem::take(&mut self.waiting) {
             if write.until <= now {
-                self.returned.push((write, Fate::NotTaken));
+                self.returned.push((write, fate_of_unsent));
             } else {
                 self.waiting.push_back(write);
             }
@@ -216,7 +242,7 @@ impl Forwarder {
 
     /// Fails all requests, as if every deadline had passed.
     pub(super) fn shut_down(&mut self) {
-        self.expire(Instant(u64::MAX));
+        self.expire(Instant(u64::MAX), Fate::NotTaken);
     }
 
     pub(super) fn take_returned(&mut self, returned: &mut Vec<(Write, Fate)>) {
@@ -233,9 +259,12 @@ impl Forwarder {
         if !self.has_writes() {
             return next_run;
         }
-        let may_resend = self.can_send(cx, proposer, subscription) && self.unconfirmed().next().is_some();
+        let can_send = self.can_send(cx, proposer, subscription);
+        let may_resend = can_send && self.unconfirmed().next().is_some();
         let resend_at = if may_resend { Some(self.resend_at) } else { None };
-        [next_run, resend_at, self.expires_at].into_iter().flatten().min()
+        let check_at =
+            if can_send && !self.waiting.is_empty() { self.overload.next_check_at(cx) } else { None };
+        [next_run, resend_at, check_at, self.expires_at].into_iter().flatten().min()
     }
 
     /// Returns true if `run` can make progress: either another batch can be sent, or the outcome of the
@@ -252,7 +281,8 @@ impl Forwarder {
         if self.term != cx.term() {
             return self.is_term_settled(cx, proposer, subscription);
         }
-        !self.waiting.is_empty() && self.can_send(cx, proposer, subscription) && self.has_room(cx)
+        let has_sendable_writes = !self.waiting.is_empty() && !self.overload.is_limiting();
+        has_sendable_writes && self.can_send(cx, proposer, subscription) && self.has_room(cx)
     }
 
     /// Resolves the batches of an ended term, expires requests, resends unconfirmed batches, and sends new
@@ -270,7 +300,12 @@ impl Forwarder {
         if cx.stopped {
             return self.shut_down();
         }
+        if !self.overload.trips.is_idle() {
+            let is_paused = self.overload.is_execution_paused || !self.can_send(cx, proposer, subscription);
+            self.overload.trips.update(cx, is_paused);
+        }
         if !self.has_writes() {
+            self.overload.relax(cx);
             self.expires_at = None;
             return;
         }
@@ -278,17 +313,41 @@ impl Forwarder {
         if self.term != cx.term() && self.is_term_settled(cx, proposer, subscription) {
             self.close_term(cx);
         }
+        let can_send = self.can_send(cx, proposer, subscription);
         if is_due(self.expires_at, cx.now) {
-            self.expire(cx.now);
+            let is_held = can_send && self.overload.is_limiting();
+            self.expire(cx.now, if is_held { Fate::Busy } else { Fate::NotTaken });
             self.forget_abandoned();
         }
-        if !self.can_send(cx, proposer, subscription) {
+        if !can_send {
             return;
         }
 
         self.resend_if_due(cx, out, proposer);
-        while !self.waiting.is_empty() && self.has_room(cx) {
-            let number = self.make_batch(cx);
+        self.send_waiting(cx, out, proposer);
+    }
+
+    /// Sends the waiting requests in their order, as far as there is room for them.
+    fn send_waiting(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer) {
+        let throttled_len = proposer.throttled_batch_len(cx).filter(|_| cx.settings.limits_overload);
+        // The throttle counts votes, and a batch is never split across them.
+        let max_len = throttled_len.unwrap_or(u64::MAX).min(cx.vote_limit / 2);
+        let demand = Demand {
+            waiting: self.waiting.len() as u64,
+            awaits_commit: !self.sent.is_empty(),
+            is_throttled: throttled_len.is_some(),
+        };
+        let mut allowance = self.overload.allowance(cx, demand);
+        loop {
+            while let Some(write) = self.waiting.pop_front_if(|write| write.until < allowance.min_deadline) {
+                self.returned.push((write, Fate::Busy));
+            }
+            if self.waiting.is_empty() || allowance.writes == 0 || !self.has_room(cx) {
+                return;
+            }
+            let count = self.next_batch_count(cx, allowance, max_len);
+            allowance.writes -= count;
+            let number = self.make_batch(cx, count);
             self.send_batch(cx, out, proposer, number);
         }
     }
@@ -361,19 +420,20 @@ impl Forwarder {
                 }
             }
         }
+        self.overload.trips.on_term_closed();
         self.term = cx.term();
         self.last_number = 0;
     }
 
     /// The number of waiting requests that go into the next batch. The first one does, whatever its size.
-    fn next_batch_count(&self, cx: &Context) -> usize {
-        let half_a_vote = usize::try_from(cx.vote_limit / 2).unwrap_or(usize::MAX);
-        let max_bytes = cx.settings.limits.forwarded_bytes.min(half_a_vote);
+    fn next_batch_count(&self, cx: &Context, allowance: Allowance, max_len: u64) -> usize {
+        let max_bytes =
+            cx.settings.limits.forwarded_bytes.min(usize::try_from(max_len).unwrap_or(usize::MAX));
         let mut bytes = 0;
         let mut count = 0;
-        for write in &self.waiting {
+        for write in self.waiting.iter().take(allowance.writes) {
             bytes += REQUEST_OVERHEAD + write.payload.len();
-            if bytes > max_bytes {
+            if bytes > max_bytes || write.until < allowance.min_deadline {
                 break;
             }
             count += 1;
@@ -381,12 +441,15 @@ impl Forwarder {
         count.max(1)
     }
 
-    /// Moves the oldest waiting requests into a new batch, and returns its number.
-    fn make_batch(&mut self, cx: &Context) -> u64 {
-        let count = self.next_batch_count(cx);
+    /// Moves the `count` oldest waiting requests into a new batch, and returns its number.
+    fn make_batch(&mut self, cx: &Context, count: usize) -> u64 {
         let writes: Vec<_> = self.waiting.drain(..count).map(Some).collect();
         let payloads: Vec<Bytes> = writes.iter().flatten().map(|write| write.payload.clone()).collect();
         self.last_number += 1;
+        if cx.settings.limits_overload {
+            let bytes = payloads.iter().map(Bytes::len).sum();
+            self.overload.trips.on_sent(cx, self.last_number, count as u64, bytes);
+        }
         let batch = Batch {
             writes,
             payloads,
@@ -449,6 +512,7 @@ impl Forwarder {
             }
             Named::ForwardRefused(_, id) if id.run == cx.run => {
                 self.confirm_through(id.number);
+                self.overload.trips.on_refused(id.number);
                 self.fail_batch(id.number, Fate::Busy);
             }
             // The message concerns the batches of another process of this member.
@@ -463,6 +527,7 @@ impl Forwarder {
         let Placement { decree, batches } = placement;
         for (id, first_index) in batches.into_iter().filter(|(id, _)| id.run == cx.run) {
             self.confirm_through(id.number);
+            self.overload.trips.on_placed(id.number, decree);
             // A committed decree has already gone to the application, without this batch's tokens.
             if decree <= cx.passed {
                 self.fail_batch(id.number, Fate::Unknown);

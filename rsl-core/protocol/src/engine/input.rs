@@ -198,6 +198,9 @@ pub enum Event {
     /// Sets whether the secondaries are expected to lag because they are computing a digest for the primary.
     /// If so, the primary does not throttle writes [V7-65].
     ExcusesLag(bool),
+    /// Sets whether the application saves, computes a digest or catches up. Its backlog then shows no
+    /// overload [V7-68].
+    ExecutionPaused(bool),
     /// The free space on the disk, in bytes [V7-64].
     FreeSpace(u64),
     /// Makes a primary propose another vote, even an empty one. The acknowledgements show which members can

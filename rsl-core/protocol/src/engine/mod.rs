@@ -74,7 +74,7 @@
 //! | `heartbeats.rs`, `subscription.rs` | heartbeats without log records: the primary's side, and the secondary's |
 //! | `pace.rs` | how far the members have executed: a primary that hangs, and writes that no successor keeps up with |
 //! | `reads.rs`, `lease.rs` | read index; read leases |
-//! | `forwarding.rs`, `forwarding/` | requests on their way to the primary |
+//! | `forwarding.rs`, `forwarding/` | requests on their way to the primary, and those that an overload holds back |
 //! | `handover.rs` | leadership transfer to a named or a preferred member, or to a higher ballot of the primary itself |
 //! | `checkpointing.rs`, `checkpointing/` | when to save or copy a checkpoint, and to start a log file |
 //! | `lagging.rs` | the log files that lagging members still need |

@@ -155,6 +155,12 @@ impl Proposer {
         self.awaits_identity_since.is_some()
     }
 
+    /// While writes are throttled, the bytes that the requests of one vote may have.
+    pub(super) fn throttled_batch_len(&self, cx: &Context) -> Option<u64> {
+        self.is_throttled
+            .then(|| self.average_vote_len.saturating_sub(envelope_len(cx.version, &self.cookie)))
+    }
+
     pub(super) const fn set_throttled(&mut self, is_throttled: bool) {
         self.is_throttled = is_throttled;
     }

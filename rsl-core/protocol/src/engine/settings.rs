@@ -98,6 +98,8 @@ pub struct Parameters {
     /// True if the application keeps its state on disk. Checkpoints are then fast, but only the member that
     /// saved a checkpoint can use it.
     pub stores_state: bool,
+    /// If true, an overloaded member holds its forwarded requests back, and refuses the excess [V7-68].
+    pub limits_overload: bool,
     /// A new set begins only when all its founders have answered.
     pub waits_for_all_founders: bool,
     /// The capacities of the internal tables and queues. Only tests change them.
@@ -144,6 +146,7 @@ impl Parameters {
             saves_in_turn: false,
             spaces_checkpoints: false,
             stores_state: false,
+            limits_overload: false,
             waits_for_all_founders: false,
             limits: Limits::DEFAULT,
         }

@@ -88,6 +88,8 @@ branches! {
     LeaseRead,
     /// A forwarded request goes to the next primary.
     ForwardedAgain,
+    /// An overloaded member holds writes back.
+    WritesHeld,
     /// A member stands for election because the primary asks it to.
     TookOver,
     /// A primary cannot commit any vote, and lets the others elect a successor.

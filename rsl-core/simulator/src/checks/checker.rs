@@ -234,6 +234,11 @@ impl Checker {
         self.acknowledged.len() as u64
     }
 
+    #[cfg(test)]
+    pub(crate) fn acknowledged_requests(&self) -> &[Vec<u8>] {
+        &self.acknowledged
+    }
+
     pub(crate) fn last_acknowledged(&self) -> Option<&[u8]> {
         self.acknowledged.last().map(Vec::as_slice)
     }

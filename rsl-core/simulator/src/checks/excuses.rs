@@ -158,8 +158,8 @@ excuses! {
     ];
     /// Holds only while the set commits requests and refuses others as `Busy`.
     FullQueue: Service, waives [LIVENESS], rows ["The queue of the primary is full"];
-    /// Holds once in a run, while the set commits writes whose callers have given up. Ends when that
-    /// backlog is committed.
+    /// Holds once in a run, while a service with callbacks commits writes whose callers have given up. Ends
+    /// when that backlog is committed.
     Overload: Service, waives [&["liveness"]], rows ["Clients keep forwarding more writes than the set can commit"];
 
     /// Ends with the next successful start.

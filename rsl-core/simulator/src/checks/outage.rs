@@ -374,6 +374,10 @@ impl World<'_> {
     /// has executed a *backlog*: requests whose callers had given up. Returns whether the set gets more
     /// time.
     pub(super) fn adjust_load_for_overload(&mut self, decree: Decree) -> bool {
+        // `Replicated` refuses the excess, and has to keep answering [V7-68].
+        if self.plan.service.is_replicated {
+            return false;
+        }
         let has_backlog = self.checker.has_executed_abandoned_after(decree);
         self.load = match self.load {
             // The clients submit nothing until the backlog is gone.

@@ -16,6 +16,8 @@ const PAGE_LEN: u64 = 512;
 pub(crate) struct Durations {
     /// The usual time of a sync at each node. A node without an entry has that of [`Plan::sync`].
     syncs: Vec<Duration>,
+    /// If set, every sync takes exactly this long.
+    pub(crate) steady_sync: Option<Duration>,
     /// The longest time of the calls that read or write the whole state. Each takes at least half of it.
     pub(crate) save: Duration,
     pub(crate) load: Duration,

@@ -239,9 +239,10 @@ impl World<'_> {
     fn schedule_deliveries(&mut self, deliveries: Vec<(Instant, Delivery)>) {
         for (at, delivery) in deliveries {
             if let Some((from, to)) = self.network.ends_of_long(&delivery) {
-                let mut moves_at = at - self.plan.long_packet_takes;
+                let takes = self.network.transfer_time(delivery.bytes.len());
+                let mut moves_at = at - takes;
                 // The sender sees progress only until its last byte is in the network's buffers.
-                let written_at = moves_at + self.rng.between(Duration::ZERO, self.plan.long_packet_takes);
+                let written_at = moves_at + self.rng.between(Duration::ZERO, takes);
                 while moves_at < at {
                     if moves_at <= written_at {
                         self.at(moves_at, Event::Traffic(from, to.node, delivery.clone()));

@@ -109,6 +109,8 @@ pub(crate) struct Network {
     /// The delays, and the rates of faults.
     weather: Weather,
     long_packet_takes: Duration,
+    /// The time that each byte takes on a connection. Only a narrow link has any.
+    pub(crate) byte_takes: Duration,
     /// Until this time, more packets are lost, doubled and late.
     storm_until: Instant,
     blocks: Vec<Block>,
@@ -138,6 +140,7 @@ impl Network {
             addresses: Addresses::default(),
             weather,
             long_packet_takes,
+            byte_takes: Duration::ZERO,
             storm_until: Instant(0),
             blocks: Vec::new(),
             connections: BTreeMap::new(),
@@ -328,6 +331,7 @@ impl Network {
             return Vec::new();
         }
 
+        let transfer_time = self.transfer_time(bytes.len());
         let stream = self.connections.get_mut(&id).expect("it was found above").stream(forward);
         let mut deliveries = Vec::new();
         // A plan without echoes spends no random draw on them.
@@ -340,7 +344,6 @@ impl Network {
 
         let bytes = if rng.chance(weather.damaged) { damage(rng, &bytes) } else { bytes };
         let copies = if rng.chance(weather.doubled) { 2 } else { 1 };
-        let transfer_time = if bytes.len() >= LONG_PACKET { self.long_packet_takes } else { Duration::ZERO };
         for _ in 0..copies {
             let mut delay = weather.delay + rng.between(Duration::ZERO, weather.jitter);
             if rng.chance(weather.late) {
@@ -353,6 +356,12 @@ impl Network {
             deliveries.push((arrives_at, delivery));
         }
         deliveries
+    }
+
+    /// How long a packet of this length occupies its connection.
+    pub(crate) fn transfer_time(&self, len: usize) -> Duration {
+        let extra = if len >= LONG_PACKET { self.long_packet_takes } else { Duration::ZERO };
+        extra + self.byte_takes * u32::try_from(len).unwrap_or(u32::MAX)
     }
 
     /// The delays and rates of faults at this time, including those of a storm.

@@ -101,7 +101,9 @@ impl World<'_> {
         }
         self.counts.logs += new_logs;
 
-        let duration = if slow_for.is_zero() {
+        let duration = if let Some(sync) = self.plan.durations.steady_sync {
+            sync
+        } else if slow_for.is_zero() {
             let usual = self.plan.sync_of(node);
             self.rng.between(usual / 2, usual * 2) + Duration::from_micros(10)
         } else if self.rng.chance(200) {

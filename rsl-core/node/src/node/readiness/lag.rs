@@ -42,7 +42,12 @@ impl Lag {
 
     /// Whether a decree has waited for longer than `limit`, or for an unknown time (see `caught_up_to`).
     pub(crate) fn exceeds(&self, limit: Duration, now: Instant, executed: Decree) -> bool {
-        executed < self.caught_up_to || self.waited(now, executed) > limit
+        self.is_catching_up(executed) || self.waited(now, executed) > limit
+    }
+
+    /// Whether decrees wait that were committed before the replica became primary or secondary.
+    pub(crate) fn is_catching_up(&self, executed: Decree) -> bool {
+        executed < self.caught_up_to
     }
 
     /// Returns how long the oldest unexecuted decree has waited since its commit.

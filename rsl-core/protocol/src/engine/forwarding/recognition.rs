@@ -96,6 +96,7 @@ impl Forwarder {
         vote: &Vote,
         tokens: &mut Vec<RequestToken>,
     ) {
+        self.overload.trips.on_committed(cx, vote);
         if self.sent.is_empty() {
             return;
         }

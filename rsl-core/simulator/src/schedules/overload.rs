@@ -1,0 +1,247 @@
+//! An overloaded set keeps answering, and a set that is only slow refuses nothing [V7-68].
+
+mod callers;
+
+use std::time::Duration;
+
+use self::callers::{Callers, Offer, Tally, plans};
+use super::SECOND;
+use crate::plan::member;
+use crate::world::disk::Crash;
+use rsl_core_protocol::engine::Event;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+/// The commands that a member applies in a second, and the time of one.
+const CAPACITY: u32 = 200;
+const APPLY_TAKES: Duration = Duration::from_millis(5);
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Spreads `per_second` writes over `nodes`.
+fn offers(nodes: &[usize], per_second: u32, timeout: Duration) -> Vec<Offer> {
+    let per_second = per_second / u32::try_from(nodes.len()).unwrap();
+    nodes.iter().map(|&node| Offer { node, per_second, timeout, retries: 0 }).collect()
+}
+
+/// Runs for 15 s, and requires that `percent` of `capacity` is answered.
+#[track_caller]
+fn assert_answers(callers: &mut Callers, offers: &[Offer], capacity: u32, percent: u32) -> Tally {
+    let tally = callers.run(SECOND * 15, offers);
+    let reached = tally.answered * 100 / (capacity * 15);
+    assert!(reached >= percent, "seed {}: {reached} % of {offers:?}: {tally:?}", callers.world.plan.seed);
+    tally
+}
+
+/// Ends the load, and requires that no write has failed.
+#[track_caller]
+fn assert_none_fails(mut callers: Callers, tally: Tally) {
+    let rest = callers.run(SECOND * 20, &[]);
+    assert!(tally.answered + rest.answered > 0);
+    assert_eq!(tally.failed + rest.failed, 0, "seed {}: {tally:?}", callers.world.plan.seed);
+}
+
+/// [V7-68]
+#[test]
+fn an_overloaded_set_answers_what_it_can_apply() {
+    // The load in capacities, and the members that have callers, the primary being 0.
+    let cases = [(2, &[0][..]), (2, &[0, 1, 2]), (5, &[1]), (5, &[1, 2]), (10, &[0]), (10, &[0, 1, 2])];
+    let plans: Vec<_> = plans().collect();
+    for ((times, writers), plan) in cases.into_iter().zip(plans.iter().cycle()) {
+        let mut callers = Callers::new(plan, APPLY_TAKES);
+        let nodes: Vec<usize> = writers.iter().map(|writer| callers.members()[*writer]).collect();
+        let overload = offers(&nodes, times * CAPACITY, TIMEOUT);
+        callers.run(SECOND * 25, &overload);
+        let tally = assert_answers(&mut callers, &overload, CAPACITY, 85);
+        assert!(!tally.was_unready, "{times} times at {writers:?}");
+
+        let light = offers(&nodes, CAPACITY / 2, TIMEOUT);
+        callers.run(TIMEOUT * 5, &light);
+        let tally = callers.run(SECOND * 2, &light);
+        assert!(tally.failed == 0 && tally.slowest_answer < MILLISECOND * 200, "{tally:?}");
+        assert_eq!(callers.world.checker.finish(), Ok(()));
+    }
+}
+
+#[test]
+fn a_spike_ends_although_callers_repeat_their_writes() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let with_retries = |per_second| {
+            let once = offers(&[0, 1, 2], per_second, TIMEOUT);
+            once.into_iter().map(|offer| Offer { retries: 2, ..offer }).collect::<Vec<_>>()
+        };
+        callers.run(SECOND * 4, &with_retries(CAPACITY * 3));
+        callers.run(TIMEOUT * 5, &with_retries(CAPACITY / 2));
+        let tally = assert_answers(&mut callers, &with_retries(CAPACITY / 2), CAPACITY / 2, 95);
+        assert_eq!(tally.failed, 0);
+    }
+}
+
+#[test]
+fn a_quiet_member_is_not_starved_by_a_flooded_one() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let [primary, quiet, _] = callers.members();
+        let flood = offers(&[primary], CAPACITY * 5, TIMEOUT);
+        callers.run(SECOND * 15, &flood);
+        let both = [flood, offers(&[quiet], 40, TIMEOUT)].concat();
+        callers.run(SECOND * 5, &both);
+        let tally = assert_answers(&mut callers, &both, CAPACITY, 85);
+        assert!(tally.answered_at[quiet] > 38 * 15, "{tally:?}");
+    }
+}
+
+#[test]
+fn an_overloaded_set_hands_over_and_fails_over() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let overload = offers(&[0, 1, 2], CAPACITY * 5, TIMEOUT);
+        callers.run(SECOND * 15, &overload);
+        let [primary, successor, _] = callers.members();
+        callers.world.hand_over(callers.world.pid_of(primary).unwrap(), member(successor));
+        callers.run(SECOND * 10, &overload);
+        assert_eq!(callers.members()[0], successor);
+        assert_answers(&mut callers, &overload, CAPACITY, 85);
+
+        callers.world.keep_down(successor, Crash::Kill, SECOND * 100);
+        callers.run(SECOND * 5, &overload);
+        assert_answers(&mut callers, &overload, CAPACITY, 85);
+    }
+}
+
+/// A member that stands still once must not take that for its usual speed.
+#[test]
+fn a_stall_does_not_weaken_the_limit() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        callers.world.plan.durations.steady_sync = Some(MILLISECOND * 1800);
+        callers.run(SECOND, &offers(&[0, 1, 2], 30, SECOND * 10));
+        callers.world.plan.durations.steady_sync = None;
+        let overload = offers(&[0, 1, 2], CAPACITY * 3, SECOND * 10);
+        callers.run(SECOND * 25, &overload);
+        assert!(!assert_answers(&mut callers, &overload, CAPACITY, 85).was_unready);
+    }
+}
+
+#[test]
+fn frequent_digests_do_not_disturb_the_limit() {
+    for mut plan in plans() {
+        plan.durations.digest = MILLISECOND * 15;
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let overload = offers(&[0, 1, 2], CAPACITY * 3, TIMEOUT);
+        callers.run(SECOND * 15, &overload);
+        let digests = callers.world.counts.digests;
+        assert_answers(&mut callers, &overload, CAPACITY, 85);
+        assert!(callers.world.counts.digests > digests);
+    }
+}
+
+#[test]
+fn a_set_with_narrow_links_answers_what_they_carry() {
+    for (plan, writers) in plans().flat_map(|plan| [(plan.clone(), 1), (plan, 3)]) {
+        let mut callers = Callers::new(&plan, Duration::ZERO);
+        // A request takes about 150 bytes of a vote.
+        callers.world.network.byte_takes = SECOND / (CAPACITY * 5 * 150);
+        let overload = offers(&callers.members()[..writers], CAPACITY * 15, TIMEOUT);
+        callers.run(SECOND * 15, &overload);
+        assert_answers(&mut callers, &overload, CAPACITY * 5, 70);
+    }
+}
+
+#[test]
+fn a_quick_primary_answers_what_two_slow_followers_apply() {
+    for (plan, times) in plans().flat_map(|plan| [(plan.clone(), 2), (plan.clone(), 3), (plan, 10)]) {
+        let mut callers = Callers::new(&plan, APPLY_TAKES * 2);
+        let [primary, ..] = callers.members();
+        callers.apply_takes[primary] = Duration::ZERO;
+        let overload = offers(&[primary], CAPACITY / 2 * times, TIMEOUT);
+        callers.run(SECOND * 25, &overload);
+        assert_answers(&mut callers, &overload, CAPACITY / 2, 70);
+    }
+}
+
+#[test]
+fn a_burst_that_fits_its_timeout_is_answered() {
+    for (plan, node) in plans().zip([0, 1]) {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let trickle = offers(&[callers.members()[node]], 20, SECOND * 20);
+        for _ in 0..CAPACITY * 10 {
+            callers.write(trickle[0]);
+        }
+        let tally = callers.run(SECOND * 15, &trickle);
+        assert_none_fails(callers, tally);
+    }
+}
+
+#[test]
+fn slow_disks_cost_no_write() {
+    for (sync, timeout) in [(MILLISECOND * 500, MILLISECOND * 1700), (MILLISECOND * 1500, SECOND * 10)] {
+        for (plan, writers) in plans().zip([1, 3]) {
+            let mut callers = Callers::new(&plan, Duration::ZERO);
+            let load = offers(&callers.members()[..writers], 900, timeout);
+            callers.run(SECOND * 2, &load);
+            callers.world.plan.durations.steady_sync = Some(sync);
+            let tally = callers.run(SECOND * 20, &load);
+            assert_none_fails(callers, tally);
+        }
+    }
+}
+
+/// Both followers stand still for so long that the primary throttles its votes.
+#[test]
+fn a_stall_of_the_followers_costs_no_write() {
+    for (plan, stall) in plans().zip([MILLISECOND * 1000, MILLISECOND * 1400]) {
+        let mut callers = Callers::new(&plan, Duration::ZERO);
+        let [primary, followers @ ..] = callers.members();
+        let load = offers(&[primary], 2000, SECOND * 3);
+        callers.run(SECOND * 2, &load);
+        for follower in followers {
+            callers.world.nodes[follower].conditions.hung_execution_until = callers.world.now + stall;
+        }
+        let tally = callers.run(SECOND * 8, &load);
+        assert!(tally.slowest_answer > MILLISECOND * 100, "{tally:?}");
+        assert_none_fails(callers, tally);
+    }
+}
+
+#[test]
+fn an_impatient_caller_costs_the_others_no_write() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        callers.world.plan.durations.steady_sync = Some(MILLISECOND * 60);
+        let load = [offers(&[0], 20, MILLISECOND * 50), offers(&[0], 150, TIMEOUT)].concat();
+        let tally = callers.run(SECOND * 20, &load);
+        assert!(tally.answered > 145 * 20 && tally.longest_failed < TIMEOUT, "{tally:?}");
+    }
+}
+
+#[test]
+fn a_long_save_costs_no_write() {
+    for mut plan in plans() {
+        plan.service.saves_aside = false;
+        let mut callers = Callers::new(&plan, APPLY_TAKES / 5);
+        let [_, follower, _] = callers.members();
+        let load = offers(&[follower], CAPACITY, SECOND * 10);
+        callers.run(SECOND * 2, &load);
+        let world = &mut callers.world;
+        world.nodes[follower].conditions.hung_save_until = world.now + SECOND * 9;
+        let decree = world.checker.history.last_executed();
+        world.give_event(world.pid_of(follower).unwrap(), Event::OrderCheckpoint(decree));
+        let tally = callers.run(SECOND * 15, &load);
+        assert!(tally.slowest_answer > SECOND * 7, "{tally:?}");
+        assert_none_fails(callers, tally);
+    }
+}
+
+#[test]
+fn an_election_refuses_no_write() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let [primary, first, second] = callers.members();
+        let load = offers(&[first, second], CAPACITY / 2, TIMEOUT);
+        callers.run(SECOND * 2, &load);
+        callers.world.freeze(primary, SECOND * 100);
+        let tally = callers.run(SECOND * 10, &load);
+        assert!(tally.answered > CAPACITY / 2 * 9, "{tally:?}");
+        assert_eq!(callers.world.checker.busy, 0);
+    }
+}
