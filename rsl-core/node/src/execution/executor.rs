@@ -132,14 +132,14 @@ impl Executor<'_> {
     pub(super) fn execute_requests(&self, vote: &Vote, tokens: Vec<RequestToken>) -> bool {
         let state = self.state;
         let decree = vote.decree();
+        // A replica that replays or catches up may never accept an entry of version 7 as its newest.
+        if vote.link().is_some() {
+            state.progress.note_pipelined();
+        }
         let executed = state.progress.executed();
         assert!(decree.follows(executed), "decree {decree} cannot be executed after {executed}");
         assert!(tokens.is_empty() || tokens.len() == vote.request_count() as usize, "one token per request");
         state.progress.set_executed(decree);
-        // A replica that replays its log or catches up may never accept such an entry as its newest.
-        if vote.link().is_some() {
-            state.progress.note_pipelined();
-        }
         if vote.request_count() == 0 || decree <= state.stored.skips_through() {
             assert!(
                 tokens.is_empty(),
