@@ -1,6 +1,9 @@
 //! Simulates a rolling upgrade of the service and its rollback, as the manual describes them. The new build
 //! usually has a bug that makes its state wrong (*spoils* it). That state must not spread to members with the
 //! earlier build. All other faults of the plan continue meanwhile.
+//!
+//! In some rollouts the operator holds the version with `max_set_version`, so that the set can go back after
+//! all members have run the new build.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +17,7 @@ use crate::checks::soundness::voters_of;
 use crate::plan::{Incident, node_of};
 use crate::world::disk::Crash;
 use crate::world::process::Process;
-use crate::world::service::Flaw;
+use crate::world::service::{Build, Flaw};
 use crate::world::{Check, World};
 
 /// The decrees that may pass until a primary has a new report.
@@ -36,6 +39,8 @@ pub(crate) struct Release {
     checked_records: usize,
     /// The nodes that have been given the new build at some time.
     upgraded: BTreeSet<usize>,
+    /// The nodes that have been given the new build without `max_set_version` at some time.
+    unheld: BTreeSet<usize>,
 }
 
 impl Release {
@@ -85,6 +90,8 @@ impl World<'_> {
                 self.incident_state.proposed = self.checker.history.last_executed();
             }
             self.install_new_build(node, flaw);
+        } else if older.is_empty() && are_upgraded_ready && flaw == Flaw::Nothing {
+            self.maybe_lift_hold();
         }
 
         // When the time is up, all members have been rolled back above. That suffices unless a majority may
@@ -99,8 +106,48 @@ impl World<'_> {
         (0..self.nodes.len()).any(|node| self.why_unready(node).is_some_and(|why| why.contains(advice)))
     }
 
+    /// Whether the founders are the members throughout the run, so that each has a say in the version.
+    fn keeps_founders(&self) -> bool {
+        !self.plan.faults.iter().any(|(_, fault)| fault.changes_members() || fault.makes_new_set())
+    }
+
+    /// May take the next step of the rolling restart that removes `max_set_version`.
+    fn maybe_lift_hold(&mut self) {
+        let holder = (0..self.nodes.len()).find(|node| self.nodes[*node].build.max_set_version.is_some());
+        let Some(node) = holder else { return };
+        if self.keeps_founders() && self.rng.chance(200) {
+            self.nodes[node].build.max_set_version = None;
+            self.release.unheld.insert(node);
+            self.restart_for_release(node);
+        }
+    }
+
+    /// Checks that the version does not rise while a founder has never run the new build without
+    /// `max_set_version` [V7-53].
+    fn check_hold(&self) -> Check {
+        let is_held = self.plan.service.holds_version
+            && (0..self.plan.initial).any(|node| !self.release.unheld.contains(&node));
+        if !is_held {
+            return Ok(());
+        }
+        match self.checker.population.set_version() {
+            0 => Ok(()),
+            version => {
+                Err(Violation::new("V7-53", format!("the set has version {version} despite the hold")))
+            }
+        }
+    }
+
     fn install_new_build(&mut self, node: usize, flaw: Flaw) {
+        // The operator may forget the setting at any member but the first.
+        let holds_version = self.plan.service.holds_version;
+        let is_forgotten = holds_version && node > 0 && self.keeps_founders() && self.rng.chance(300);
+        if is_forgotten {
+            self.release.unheld.insert(node);
+        }
         let machine = &mut self.nodes[node];
+        machine.build.max_set_version =
+            (holds_version && !is_forgotten).then_some(self.incident_state.sound_version);
         machine.build.flaw = Some((flaw, self.incident_state.proposed));
         machine.build.version = self.incident_state.sound_version + 1;
         machine.has_lost_way_back |= machine.conditions.full_disk_until > self.now;
@@ -111,6 +158,7 @@ impl World<'_> {
     fn roll_back(&mut self, node: usize) {
         let build = &mut self.nodes[node].build;
         build.flaw = None;
+        build.max_set_version = None;
         build.version = self.incident_state.sound_version;
         self.release.rolled_back_at = self.checker.history.last_proposed();
         self.restart_for_release(node);
@@ -212,7 +260,8 @@ impl World<'_> {
     fn restart_for_release(&mut self, node: usize) {
         let build = &self.nodes[node].build;
         self.trace.note(self.now, &[47, node as u64, build.version.into()], || {
-            format!("node {node} gets version {} with the flaw {:?}", build.version, build.flaw)
+            let Build { version, flaw, max_set_version, .. } = build;
+            format!("node {node} gets version {version} with the flaw {flaw:?}, held at {max_set_version:?}")
         });
         if self.nodes[node].process.is_some() {
             self.crash(node, Crash::Kill, Duration::from_millis(50));
@@ -234,6 +283,7 @@ impl World<'_> {
     /// log is spoiled [V7-58] [V7-59].
     pub(crate) fn check_release(&mut self, node: usize) -> Check {
         self.check_digest_records()?;
+        self.check_hold()?;
         self.update_heard_since(node);
         let build = &self.nodes[node].build;
         let Some(process) = &self.nodes[node].process else { return Ok(()) };

@@ -37,6 +37,8 @@ pub(crate) struct Service {
     pub(crate) has_digest: bool,
     /// The service is upgraded during the run.
     pub(crate) has_versions: bool,
+    /// The operator rolls a release out with the setting `max_set_version`.
+    pub(crate) holds_version: bool,
     /// A member stops if its answers differ from those of the others.
     pub(crate) stops_for_answers: bool,
     pub(crate) digest_change: Option<DigestChange>,
@@ -283,6 +285,7 @@ impl Plan {
         }
         let service = &mut self.service;
         service.incident = Some(Incident::BadRelease(flaw));
+        service.holds_version = Rng::new(self.seed, 120).chance(400);
         if flaw != Flaw::Nothing {
             // Only a digest shows a spoiled state.
             service.has_digest |= !matches!(flaw, Flaw::SavesWhatNobodyLoads | Flaw::FailsToSave);
