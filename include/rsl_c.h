@@ -103,7 +103,7 @@
 #define RSL_ABI_MAJOR 1
 
 // The minor version of the ABI. It rises with additions.
-#define RSL_ABI_MINOR 20
+#define RSL_ABI_MINOR 21
 
 // The request gets a decree of its own.
 #define RSL_REQ_EXCLUSIVE 1

@@ -275,6 +275,10 @@ typedef struct rsl_application {
   // set. The library then ignores the order when it checks that a repeated request has the same command.
   // JSON commands do not need this. Since ABI 1.18.
   uint32_t has_unordered_commands;
+  // The version of the service that has last changed the digest on purpose, or 0. The build ignores the
+  // digests of lower versions, as with the setting `digest_since_version`. The higher of the two counts.
+  // Since ABI 1.21.
+  uint64_t digest_changed_in_service_version;
 } rsl_application;
 
 // A setting. Letter case, hyphens and underscores in its name are ignored. docs/SETTINGS.md lists the names.
@@ -445,6 +449,16 @@ rsl_status RSL_CALL rsl_note_unknown_value(const char *name);
 // The check is unnecessary if the set has applied the command before, or if the service declares versions.
 // Call this only inside apply. Since ABI 1.15.
 int32_t RSL_CALL rsl_command_is_trusted(void);
+
+// Returns 1 if the apply callback should look for values of the current command that the program has no
+// field for, and otherwise 0. That mostly concerns the commands of earlier versions of the service. The
+// callback reports each such value with `rsl_note_dropped_value`. Since ABI 1.21.
+int32_t RSL_CALL rsl_command_needs_value_check(void);
+
+// Reports that the program has no field for a value of the command that is being applied. Leave out a value
+// that is zero or empty, or that the program drops on purpose. If the result is `RSL_E_STATE`, the apply
+// callback must fail with the text of `rsl_last_error`, and must not apply the command. Since ABI 1.21.
+rsl_status RSL_CALL rsl_note_dropped_value(const char *name);
 
 // Fills in the position and the time of the command that is being applied, and the service version that the
 // set uses. Outside the `apply` callback, it returns `RSL_E_STATE`. Since ABI 1.16.

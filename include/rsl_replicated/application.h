@@ -74,6 +74,10 @@ template <class S> inline constexpr bool is_serialized = !has_load<S> && !has_sa
 template <class S> using ChoosesCopy = Is<SavedCopy, typename S::Snapshot>;
 template <class S> inline constexpr bool chooses_copy = compiles<void, ChoosesCopy, S>;
 
+// The type of the result decides, so that a member of an earlier program cannot match by its name.
+template <class S> using ChangesDigest = Is<DigestChange, std::decay_t<decltype(lvalue<S>().digest_changed_in_service_version())>>;
+template <class S> inline constexpr bool changes_digest = compiles<void, ChangesDigest, S>;
+
 // begin does not count, because containers have it too.
 template <class S> inline constexpr bool is_on_disk = has_commit<S> || has_sync<S> || has_note<S>;
 
@@ -94,6 +98,7 @@ template <class S> constexpr bool check_members() {
     static_assert(!has_alarm<S> || has_advance<S>, "rsl: a state with an alarm needs: void advance(rsl::Time)");
     static_assert(lacks_or_fits_digest<S>, "rsl: digest has to be public: std::uint64_t digest() const");
     static_assert(lacks_or_fits_service_version<S>, "rsl: service_version has to be public: static std::uint32_t service_version()");
+    static_assert(!changes_digest<S> || has_service_version<S>, "rsl: a state with an rsl::DigestChange needs service_version");
     static_assert(lacks_or_fits_required_version<S>,
                   "rsl: required_version has to be public: static std::uint32_t required_version(const Command&)");
     static_assert(lacks_or_fits_use_set_version<S>, "rsl: use_set_version has to be public: void use_set_version(std::uint32_t)");
@@ -156,6 +161,7 @@ template <class S, class Make> struct Application {
         all.load = load;
         all.states = std::is_empty_v<Make> ? RSL_STATES_SEPARATE : RSL_STATES_MAY_SHARE;
         if constexpr (fits_service_version<S>) all.version = S::service_version();
+        if constexpr (changes_digest<S>) all.digest_changed_in_service_version = S::digest_changed_in_service_version().version;
         if constexpr (fits_save<S> || is_serialized<S>) all.save = save;
         if constexpr (fits_use_set_version<S>) all.use_version = use_version;
         if constexpr (fits_advance<S>) all.advance = advance;

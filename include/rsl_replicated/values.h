@@ -22,6 +22,13 @@ using Time = std::chrono::time_point<std::chrono::system_clock, std::chrono::mic
 // What a state on disk keeps for the library: keys with their values. A note replaces an earlier one with the same key.
 using Notes = std::vector<std::pair<std::uint32_t, std::string>>;
 
+// With this result, a state declares the version of the service that has last changed its digest on purpose:
+//     static rsl::DigestChange digest_changed_in_service_version() { return {2}; }
+// The build then ignores the digests of lower versions, as with the setting digest_since_version. The higher of the two counts.
+struct DigestChange {
+    std::uint32_t version = 0;
+};
+
 // The place of a command in the history of a set. It is written DECREE.INDEX.
 struct Position {
     std::uint64_t decree = 0;  // The log entry.

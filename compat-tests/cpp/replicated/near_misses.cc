@@ -38,6 +38,8 @@ struct Plain {
 STATE(Right, : Base {});
 STATE(RightOnDisk, : Disk {});
 STATE(RightWithAlarm, : Timed { std::optional<rsl::Time> alarm() const; });
+STATE(RightWithThatName, : Base { static std::uint32_t digest_changed_in_service_version(); });
+static_assert(!rsl::detail::changes_digest<RightWithThatName>);
 inline auto starts() { return rsl::Replicated<Right>::start({}); }
 
 #ifdef MISTAKES
@@ -66,6 +68,7 @@ STATE(V, : Disk { void commit(); });                                           /
 STATE(W, : Disk { bool sync(const rsl::Notes&); });                            // refused: void sync(
 STATE(X, final : Base {});                                                     // refused: must not be final
 STATE(Y, : Disk { using Snapshot = rsl::SavedCopy; });                         // refused: either rsl::SavedCopy
+STATE(Z, : Base { static rsl::DigestChange digest_changed_in_service_version(); });  // refused: needs service_version
 struct Derivable {
     virtual ~Derivable();
     template <class Archive> void serialize(Archive&) {}

@@ -87,9 +87,21 @@ inline void versions() {
         CHECK(FAILS(TooEarly, "needs version 2", old.write({Order::Double, 0})).is_not_executed());
     }
     Bank::build = 2;
-    const Replica bank = Replica::start(founder(1, 1)).value();
-    CHECK(soon([&] { return bank.progress()->version == 2; }));
-    CHECK(bank.write({Order::Double, 0}).get().value == 8 && bank.read(&Bank::version).get() == 2);
+    {
+        const Replica bank = Replica::start(founder(1, 1)).value();
+        CHECK(soon([&] { return bank.progress()->version == 2; }));
+        CHECK(bank.write({Order::Double, 0}).get().value == 8 && bank.read(&Bank::version).get() == 2);
+    }
+    // This build has another digest, which it must declare.
+    Bank::build = 3;
+    {
+        const Replica silent = Replica::start(founder(1, 1)).value();
+        CHECK(soon([&] { return silent.health()->why.find("declare that its digest has changed") != std::string::npos; }));
+    }
+    Bank::digest_changed_in = 3;
+    const Replica declared = Replica::start(founder(1, 1)).value();
+    CHECK(soon([&] { return declared.progress()->version == 3; }));
+    CHECK(declared.read(total_of).get() == 8);
 }
 
 inline void members() {

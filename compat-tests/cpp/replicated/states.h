@@ -145,9 +145,10 @@ struct Bank {
     }
     std::uint64_t digest() const {
         ++digests;
-        return std::uint64_t(total);
+        return std::uint64_t(build < 3 ? total : ~total);
     }
     static std::uint32_t service_version() { return build; }
+    static rsl::DigestChange digest_changed_in_service_version() { return {digest_changed_in}; }
     static std::uint32_t required_version(const Order& order) { return order.kind == Order::Double ? 2 : 0; }
     void use_set_version(std::uint32_t now) { version = now; }
 
@@ -165,7 +166,7 @@ struct Bank {
     bool was_loaded = false;
     static inline std::atomic<int> alive{0}, digests{0};
     static inline std::atomic<std::uint64_t> begun{0};
-    static inline std::atomic<std::uint32_t> build{0};
+    static inline std::atomic<std::uint32_t> build{0}, digest_changed_in{0};
     static inline std::atomic<bool> fails_to_start{false}, fails_to_save{false};
 };
 

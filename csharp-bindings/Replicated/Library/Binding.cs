@@ -7,11 +7,13 @@ using Rsl.Records;
 namespace Rsl;
 
 /// <summary>What a versioned state has declared. The delegate is a Func from its command to a version.</summary>
-internal sealed record Versions(uint OfService, Delegate Required);
+internal sealed record Versions(uint OfService, Delegate Required, uint DigestChangedIn = 0);
 
-internal abstract class Binding(uint serviceVersion)
+internal abstract class Binding(Versions? versions)
 {
-    internal uint ServiceVersion => serviceVersion;
+    internal uint ServiceVersion { get; } = versions?.OfService ?? 0;
+
+    internal uint DigestChangedIn { get; } = versions?.DigestChangedIn ?? 0;
 
     /// <summary>
     /// Stands for an answer that cannot be encoded. The command has been applied by then, and a failure would end every member. Its
@@ -25,8 +27,12 @@ internal abstract class Binding(uint serviceVersion)
     internal abstract List<string> CheckDefaults(bool onlyWarns);
 
     /// <summary>Applies a command and writes its answer. Returns why that has no encoded form, if it has none.</summary>
-    /// <remarks>A trusted command is not checked for unknown fields.</remarks>
-    internal abstract Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted);
+    /// <remarks>
+    /// The seal of a trusted command is ignored. If there is an onDropped, it first gets the name of each value without a field, and
+    /// may throw.
+    /// </remarks>
+    internal abstract Exception? Apply(
+        object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted, Action<string>? onDropped);
 
     /// <summary>Writes a command whose type the compiler could not check, and returns the version that it needs.</summary>
     internal abstract uint EncodeAny(object? command, ArrayBufferWriter<byte> into);
@@ -44,7 +50,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
     private bool isChecked;
 
     internal Binding(object? codecs, Versions? versions, bool enumsByName)
-        : base(versions?.OfService ?? 0)
+        : base(versions)
     {
         (commands, answers) = codecs is null
             ? (Codec.Usual<TCommand>(enumsByName), Codec.Usual<TAnswer>(enumsByName))
@@ -87,9 +93,10 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    internal override Exception? Apply(object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted)
+    internal override Exception? Apply(
+        object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted, Action<string>? onDropped)
     {
-        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(ReadLogged(command, isTrusted));
+        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(ReadLogged(command, isTrusted, onDropped));
         try
         {
             answers.Encode(value, answer);
@@ -161,11 +168,16 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    private TCommand ReadLogged(ReadOnlySpan<byte> command, bool isTrusted)
+    private TCommand ReadLogged(ReadOnlySpan<byte> bytes, bool isTrusted, Action<string>? onDropped)
     {
         try
         {
-            return isTrusted ? commands.Decode(command) : commands.DecodeCommand(command);
+            TCommand command = isTrusted ? commands.Decode(bytes) : commands.DecodeCommand(bytes);
+            if (onDropped is not null)
+            {
+                commands.ValuesWithoutAField(command, bytes).ForEach(onDropped);
+            }
+            return command;
         }
         catch (Exception error) when (error is not OutOfMemoryException)
         {

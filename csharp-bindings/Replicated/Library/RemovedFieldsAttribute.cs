@@ -9,6 +9,10 @@ namespace Rsl;
 /// other saved value without a field fails the load of a <see cref="RecordState{TData}"/>, and raises an
 /// alert in a <see cref="JsonState{TData}"/>.
 /// </summary>
+/// <remarks>
+/// The list also counts for the stored answers to repeated requests, and for the commands of earlier versions.
+/// See <see cref="IChangedDigestState{TSelf, TCommand}"/>.
+/// </remarks>
 /// <param name="names">The names under which the fields were saved.</param>
 [AttributeUsage(AttributeTargets.Class | AttributeTargets.Struct, AllowMultiple = true)]
 public sealed class RemovedFieldsAttribute(params string[] names) : Attribute

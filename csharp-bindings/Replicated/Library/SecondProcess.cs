@@ -119,7 +119,7 @@ namespace Rsl
                     (state as IVersionedState)?.UseSetVersion(binding.ServiceVersion);
                     (state as ITimedState)?.Advance(job.Time.AddMilliseconds(lines.Count));
                     (state as IPositionedState)?.UsePosition(new(uint.MaxValue, (uint)lines.Count));
-                    binding.Apply(state, command, answer, isTrusted: true);
+                    binding.Apply(state, command, answer, isTrusted: true, onDropped: null);
                     lines.Add($"{Convert.ToHexString([.. answer.WrittenSpan.ToArray().Order()])} {(state as IDigestState)?.Digest()}");
                 }
             }

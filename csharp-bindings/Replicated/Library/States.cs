@@ -20,12 +20,14 @@ public interface IReplicatedState
     /// <param name="stream">It is buffered, and valid until this method returns.</param>
     void Load(Stream stream);
 
-    // The generic interfaces implement these three. That tells the library their type arguments without reflection.
+    // The generic interfaces implement these four. That tells the library their type arguments without reflection.
     internal static abstract Binding Bind(object? codecs, Versions? versions, bool enumsByName);
 
     internal static virtual object? OwnCodecs => null;
 
     internal static virtual Versions? OwnVersions => null;
+
+    internal static virtual uint OwnDigestChange => 0;
 }
 
 /// <summary>
@@ -136,6 +138,23 @@ public interface IVersionedState<TSelf, TCommand> : IVersionedState
     static abstract uint RequiredVersion(TCommand command);
 
     static Versions? IReplicatedState.OwnVersions => new(TSelf.ServiceVersion, new Func<TCommand, uint>(TSelf.RequiredVersion));
+}
+
+/// <summary>A versioned state whose digest has changed on purpose, for instance because it has lost a field.</summary>
+/// <remarks>
+/// The build ignores the digests of lower versions, as with the setting digest_since_version. The higher of the two counts. No digest
+/// then checks how it reads the commands of those versions. So it stops at a command in JSON that has a value without a field, unless
+/// that value is zero, false, empty or null, or a <see cref="RemovedFieldsAttribute"/> lists it.
+/// </remarks>
+/// <typeparam name="TSelf">The class that implements this interface.</typeparam>
+/// <typeparam name="TCommand">Its commands.</typeparam>
+public interface IChangedDigestState<TSelf, TCommand> : IVersionedState<TSelf, TCommand>
+    where TSelf : IChangedDigestState<TSelf, TCommand>
+{
+    /// <summary>The version that has last changed the digest. Later builds keep this number, until one changes the digest again.</summary>
+    static abstract uint DigestChangedInServiceVersion { get; }
+
+    static uint IReplicatedState.OwnDigestChange => TSelf.DigestChangedInServiceVersion;
 }
 
 /// <summary>A state that chooses how its commands and answers become bytes.</summary>

@@ -65,6 +65,16 @@ pub trait Application: Send + Sync + 'static {
         0
     }
 
+    /// Returns the service version that has last changed the [digest](StateDigest) on purpose. Later builds
+    /// return the same number, until one changes the digest again. The build then ignores the digests of
+    /// lower versions, as with the setting `digest_since_version`. The higher of the two counts.
+    ///
+    /// No digest checks how such a build reads the commands of those versions. So it stops at one that has a
+    /// value without a field, unless [`json_codec!`](crate::json_codec) lists that value as removed.
+    fn digest_changed_in_service_version(&self) -> u32 {
+        0
+    }
+
     /// Returns the lowest service version that `command` needs. Until the set reaches that version, a write
     /// of the command fails with [`WriteError::TooEarly`](super::WriteError::TooEarly).
     fn required_version(command: &Self::Command) -> u32
@@ -109,8 +119,8 @@ pub trait StateDigest {
     /// Returns a hash of everything that the commands have changed in the state. The hash must not depend on
     /// anything else, such as the order of a `HashMap`, the layout of a file, or the [`Notes`](super::Notes).
     /// The log stores the digest, and later builds must compute the same digest for the same commands, unless
-    /// the setting `digest_since_version` says otherwise. So avoid `DefaultHasher`, which may change with the
-    /// compiler.
+    /// they [declare a change](Application::digest_changed_in_service_version). So avoid `DefaultHasher`,
+    /// which may change with the compiler.
     ///
     /// While there are writes, the library calls this every two seconds, or less often if the calls would
     /// take more than 1% of the time. No command is applied during the call, so an application with a large

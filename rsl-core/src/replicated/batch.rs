@@ -5,7 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::SystemTime;
 
-use super::request::{decode, decode_whole};
+use super::request::{check_values, decode, decode_whole};
 use super::state::Typed;
 use super::{Codec, Notes, Position};
 use crate::node::replicated as untyped;
@@ -45,7 +45,14 @@ impl<Command: Codec, Answer: Codec> Batch<'_, Command, Answer> {
     /// The first error that `apply` returns.
     pub fn run<E>(self, mut apply: impl FnMut(Command, Position) -> Result<Answer, E>) -> Result<Notes, E> {
         let decode = if self.untyped.is_trusted() { decode } else { decode_whole };
-        self.run_bytes(|command, at| apply(decode(command), at))
+        let value_check = self.untyped.value_check();
+        self.run_bytes(|bytes, at| {
+            let command = decode(bytes);
+            if let Some(check) = &value_check {
+                check_values(&command, bytes, check);
+            }
+            apply(command, at)
+        })
     }
 }
 

@@ -19,7 +19,7 @@ use crate::replica::shared::Replicas;
 pub use super::budget::Budget;
 pub use super::keys::with_request;
 pub use super::named::Named;
-pub use crate::node::replicated::{Key, Objects, note_unknown_value};
+pub use crate::node::replicated::{Key, Objects, ValueCheck, note_unknown_value};
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
 
 /// A function that creates an empty in-memory state.
@@ -64,6 +64,12 @@ pub fn longest_command<A: Replicable>(member: &Replicated<A>) -> u64 {
 #[must_use]
 pub const fn is_trusted<Command, Answer>(batch: &Batch<'_, Command, Answer>) -> bool {
     batch.untyped.is_trusted()
+}
+
+/// Takes the values that decoding drops from the commands of `batch`. `None` if they need no check.
+#[must_use]
+pub fn value_check<Command, Answer>(batch: &Batch<'_, Command, Answer>) -> Option<ValueCheck> {
+    batch.untyped.value_check()
 }
 
 /// Like [`Batch::run`], without decoding the commands.

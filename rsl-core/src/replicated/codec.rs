@@ -36,6 +36,13 @@ pub trait Codec: Sized + Send + 'static {
         Ok(())
     }
 
+    /// Returns the names of the values in `bytes`, from which this command was decoded, that it has no field
+    /// for. It leaves out those that are zero or empty, or are listed as removed.
+    #[doc(hidden)]
+    fn values_without_a_field(&self, _bytes: &[u8]) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Adds the field at which `decode` has failed to its error.
     #[doc(hidden)]
     #[must_use]
@@ -110,6 +117,10 @@ impl<T: Codec> Codec for Option<T> {
         self.as_ref().map_or(Ok(()), |value| value.check_whole(&bytes[1..]))
     }
 
+    fn values_without_a_field(&self, bytes: &[u8]) -> Vec<String> {
+        self.as_ref().map_or_else(Vec::new, |value| value.values_without_a_field(&bytes[1..]))
+    }
+
     fn locate_error(bytes: &[u8], error: io::Error) -> io::Error {
         T::locate_error(bytes.get(1..).unwrap_or_default(), error)
     }
@@ -121,9 +132,23 @@ impl<T: Codec> Codec for Option<T> {
 /// A write is refused if its command would decode to a different value, as an infinite number does. If the
 /// service declares no [versions](crate::replicated::Application::service_version), a member stops rather
 /// than ignore an unknown field of a new command, unless that field is `null`.
+///
+/// A service with versions looks for values without a field in the commands of its earlier versions. Such a
+/// value stops a build that [has changed its
+/// digest](crate::replicated::Application::digest_changed_in_service_version), unless it is zero, `false`,
+/// empty or `null`, or `removed` lists its name. `"note"` means that name everywhere in the command, and
+/// `"lines.note"` only inside `lines`. A call with this list takes one type.
+///
+/// ```
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Order {
+///     item: String,
+/// }
+/// rsl_core::json_codec!(Order, removed: ["trace"]);
+/// ```
 #[macro_export]
 macro_rules! json_codec {
-    ($($type:ty),+ $(,)?) => {$(
+    ($type:ty, removed: [$($removed:expr),* $(,)?] $(,)?) => {
         impl $crate::replicated::Codec for $type {
             fn encode(&self, into: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
                 ::serde_json::to_writer(into, self).map_err(::std::io::Error::other)
@@ -143,10 +168,17 @@ macro_rules! json_codec {
                 })
             }
 
+            fn values_without_a_field(&self, bytes: &[u8]) -> ::std::vec::Vec<::std::string::String> {
+                $crate::replicated::json::dropped_values(self, bytes, &[$($removed),*])
+            }
+
             fn locate_error(bytes: &[u8], error: ::std::io::Error) -> ::std::io::Error {
                 let mut from = ::serde_json::Deserializer::from_slice(bytes);
                 $crate::replicated::saved::locate::<Self>(&mut from, error)
             }
         }
+    };
+    ($($type:ty),+ $(,)?) => {$(
+        $crate::json_codec!($type, removed: []);
     )+};
 }

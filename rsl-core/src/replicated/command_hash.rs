@@ -37,6 +37,8 @@ pub(super) enum CommandHasher<'a> {
     Ignoring(&'a HashSet<u64>),
     /// Collects each scalar in `found`.
     CollectingScalars { found: &'a RefCell<Vec<Scalar>>, enclosing_key: u64 },
+    /// Collects the hashed name of each field that is skipped, with the number of JSON keys around it.
+    CollectingSkipped { found: &'a RefCell<HashSet<(u64, usize)>>, depth: usize },
 }
 
 /// A number, string or boolean in a command.
@@ -113,7 +115,22 @@ impl<'a> CommandHasher<'a> {
             looks_default: variant == NO_VARIANT,
             ..CommandHash::default()
         };
-        Ok(CompoundHasher { hasher: self, hashed, order, pending_key: 0 })
+        // JSON writes the name of a variant as a key.
+        let hasher = if variant == NO_VARIANT { self } else { self.inside(key_hash(variant)) };
+        Ok(CompoundHasher { hasher, hashed, order, pending_key: 0 })
+    }
+
+    /// The hasher for the value of `key`.
+    const fn inside(self, key: u64) -> CommandHasher<'a> {
+        match self {
+            CommandHasher::CollectingScalars { found, .. } => {
+                CommandHasher::CollectingScalars { found, enclosing_key: key }
+            }
+            CommandHasher::CollectingSkipped { found, depth } => {
+                CommandHasher::CollectingSkipped { found, depth: depth + 1 }
+            }
+            CommandHasher::Whole | CommandHasher::CollectingDefaults(_) | CommandHasher::Ignoring(_) => self,
+        }
     }
 }
 
@@ -155,13 +172,7 @@ impl CompoundHasher<'_> {
 
     /// Hashes the value of a field or a map entry, without adding it.
     fn hash_value(&self, key: u64, value: &(impl Serialize + ?Sized)) -> Result<CommandHash, Error> {
-        let hasher = match self.hasher {
-            CommandHasher::CollectingScalars { found, .. } => {
-                CommandHasher::CollectingScalars { found, enclosing_key: key }
-            }
-            other => other,
-        };
-        value.serialize(hasher)
+        value.serialize(self.hasher.inside(key))
     }
 
     /// Adds a field or a map entry.
@@ -372,6 +383,9 @@ macro_rules! impl_struct {
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
+                if let CommandHasher::CollectingSkipped { found, depth } = self.hasher {
+                    found.borrow_mut().insert((key_hash(name), depth));
+                }
                 self.add_entry(key_hash(name), NULL);
                 Ok(())
             }

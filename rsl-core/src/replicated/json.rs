@@ -3,7 +3,8 @@
 //!
 //! There are two checks. Before a write, [`seal`] refuses a command that would decode as another value, and
 //! may mark its bytes with a *seal*. When a member applies a sealed command, [`check_whole`] fails if this
-//! build drops one of its fields, because the member would then reach another state than the others.
+//! build drops one of its fields, because the member would then reach another state than the others. A
+//! service with versions has no seal, and [`dropped_values`] checks the commands of its earlier versions.
 //!
 //! This module does not use `serde_json` directly, because that crate's implementations of comparison and sum
 //! traits would change type inference in every program that uses this library. The macros pass in the
@@ -18,6 +19,7 @@ use serde::Serialize;
 
 use super::Codec;
 use super::command_hash::{CommandHasher, Scalar, key_hash};
+pub use super::dropped_values::dropped_values;
 
 /// The suffix that marks a command from which no field may be dropped in decoding. JSON treats the suffix as
 /// white space.

@@ -83,6 +83,7 @@ mod changes;
 mod codec;
 mod command_hash;
 mod control;
+mod dropped_values;
 mod error;
 mod freshness;
 mod handle;

@@ -83,6 +83,11 @@ pub trait DiskApplication: Send + Sync + 'static {
         0
     }
 
+    /// See [the method of `Application`](super::Application::digest_changed_in_service_version).
+    fn digest_changed_in_service_version(&self) -> u32 {
+        0
+    }
+
     /// See [`Application::required_version`](super::Application::required_version).
     fn required_version(command: &Self::Command) -> u32
     where
@@ -116,6 +121,10 @@ impl<D: DiskApplication> Replicable for OnDisk<D> {
 
     fn own_version(&self) -> u32 {
         self.0.service_version()
+    }
+
+    fn own_digest_changed_in(&self) -> u32 {
+        self.0.digest_changed_in_service_version()
     }
 
     fn version_for(command: &D::Command) -> u32 {

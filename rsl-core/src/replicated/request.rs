@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use bytes::{Bytes, BytesMut};
 
 use super::Codec;
-use crate::node::replicated::{Kind, Time, UNREADABLE_COMMAND};
+use crate::node::replicated::{Kind, Time, UNREADABLE_COMMAND, ValueCheck};
 
 /// Requests are built in shared buffers of this size, so that most of them need no allocation of their own.
 const BUFFER_LEN: usize = 64 << 10;
@@ -33,6 +33,14 @@ pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
     let command: C = decode(bytes);
     command.check_whole(bytes).unwrap_or_else(|error| unreadable(&error));
     command
+}
+
+/// Reports the values that decoding has dropped from `bytes`, and panics if the member must stop for
+/// one [V7-53].
+pub(super) fn check_values(command: &impl Codec, bytes: &[u8], check: &ValueCheck) {
+    for name in command.values_without_a_field(bytes) {
+        check.note_dropped(&name).unwrap_or_else(|error| unreadable(&error));
+    }
 }
 
 fn unreadable(error: &io::Error) -> ! {

@@ -25,6 +25,10 @@ pub trait Replicable: Send + Sync + 'static {
     #[doc(hidden)]
     fn own_version(&self) -> u32;
     #[doc(hidden)]
+    fn own_digest_changed_in(&self) -> u32 {
+        0
+    }
+    #[doc(hidden)]
     fn version_for(command: &Self::Command) -> u32
     where
         Self: Sized;
@@ -64,6 +68,10 @@ impl<A: Application> Replicable for A {
 
     fn own_version(&self) -> u32 {
         self.service_version()
+    }
+
+    fn own_digest_changed_in(&self) -> u32 {
+        self.digest_changed_in_service_version()
     }
 
     fn version_for(command: &A::Command) -> u32 {
@@ -136,6 +144,7 @@ impl<A: Replicable> untyped::Application for Typed<A> {
             has_digest: self.0.as_digest().is_some(),
             digest_scheme: self.0.as_digest().map_or(0, StateDigest::scheme),
             version: self.0.own_version(),
+            digest_changed_in: self.0.own_digest_changed_in(),
             has_unordered_commands: self.0.has_unordered_commands(),
         }
     }

@@ -235,8 +235,10 @@ settings! {
         /// also drops its old state before it loads a copy, and local reads wait for that load.
         prove_checkpoints: bool = "on", by bool;
         /// A build of a `Replicated` service must reproduce the digests that earlier builds have put into the
-        /// log. If you have changed the digest on purpose, set this to the version of the service that made
-        /// the change. The digests of lower versions are then ignored.
+        /// log. If you have changed the digest on purpose, the build should declare the version of the
+        /// service that made the change. For a build that does not, set this to that version. The digests of
+        /// lower versions are then ignored, and a value without a field in their commands only raises an
+        /// alert.
         digest_since_version: u32 = "0", by u32;
         /// The version of a `Replicated` service's set does not rise above this value, which may be 0. Set it
         /// to the present version during an upgrade, so that the earlier build can come back until you remove

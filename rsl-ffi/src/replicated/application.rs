@@ -12,7 +12,7 @@ use rsl_core::node::replicated::Store;
 use rsl_core::replicated::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest, StoreResult, bindings};
 use smallvec::SmallVec;
 
-use super::callback::{IS_TRUSTED, Inside, Opaque, checked, reading, writing, written};
+use super::callback::{IS_TRUSTED, Inside, Opaque, ValueChecking, checked, reading, writing, written};
 use super::{RSL_STATES_MAY_SHARE, RSL_STATES_SEPARATE, rsl_application, rsl_command, rsl_note};
 use crate::guard::Fail;
 use crate::paths::c_path;
@@ -276,6 +276,10 @@ impl Replicable for Foreign {
         self.table.application.version
     }
 
+    fn own_digest_changed_in(&self) -> u32 {
+        self.table.application.digest_changed_in_service_version.try_into().unwrap_or(u32::MAX)
+    }
+
     fn version_for(command: &Command) -> u32 {
         command.required_version
     }
@@ -304,6 +308,7 @@ impl Replicable for Foreign {
         call!(self, use_version, version)?;
         call!(self, advance, time_us)?;
         IS_TRUSTED.set(bindings::is_trusted(&batch));
+        let _checking = ValueChecking::begin(bindings::value_check(&batch));
         let notes = bindings::run(batch, |bytes, position| {
             let command =
                 rsl_command { bytes: bytes.as_ptr(), len: bytes.len(), position: position.into(), time_us };

@@ -1,10 +1,11 @@
 //! Invokes the application's callbacks, and provides the functions with which they read input, write output
 //! and report failures.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ffi::{c_char, c_void};
 use std::io::{self, Read, Write};
 
+use rsl_core::replicated::bindings::ValueCheck;
 use rsl_core::replicated::{Applying, bindings};
 
 use super::application::microseconds;
@@ -31,6 +32,29 @@ thread_local! {
     static FAILURE: Cell<Option<String>> = const { Cell::new(None) };
     // The result of `rsl_command_is_trusted` for the batch that is being applied.
     pub(super) static IS_TRUSTED: Cell<bool> = const { Cell::new(false) };
+    // It takes the values that the batch that is being applied drops, if that batch is checked.
+    static VALUE_CHECK: RefCell<Option<ValueCheck>> = const { RefCell::new(None) };
+}
+
+/// Offers the check of a batch to the `apply` callbacks on this thread, until it is dropped.
+pub(super) struct ValueChecking(());
+
+impl ValueChecking {
+    pub(super) fn begin(check: Option<ValueCheck>) -> ValueChecking {
+        // The thread-local is already destroyed if the thread is ending.
+        let _ = VALUE_CHECK.try_with(|current| current.replace(check));
+        ValueChecking(())
+    }
+}
+
+impl Drop for ValueChecking {
+    fn drop(&mut self) {
+        let _ = VALUE_CHECK.try_with(RefCell::take);
+    }
+}
+
+fn value_check() -> Option<ValueCheck> {
+    VALUE_CHECK.try_with(|check| check.borrow().clone()).ok().flatten()
 }
 
 impl Inside {
@@ -131,6 +155,33 @@ pub extern "C" fn rsl_command_is_trusted() -> i32 {
         Ok(())
     });
     is_trusted.into()
+}
+
+/// Returns 1 if the apply callback should look for values of the current command that the program has no
+/// field for, and otherwise 0. That mostly concerns the commands of earlier versions of the service. The
+/// callback reports each such value with `rsl_note_dropped_value`. Since ABI 1.21.
+#[unsafe(no_mangle)]
+pub extern "C" fn rsl_command_needs_value_check() -> i32 {
+    let mut is_needed = false;
+    guard!(caught, [] {
+        is_needed = value_check().is_some();
+        Ok(())
+    });
+    is_needed.into()
+}
+
+/// Reports that the program has no field for a value of the command that is being applied. Leave out a value
+/// that is zero or empty, or that the program drops on purpose. If the result is `RSL_E_STATE`, the apply
+/// callback must fail with the text of `rsl_last_error`, and must not apply the command. Since ABI 1.21.
+///
+/// # Safety
+/// `name` is NULL or a string.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_note_dropped_value(name: *const c_char) -> rsl_status {
+    guard!(caught, [name = text(name)] {
+        let Some(check) = value_check() else { return Ok(()) };
+        check.note_dropped(name).map_err(|error| Fail::new(RSL_E_STATE, error.to_string()))
+    })
 }
 
 /// Fills in the position and the time of the command that is being applied, and the service version that the

@@ -40,7 +40,10 @@ public abstract class Codec<T>
     /// <summary>Reads a command of the log that must not lose a field.</summary>
     internal virtual T DecodeCommand(ReadOnlySpan<byte> bytes) => Decode(bytes);
 
-    /// <summary>Reads an answer that this build has written.</summary>
+    /// <summary>Names the values that the command has lost when it was read from these bytes, unless they are empty or listed as removed.</summary>
+    internal virtual List<string> ValuesWithoutAField(T command, ReadOnlySpan<byte> bytes) => [];
+
+    /// <summary>Reads an answer that this build or an earlier one has written.</summary>
     internal virtual T DecodeAnswer(ReadOnlySpan<byte> bytes) => Decode(bytes);
 }
 

@@ -86,9 +86,15 @@ internal sealed class JsonCodec<T> : Codec<T>
         }
         // A field that is read and never written is missing too. Unlike a dropped one, it refuses a value that fits no type.
         HashSet<string> lost = JsonScalars.LostKeys(bytes, again, out HashSet<string> kept);
-        return lost.Count > 0 && CanDecode(JsonScalars.Spoil(bytes, [.. lost.Except(kept)]))
+        return lost.Count > 0 && RoundTrip(JsonScalars.Spoil(bytes, [.. lost.Except(kept)])) is not null
             ? throw new JsonException($"This version does not know the field \"{lost.First()}\" of the command.")
             : command;
+    }
+
+    internal override List<string> ValuesWithoutAField(T command, ReadOnlySpan<byte> bytes)
+    {
+        byte[] kept = EncodedOrNull(command) ?? [];
+        return bytes.TrimEnd(Seal).SequenceEqual(kept) ? [] : DroppedValues.Find(bytes.ToArray(), kept, type, RoundTrip);
     }
 
     internal override T DecodeAnswer(ReadOnlySpan<byte> bytes) => DecodeSame(bytes, isStored: true);
@@ -132,13 +138,24 @@ internal sealed class JsonCodec<T> : Codec<T>
     {
         T value = Decode(bytes);
         byte[] again = Encoded(value);
-        if (!bytes.SequenceEqual(again) && Difference(JsonElement.Parse(bytes), JsonElement.Parse(again), isStored) is string path)
+        if (bytes.SequenceEqual(again))
         {
-            throw new JsonException(
-                $"${path} of a {typeof(T).Name} does not come back from JSON as it was written. "
-                + "It needs a public setter, a parameter of the constructor, or the attribute [JsonInclude].");
+            return value;
         }
-        return value;
+        (JsonElement written, JsonElement read) = (JsonElement.Parse(bytes), JsonElement.Parse(again));
+        string? path = Difference(written, read, isStored);
+        if (path is not null && isStored)
+        {
+            // Both sides are rewritten, so that their texts are escaped alike and sort alike.
+            JsonElement WithoutRemoved(JsonElement json) => JsonElement.Parse(RemovedValues.Strip(json, type));
+            path = Difference(WithoutRemoved(written), WithoutRemoved(read), isStored);
+        }
+        return path is null
+            ? value
+            : throw new JsonException(
+                $"${path} of a {typeof(T).Name} does not come back from JSON as it was written. "
+                + (isStored ? "If this build has removed that field, list it in [RemovedFields] on its type. Otherwise it" : "It")
+                + " needs a public setter, a parameter of the constructor, or the attribute [JsonInclude].");
     }
 
     /// <summary>Returns the path of the first difference. The order of fields makes none.</summary>
@@ -172,16 +189,16 @@ internal sealed class JsonCodec<T> : Codec<T>
     private void NoteStack(JsonTypeInfo declared) =>
         hasStack |= declared.Kind == JsonTypeInfoKind.Enumerable && declared.Type.GetMethod("Push", [declared.ElementType!]) is not null;
 
-    private bool CanDecode(byte[] bytes)
+    /// <summary>Decodes a command, and encodes it again. Returns null if it cannot be decoded.</summary>
+    private byte[]? RoundTrip(byte[] bytes)
     {
         try
         {
-            Decode(bytes);
-            return true;
+            return EncodedOrNull(Decode(bytes)) ?? [];
         }
         catch (Exception error) when (error is not OutOfMemoryException)
         {
-            return false;
+            return null;
         }
     }
 

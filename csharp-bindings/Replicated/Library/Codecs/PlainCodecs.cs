@@ -89,6 +89,9 @@ internal sealed class OptionalCodec<TOptional, T>(Codec<T> inner, Func<TOptional
 
     internal override TOptional DecodeCommand(ReadOnlySpan<byte> bytes) => HasValue(bytes) ? wrap(inner.DecodeCommand(bytes[1..])) : default!;
 
+    internal override List<string> ValuesWithoutAField(TOptional command, ReadOnlySpan<byte> bytes) =>
+        HasValue(bytes) ? inner.ValuesWithoutAField(unwrap(command), bytes[1..]) : [];
+
     internal override TOptional DecodeAnswer(ReadOnlySpan<byte> bytes) => HasValue(bytes) ? wrap(inner.DecodeAnswer(bytes[1..])) : default!;
 
     private static bool WriteTag(TOptional value, IBufferWriter<byte> into)

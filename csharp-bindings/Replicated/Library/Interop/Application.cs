@@ -53,7 +53,10 @@ internal sealed partial class Application
 
     internal static Binding BindingOf<TState>()
         where TState : class, IReplicatedState =>
-        TState.Bind(TState.OwnCodecs, TState.OwnVersions, typeof(TState).IsAssignableTo(typeof(IHasEnumsByName)));
+        TState.Bind(
+            TState.OwnCodecs,
+            TState.OwnVersions is { } versions ? versions with { DigestChangedIn = TState.OwnDigestChange } : null,
+            typeof(TState).IsAssignableTo(typeof(IHasEnumsByName)));
 
     /// <summary>The factory gets the directory of a state on disk.</summary>
     internal static Application Of<TState>(Func<string, TState> open, ReplicatedSettings? settings)

@@ -9,7 +9,7 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 20;
+    internal const uint AbiMajor = 1, AbiMinor = 21;
     internal const ulong StatesMayShare = 1, StatesSeparate = 2;
     internal const int Stale = 1, ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
     internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4, WriteRequest = 8;
@@ -35,6 +35,13 @@ internal static unsafe partial class Native
     [LibraryImport(Library)]
     [SuppressGCTransition]
     internal static partial int rsl_command_is_trusted();
+
+    [LibraryImport(Library)]
+    [SuppressGCTransition]
+    internal static partial int rsl_command_needs_value_check();
+
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_note_dropped_value(string name);
 
     [LibraryImport(Library)]
     internal static partial int rsl_output_write(nint output, ReadOnlySpan<byte> bytes, nuint len);
@@ -239,6 +246,7 @@ internal static unsafe partial class Native
         internal ulong States;
         internal uint DigestScheme;
         internal uint HasUnorderedCommands;
+        internal ulong DigestChangedInServiceVersion;
     }
 
     [StructLayout(LayoutKind.Sequential)]

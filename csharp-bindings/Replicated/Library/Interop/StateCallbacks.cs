@@ -22,6 +22,7 @@ internal static unsafe class StateCallbacks
         {
             Size = (uint)sizeof(Native.Table),
             Version = application.Binding.ServiceVersion,
+            DigestChangedInServiceVersion = application.Binding.DigestChangedIn,
             Release = &Release,
             Log = application.HasLogger ? &Log : null,
             LogLevel = application.LowestLevel,
@@ -54,6 +55,15 @@ internal static unsafe class StateCallbacks
         if (Threads.IsInCallback)
         {
             _ = Native.rsl_note_unknown_value(name);
+        }
+    }
+
+    /// <summary>Throws if the member must stop, because its build has no field for this value of a command [V7-53].</summary>
+    private static void NoteDroppedValue(string name)
+    {
+        if (Native.rsl_note_dropped_value(name) == Native.StateError)
+        {
+            throw new InvalidDataException(Errors.Last());
         }
     }
 
@@ -117,7 +127,8 @@ internal static unsafe class StateCallbacks
             ArrayBufferWriter<byte> answer = RentBuffer();
             (value as IPositionedState)?.UsePosition(command->Position);
             bool isTrusted = Native.rsl_command_is_trusted() != 0;
-            if (application.Binding.Apply(value, Bytes(command->Bytes, command->Length), answer, isTrusted) is Exception lost)
+            Action<string>? onDropped = Native.rsl_command_needs_value_check() != 0 ? NoteDroppedValue : null;
+            if (application.Binding.Apply(value, Bytes(command->Bytes, command->Length), answer, isTrusted, onDropped) is Exception lost)
             {
                 application.Log(LogLevel.Error, $"The answer to the command at {command->Position} cannot be encoded.", lost);
             }

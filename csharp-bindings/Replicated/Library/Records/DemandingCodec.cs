@@ -25,6 +25,8 @@ internal sealed class DemandingCodec<T>(Codec<T> usual, List<IgnoredDefault> fie
 
     internal override T DecodeCommand(ReadOnlySpan<byte> bytes) => Read(bytes, isWhole: true);
 
+    internal override List<string> ValuesWithoutAField(T command, ReadOnlySpan<byte> bytes) => usual.ValuesWithoutAField(command, bytes);
+
     private static Codec<T> Demanding(Codec<T> codec, List<IgnoredDefault> fields) => codec.With(contract =>
     {
         foreach (JsonPropertyInfo property in contract.Properties.Where(one => fields.Exists(field => field.Key == (contract.Type, one.Name))))

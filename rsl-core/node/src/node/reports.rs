@@ -144,7 +144,7 @@ impl Reports {
         }
     }
 
-    pub(super) fn tell_difference(&mut self, now: Instant, finding: Finding) {
+    pub(super) fn tell_difference(&mut self, now: Instant, finding: &Finding) {
         // The kinds are never printed. They only give each kind of alert a rate limit of its own.
         let (kind, member) = match finding.difference {
             Difference::Theirs(member, _) => ("it differs", member),

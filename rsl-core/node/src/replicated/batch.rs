@@ -5,9 +5,9 @@ use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::StoredPosition;
 
-use super::Answer;
 use super::notes::{Notebook, Notes};
 use super::state_check::answers::Answers;
+use super::{Answer, ValueCheck};
 use crate::service_data::clients::Known;
 use crate::service_data::{
     Clients, Fingerprint, Key, Kind, NoAnswer, Position, Request, RequestId, Rules, Time,
@@ -36,6 +36,7 @@ pub struct Batch<'a, Answer> {
     pub(super) time: Time,
     pub(super) rules: &'a Rules,
     pub(super) is_trusted: bool,
+    pub(super) value_check: Option<ValueCheck>,
     pub(super) service: &'a crate::shared::ServiceState,
     pub(super) clients: &'a RwLock<Clients>,
     pub(super) fingerprint: fn(&[u8]) -> Fingerprint,
@@ -64,6 +65,11 @@ impl<T> Batch<'_, T> {
     /// applied them before, or if the service uses versions to admit commands [V7-53].
     pub const fn is_trusted(&self) -> bool {
         self.is_trusted
+    }
+
+    /// Takes the values that decoding drops from the batch's commands. `None` if they need no check.
+    pub fn value_check(&self) -> Option<ValueCheck> {
+        self.value_check.clone()
     }
 
     /// The time that all members agree on. Only an operator can set it back.

@@ -25,7 +25,7 @@ use super::state_check::canary::Canary;
 use super::state_check::proof::caught;
 use super::streams::Saver;
 use super::submit::Leadership;
-use super::{Alarm, Application, Callers, CoreHost, Done, Objects, Recent, State, Traits};
+use super::{Alarm, Application, Callers, CoreHost, Done, Objects, Recent, State, Traits, ValueCheck};
 use crate::service_data::request::Head;
 use crate::service_data::rules::TooOld;
 use crate::service_data::{Clients, DigestRecord, Kind, cure_of_unreadable};
@@ -317,7 +317,7 @@ impl<A: Application> Core<A> {
         state: &mut State<A>,
         vote: &Vote,
         host: &impl CoreHost,
-        service: &ServiceState,
+        service: &Arc<ServiceState>,
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
         let decree = vote.decree();
@@ -339,7 +339,8 @@ impl<A: Application> Core<A> {
         let apply = || {
             // The commands of a trusted batch need no check for fields that this build does not know.
             let is_trusted = self.has_versions() || service.is_readable(decree);
-            let input = BatchInput { vote, is_trusted, service, clients: &self.clients };
+            let value_check = ValueCheck::of(service, self.traits, state.rules.version, decree);
+            let input = BatchInput { vote, is_trusted, value_check, service, clients: &self.clients };
             state.apply(input, host, &mut on_command, done)?;
             self.set_alarm(state, host)
         };

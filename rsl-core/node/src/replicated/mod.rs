@@ -9,6 +9,7 @@
 //! | `batch` | which requests of a decree reach the application |
 //! | `state_check/` | the checksums of the answers, and whether loading a checkpoint restores the state |
 //! | `unknown_values` | the alert for a saved value that this build does not know |
+//! | `value_check` | whether a value of a command that this build does not know stops the member |
 //! | `notes` | position, time and clients in the store of a state on disk |
 //! | `submit` | which writes are submitted, answered at once, or retried |
 //! | `alarm` | when the leader submits a request that only carries a time |
@@ -27,6 +28,7 @@ mod state_check;
 mod streams;
 mod submit;
 mod unknown_values;
+mod value_check;
 
 pub use crate::service_data::{
     BadRequest, Basis, Clients, DigestRecord, Fingerprint, KEY_COST, Key, Kind, NoAnswer, Position, Request,
@@ -45,5 +47,6 @@ pub use state::State;
 pub use state_check::proof::Objects;
 pub use submit::{Failure, NUMBERED_SLOTS, Next, Retries, Submission, Term, TooEarly};
 pub use unknown_values::note_unknown_value;
+pub use value_check::ValueCheck;
 #[doc(hidden)] // The names in release 1.1.0.
 pub use {application::CoreHost as Host, submit::Submission as Admission};

@@ -14,7 +14,7 @@ use rsl_core_storage::StoredPosition;
 use super::notes::read_position;
 use super::state_check::answers::Answers;
 use super::streams::Watched;
-use super::{Application, Batch, CoreHost, Done, Notebook, Notes, read_head};
+use super::{Application, Batch, CoreHost, Done, Notebook, Notes, ValueCheck, read_head};
 use crate::service_data::request::Head;
 use crate::service_data::rules::{TooOld, load_head_as};
 use crate::service_data::{Clients, DigestRecord, Fingerprint, Position, Rules, Time};
@@ -54,6 +54,7 @@ pub(super) struct BatchInput<'a> {
     pub(super) vote: &'a Vote,
     /// See [`Batch::is_trusted`].
     pub(super) is_trusted: bool,
+    pub(super) value_check: Option<ValueCheck>,
     pub(super) service: &'a ServiceState,
     pub(super) clients: &'a RwLock<Clients>,
 }
@@ -140,7 +141,7 @@ impl<A: Application> State<A> {
 
     pub(super) fn apply(
         &mut self,
-        BatchInput { vote, is_trusted, service, clients }: BatchInput<'_>,
+        BatchInput { vote, is_trusted, value_check, service, clients }: BatchInput<'_>,
         host: &impl CoreHost,
         applying: &mut dyn FnMut(Option<u32>),
         done: &mut dyn FnMut(Done<A::Answer>),
@@ -156,6 +157,7 @@ impl<A: Application> State<A> {
             time,
             rules,
             is_trusted,
+            value_check,
             service,
             clients,
             fingerprint: self.fingerprint,

@@ -4,12 +4,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::atomic::Ordering;
 
-use crate::shared::ServiceState;
-
-/// The most names in one alert.
-const MAX_NAMES: usize = 16;
+use crate::shared::{MAX_UNKNOWN_NAMES, ServiceState};
 
 thread_local! {
     /// The signature of the application's `load` is fixed, so the names cannot be a part of its result.
@@ -21,7 +17,7 @@ thread_local! {
 pub fn note_unknown_value(name: &str) {
     let _ = NAMES.try_with(|names| {
         let mut names = names.borrow_mut();
-        if names.len() < MAX_NAMES {
+        if names.len() < MAX_UNKNOWN_NAMES {
             names.insert(name.to_owned());
         }
     });
@@ -33,8 +29,18 @@ pub(super) fn watch(service: &ServiceState, load: impl FnOnce() -> io::Result<()
     NAMES.take();
     let loaded = load();
     let names = Vec::from_iter(NAMES.take());
+    let mut values = service.unknown_values.lock();
+    values.has_saved |= !names.is_empty();
+    if loaded.is_ok() {
+        values.forget_dropped();
+    } else {
+        // The member falls back to its log, whose commands may have the same values.
+        for name in &names {
+            values.note_refused(name);
+        }
+    }
+    drop(values);
     if !names.is_empty() {
-        service.has_unknown_values.store(true, Ordering::Relaxed);
         tracing::error!(
             alert = true,
             see = "docs/RECOVERY.md#the-application-refuses-a-checkpoint",

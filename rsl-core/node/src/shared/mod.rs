@@ -11,6 +11,7 @@ mod result;
 mod service;
 mod state_check;
 mod stored;
+mod unknown_values;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,6 +32,7 @@ pub use self::request_queue::{Grouping, RequestQueue, Stopwatch};
 pub use self::result::{Cookie, Refused};
 pub use self::service::{Checks, ServiceState, Traits};
 pub use self::stored::Stored;
+pub(crate) use self::unknown_values::{MAX_UNKNOWN_NAMES, UnknownValues};
 use crate::engine::{Command, StopReason, Write};
 use crate::state_check::History;
 use crate::types::{Configuration, Decree, MemberId, SetId};

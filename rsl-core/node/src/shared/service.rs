@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::{ExecutionRecord, MajorityClock};
+use super::{ExecutionRecord, MajorityClock, UnknownValues};
 use crate::format::{Repair, Repairs};
 use crate::service_data::{Basis, Kind, Position, Time};
 use crate::state_check::Applied;
@@ -26,6 +26,8 @@ pub struct Traits {
     pub digest_scheme: u32,
     /// The highest version of the set that the application can run.
     pub version: u32,
+    /// The version that has last changed the digest on purpose, as the build itself declares it [V7-58].
+    pub digest_changed_in: u32,
     /// The application's commands are not JSON, and equal commands may have their bytes in another
     /// order [V7-61].
     pub has_unordered_commands: bool,
@@ -61,8 +63,7 @@ pub struct ServiceState {
     pub(crate) execution_record: ExecutionRecord,
     /// Why the last load has failed.
     pub(crate) load_error: Mutex<Option<String>>,
-    /// A load has met a saved value for which this build has no field [V7-60].
-    pub(crate) has_unknown_values: AtomicBool,
+    pub(crate) unknown_values: Mutex<UnknownValues>,
     /// Why the replica has started without a state, if its application has refused the checkpoint [HARD-374].
     pub(crate) refusal: OnceLock<String>,
     /// The lowest version of the service among the other members that this replica is connected to.

@@ -14,9 +14,10 @@ use crate::wire::Checked;
 impl ServiceState {
     /// How this build computes its digest. `None` if it has none.
     pub(crate) fn digest_kind(&self) -> Option<DigestKind> {
-        let Traits { version, digest_scheme: scheme, .. } =
+        let Traits { version, digest_scheme: scheme, digest_changed_in, .. } =
             *self.traits.get().filter(|traits| traits.has_digest)?;
-        Some(DigestKind { version, since: self.checks().digest_since_version.min(version), scheme })
+        let since = digest_changed_in.max(self.checks().digest_since_version).min(version);
+        Some(DigestKind { version, since, scheme })
     }
 
     /// Returns the mismatch between the state and a digest in the log, if there is one.

@@ -30,7 +30,7 @@ pub(crate) enum Difference {
 }
 
 /// A difference, as it is reported to the operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     pub(crate) subject: Subject,
     pub(crate) difference: Difference,
@@ -38,15 +38,17 @@ pub(crate) struct Finding {
     pub(crate) first: Option<CommandPosition>,
     /// Whether a member stops if it differs from a majority in this `Subject` (requests, answers or state).
     pub(crate) stops: bool,
+    /// The names of the values that this build has dropped from commands, if that can explain a verdict.
+    pub(crate) dropped: Vec<String>,
 }
 
 impl Finding {
     pub(crate) const fn of(subject: Subject, difference: Difference) -> Finding {
-        Finding { subject, difference, first: None, stops: true }
+        Finding { subject, difference, first: None, stops: true, dropped: Vec::new() }
     }
 
     /// Whether this finding makes the replica not ready.
-    pub(crate) const fn is_unready(self) -> bool {
+    pub(crate) const fn is_unready(&self) -> bool {
         self.stops && !matches!(self.difference, Difference::Theirs(..))
     }
 }
@@ -57,7 +59,9 @@ impl fmt::Display for Finding {
             Difference::Theirs(_, decrees) | Difference::Undecided(_, decrees) | Difference::Own(decrees) => {
                 decrees
             }
-            Difference::Verdict { verdict, next_version } => return write_verdict(f, verdict, next_version),
+            Difference::Verdict { verdict, next_version } => {
+                return write_verdict(f, verdict, next_version, &self.dropped);
+            }
         };
         let place = match self.first {
             Some(first) => format!("first at position {first}"),
@@ -93,7 +97,12 @@ impl fmt::Display for Finding {
     }
 }
 
-fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: Option<u32>) -> fmt::Result {
+fn write_verdict(
+    f: &mut fmt::Formatter<'_>,
+    verdict: Verdict,
+    next_version: Option<u32>,
+    dropped: &[String],
+) -> fmt::Result {
     let section = "see docs/RECOVERY.md#a-state-contradicts-the-log";
     write!(f, "this replica has another state after decree {} than ", verdict.record.decree)?;
     match verdict.record.basis {
@@ -111,6 +120,15 @@ fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: Opt
     } else {
         "it serves, but the upgrade must not continue"
     };
+    if !dropped.is_empty() {
+        return write!(
+            f,
+            ": {effect}. Its build has no field for the value `{}` in commands of an earlier version, and has \
+             dropped it. Start the earlier build, and give a renamed field its earlier name. If the value is \
+             meant to go, list it as removed, in `json_codec!` or with `[RemovedFields]` ({section})",
+            dropped.join("`, `")
+        );
+    }
     let Some(next_version) = next_version else {
         return write!(
             f,
@@ -121,7 +139,8 @@ fn write_verdict(f: &mut fmt::Formatter<'_>, verdict: Verdict, next_version: Opt
     write!(
         f,
         ": {effect}. If its build is new, start the earlier one. If the digest was meant to change, give the service version {next_version}, \
-         and set digest_since_version to {next_version}. {CHOOSE_STATE} ({section})"
+         and let the build declare that its digest has changed in that version (see docs/SERVICES.md#a-build-that-changes-the-digest). \
+         Only if you cannot change the build, set digest_since_version to {next_version}. {CHOOSE_STATE} ({section})"
     )
 }
 

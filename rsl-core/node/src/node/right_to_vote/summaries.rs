@@ -217,7 +217,7 @@ impl Summaries {
             cx.events.insert(0, Event::Differs);
         }
         for finding in &findings {
-            cx.reports.tell_difference(now, *finding);
+            cx.reports.tell_difference(now, finding);
         }
         self.findings = findings;
     }

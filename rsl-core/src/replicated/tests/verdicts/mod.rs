@@ -18,7 +18,7 @@ struct Build {
     /// What it adds to a rare command.
     mistake: u64,
     digest_time: Duration,
-    /// The setting `digest_since_version`. Only a state in memory gets it.
+    /// A state in memory gets this as the setting `digest_since_version`, and a store declares it.
     digest_since: u32,
     digest_fails: bool,
 }

@@ -55,6 +55,10 @@ impl DiskApplication for StoredSum {
     fn service_version(&self) -> u32 {
         self.0.1.version
     }
+
+    fn digest_changed_in_service_version(&self) -> u32 {
+        self.0.1.digest_since
+    }
 }
 
 /// Members whose state is on disk.
@@ -165,4 +169,14 @@ async fn a_start_checks_a_store() {
     DiskApplication::sync(&mut store, Notes::default()).unwrap();
     rollout.install(0, OLD).await;
     assert!(findings(rollout.set.member(0)).has_stopped);
+}
+
+/// [V7-58]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_reports_the_version_in_which_its_digest_has_changed() {
+    let mut rollout = stores(1).await;
+    rollout.install(0, Build { digest_since: NEW.version, ..NEW }).await;
+    until(|| rollout.set.member(0).version() == NEW.version).await;
+    let state = findings(rollout.set.member(0)).service.unwrap().state.unwrap();
+    assert_eq!(state.digest_since, NEW.version);
 }

@@ -6,7 +6,6 @@
 //! Such a mismatch is called a *verdict*. The operator resolves it with `rsl choose-state`: the chosen
 //! member's digest enters the log, and each member that differs from it copies that member's state.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::engine::{Command, Event};
@@ -179,10 +178,15 @@ impl Service {
         let applied = cx.state.service.applied.lock();
         let verdict = applied.agreement.verdict()?;
         // The alert names the version for a digest that was changed on purpose. That advice is withheld if
-        // this build has no field for a saved value, because following it would lose the value.
-        let knows_all_values = !cx.state.service.has_unknown_values.load(Ordering::Relaxed);
+        // this build has no field for a value, because following it would lose the value.
+        let unknown_values = cx.state.service.unknown_values.lock();
+        let dropped = unknown_values.dropped_after(applied.agreement.last_matched);
+        let knows_all_values = !unknown_values.has_saved && dropped.is_empty();
         let above_set_version = applied.rules.version.saturating_add(1);
         let next_version = knows_all_values.then_some(own_version.max(above_set_version));
-        Some(Finding::of(Subject::State, Difference::Verdict { verdict, next_version }))
+        Some(Finding {
+            dropped,
+            ..Finding::of(Subject::State, Difference::Verdict { verdict, next_version })
+        })
     }
 }
