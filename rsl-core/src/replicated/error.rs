@@ -17,7 +17,8 @@ pub enum WriteError {
     /// state, or this member has clock readings from too few members.
     #[error("no leader has taken the command")]
     NotTaken,
-    /// Too many requests are pending. Nothing was executed.
+    /// Too many requests are pending, or the set is so overloaded that the write would time out. This call
+    /// was not executed, but an earlier one with the same key may have been.
     #[error("too many requests wait; try again")]
     Busy,
     /// The command is too large, cannot be encoded, or cannot be decoded from its own encoding. Nothing was
