@@ -100,7 +100,8 @@ pub trait Application: Send + Sync + 'static {
     }
 }
 
-/// An [`Application`] with a clock that all members agree on.
+/// An [`Application`] with a clock that all members agree on. The library calls these methods only if
+/// [`Application::timed`] returns `Some(self)`.
 pub trait Timed {
     /// Advances the application's clock to `now`, before the commands of a batch are applied. The batch may
     /// be empty. `now` is the latest submission time of any request so far, according to the clocks of a
