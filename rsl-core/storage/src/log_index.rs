@@ -19,7 +19,7 @@ pub struct LogIndex {
     directory: PathBuf,
     files: RwLock<VecDeque<IndexedLog>>,
     /// The logs that precede `files`, or `None` if older logs are not served [XFER-54]. They are read only
-    /// for members that are catching up, and may be deleted at any time. Lock this mutex after `files`.
+    /// for other members and archives, and may be deleted at any time. Lock this mutex after `files`.
     older: Mutex<Option<VecDeque<IndexedLog>>>,
     /// Members that are catching up must start fetching the log after this decree; see `serve_after`.
     unserved_through: OnceLock<Decree>,
@@ -227,6 +227,12 @@ impl LogIndex {
         if files.front().is_none_or(|log| log.name == oldest) {
             *self.older() = Some(logs);
         }
+    }
+
+    /// Keeps serving each log that [`trim`](Self::trim) removes from now on, until it is deleted. Unlike
+    /// [`serve_older_logs`](crate::Directory::serve_older_logs), this reads no file [XFER-54].
+    pub fn serve_trimmed(&self) {
+        self.older().get_or_insert_default();
     }
 
     /// Returns the old log files that are kept only for other members to catch up from, oldest first.

@@ -155,7 +155,13 @@ fn answer_member(
     channel.finish_lane()?;
     if sends_data || matches!(message, Message::StatusQuery(_)) {
         let decree = message.header().decree.0;
-        tracing::info!(%remote, request = %message.kind(), decree, size, "learn request served");
+        let request = message.kind();
+        // A monitor or an archive asks all the time. It may share a member's machine, but never its id.
+        if source.members().iter().any(|(id, _)| *id == message.header().member) {
+            tracing::info!(%remote, %request, decree, size, "learn request served");
+        } else {
+            tracing::debug!(%remote, %request, decree, size, "learn request served");
+        }
     }
     channel.stream.shutdown(Shutdown::Write)
 }

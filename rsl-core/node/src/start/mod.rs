@@ -223,6 +223,10 @@ impl Start<'_> {
             // Copying a store is far slower, and the receiver cannot vote meanwhile. Also, a member that runs
             // an older build cannot load a newer build's checkpoint [XFER-54] [V7-63].
             directory.serve_older_logs(log.index());
+        } else if self.restore.is_none() {
+            // An archive is always a little behind, so it needs the log that a checkpoint has just covered.
+            // Only the model of the legacy library stops serving that log [XFER-54].
+            log.index().serve_trimmed();
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let is_vouched = directory.is_vouched();

@@ -31,6 +31,18 @@ fn older_logs_are_served_until_they_are_dropped_and_nothing_needs_them() {
 }
 
 #[test]
+fn a_trimmed_log_is_served_until_it_is_dropped() {
+    let disk = disk();
+    [0, 10, 20].into_iter().for_each(|name| put_log(&disk, name, &votes(name..=name + 9)));
+    let index = Arc::clone(start(&disk).0.unwrap().log.index());
+    index.serve_trimmed();
+    index.trim(Decree(20));
+    assert_eq!((index.oldest(), index.segments(Decree(7)).len()), (Decree(20), 3));
+    index.drop_older(Decree(0));
+    assert_eq!([7, 10].map(|decree| index.segments(Decree(decree)).len()), [0, 2]);
+}
+
+#[test]
 fn whatever_is_in_doubt_ends_the_older_logs() {
     let mut damaged = log(&votes(10..=19));
     damaged[5 * 512 + 60] ^= 1;
