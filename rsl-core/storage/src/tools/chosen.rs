@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::format::Promise;
 use crate::history::settings;
 use crate::replay::Replay;
-use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
+use crate::types::{Ballot, CommandPosition, Configuration, Decree, MemberId, ProtocolVersion, SetId};
 use crate::wire::Vote;
 use crate::{
     CheckpointReader, Disk, Listing, Note, Preallocation, RestoreError, RestoreSettings, RestoreTarget,
@@ -69,6 +69,44 @@ pub fn read_chosen(
         problem: Some(error.to_string()),
         ..ChosenEnd::default()
     })
+}
+
+/// A source of chosen votes other than the logs of a member, such as an archive. It answers for their proof,
+/// and for their belonging to the backup that they are combined with.
+pub trait ChosenVotes: Send + Sync {
+    /// Where the votes are, for messages.
+    fn path(&self) -> &Path;
+
+    /// The set that has chosen the votes.
+    fn set(&self) -> SetId;
+
+    /// Calls `each` with the vote of every decree after `after`, up to `limit` or the last one that it has.
+    ///
+    /// # Errors
+    /// When a vote cannot be read.
+    fn read(&self, after: Decree, limit: Decree, each: &mut dyn FnMut(&Vote)) -> Result<(), String>;
+
+    /// The commands after the decree `after` and before `cut` that the set has skipped, in ascending order.
+    ///
+    /// # Errors
+    /// When they cannot be found out.
+    fn skips(&self, after: Decree, cut: CommandPosition) -> Result<Vec<CommandPosition>, String>;
+}
+
+/// Like [`read_chosen`], for another source of votes.
+pub(super) fn read_from(
+    source: &dyn ChosenVotes,
+    after: Decree,
+    limit: Decree,
+    each: &mut dyn FnMut(&Vote),
+) -> ChosenEnd {
+    let mut last = after;
+    let result = source.read(after, limit, &mut |vote| {
+        assert!(vote.decree().follows(last), "a source leaves out no decree: {} after {last}", vote.decree());
+        last = vote.decree();
+        each(vote);
+    });
+    ChosenEnd { last, problem: result.err(), ..ChosenEnd::default() }
 }
 
 /// A stateless stand-in for the application, which passes each replayed vote to a closure.

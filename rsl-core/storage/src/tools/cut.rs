@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 
 use super::checks::journal_problem;
-use super::chosen::{ChosenEnd, read_chosen};
+use super::chosen::{ChosenEnd, ChosenVotes, read_chosen, read_from};
 use crate::Disk;
 use crate::types::{CommandPosition, Decree};
 use crate::wire::Vote;
@@ -46,6 +46,8 @@ pub struct Timekeeping {
 pub(super) struct LogsAfter {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
+    /// Supplies the votes in place of the logs in `dir`.
+    pub(super) other_source: Option<Arc<dyn ChosenVotes>>,
     /// The last decree that the backup includes.
     pub(super) backup: Decree,
     /// The timestamp stored in the backup, or `None` if the service is not a `Replicated`.
@@ -86,7 +88,7 @@ impl LogsAfter {
         // Set from the first batch on that a cut by time excludes.
         let mut is_past_cut = false;
         let mut last_request_count = 0;
-        let end = read_chosen(&self.disk, &self.dir, self.backup, limit, &mut |vote| {
+        let end = self.read(limit, &mut |vote| {
             if self.is_replicated_service() {
                 time = (self.timekeeping.after)(time, vote);
             }
@@ -137,6 +139,13 @@ impl LogsAfter {
         }
     }
 
+    fn read(&self, limit: Decree, each: &mut dyn FnMut(&Vote)) -> ChosenEnd {
+        match &self.other_source {
+            Some(source) => read_from(&**source, self.backup, limit, each),
+            None => read_chosen(&self.disk, &self.dir, self.backup, limit, each),
+        }
+    }
+
     /// Returns the last decree to read for `until`, or the maximum decree if the end is not known in advance.
     fn last_needed(&self, until: Until) -> Result<Decree, String> {
         let is_before_backup = matches!(until, Until::Position(position) if position.decree <= self.backup);
@@ -164,6 +173,9 @@ impl LogsAfter {
     }
 
     fn cut_not_reached(&self, end: &ChosenEnd) -> String {
+        if self.other_source.is_some() {
+            return end.problem.clone().unwrap_or_else(|| format!("it has no decree after {}", end.last));
+        }
         format!(
             "the logs do not reach the cut: they prove no decree after {} to be chosen{}. Use the directory of another member, or \
              cut at decree {} or before",

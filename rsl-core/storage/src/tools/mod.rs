@@ -20,7 +20,7 @@ use std::path::Path;
 
 pub use backup::{BackupFile, Exactly, Stage, is_unchecked, require_new_file};
 pub use checks::{journal_problem, plan_start, shortfall, start_refusal, without_history};
-pub use chosen::{ChosenEnd, read_chosen};
+pub use chosen::{ChosenEnd, ChosenVotes, read_chosen};
 pub use cut::{Timekeeping, Until};
 pub use paths::{is_replica_file, member_directory};
 pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};

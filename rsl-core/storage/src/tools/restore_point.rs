@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::chosen::read_chosen;
+use super::chosen::{ChosenVotes, read_chosen};
 use super::cut::{Cut, LogsAfter, Timekeeping, Until};
 use super::foreign::contradiction;
 use super::restore::{BackupError, failed, open_backup, restored_members};
 use super::{create_directories, without_history};
 use crate::format::{
-    CheckpointHeader, DirectoryRecord, FileName, Identity, Lineage, Promise, Record, Repairs,
+    CheckpointHeader, DirectoryRecord, FileName, Identity, Lineage, MAX_SKIPS, Promise, Record, Repairs,
 };
 use crate::history::{require_equal, wrong_result};
 use crate::rewrite::{publish, with_suffix};
@@ -42,8 +42,8 @@ pub struct RestorePoint {
     /// The header of the backup.
     header: CheckpointHeader,
     logs: LogsAfter,
-    /// The contents of the identity file in the source logs' directory.
-    source_identity: Option<DirectoryRecord>,
+    /// The identity of the set that wrote the logs, if it is known.
+    source_set: Option<SetId>,
     cut: Cut,
     /// The commands before the restore point that the old set has skipped.
     repairs: Repairs,
@@ -84,23 +84,59 @@ impl RestorePoint {
         until: Until,
         timekeeping: Timekeeping,
     ) -> Result<RestorePoint, BackupError> {
+        let other_source = None;
+        RestorePoint::find_after(disk, backup, dir, other_source, until, timekeeping)
+    }
+
+    /// Like [`find`](Self::find), but takes the votes before `cut` from `source`.
+    ///
+    /// # Errors
+    /// When the backup is damaged, or the source lacks a vote between the backup and `cut`.
+    pub fn find_in(
+        disk: &Arc<dyn Disk>,
+        backup: &Path,
+        source: Arc<dyn ChosenVotes>,
+        cut: CommandPosition,
+        timekeeping: Timekeeping,
+    ) -> Result<RestorePoint, BackupError> {
+        let dir = source.path().to_owned();
+        RestorePoint::find_after(disk, backup, &dir, Some(source), Until::Position(cut), timekeeping)
+    }
+
+    fn find_after(
+        disk: &Arc<dyn Disk>,
+        backup: &Path,
+        dir: &Path,
+        other_source: Option<Arc<dyn ChosenVotes>>,
+        until: Until,
+        timekeeping: Timekeeping,
+    ) -> Result<RestorePoint, BackupError> {
         let refused = |reason| BackupError::Logs { path: dir.to_owned(), reason };
         let (file, mut reader, state_checksum) = open_backup(&**disk, backup)?;
         reader.rewind().map_err(failed(backup))?;
         // The time is `None` unless the service is a `Replicated`.
         let time = (timekeeping.of_state)(&mut reader);
         let header = reader.header().clone();
-        let (log_names, source_identity) = examine_source(&**disk, dir, header.executed).map_err(refused)?;
         let logs = LogsAfter {
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
+            other_source,
             backup: header.executed,
             time,
             timekeeping,
         };
-        if let Some(why) = contradiction(&header, &logs, &log_names) {
-            return Err(refused(format!("the logs belong to another history than the backup: {why}")));
-        }
+        let source_set = match &logs.other_source {
+            Some(source) => Some(source.set()),
+            None => {
+                let (log_names, record) = examine_source(&**disk, dir, header.executed).map_err(refused)?;
+                if let Some(why) = contradiction(&header, &logs, &log_names) {
+                    return Err(refused(format!(
+                        "the logs belong to another history than the backup: {why}"
+                    )));
+                }
+                record.and_then(|record| record.identity.claim.settled)
+            }
+        };
 
         // This pass only finds the cut and a checksum of the requests. `write_log` reads them again.
         let mut requests_checksum = Checksum::new();
@@ -116,7 +152,7 @@ impl RestorePoint {
             backup_path: backup.to_owned(),
             header,
             logs,
-            source_identity,
+            source_set,
             cut,
             repairs,
             first_requests,
@@ -146,8 +182,8 @@ impl RestorePoint {
 
     /// Returns the identity of the set that wrote the logs, if the source directory records it.
     #[must_use]
-    pub fn source_set(&self) -> Option<SetId> {
-        self.source_identity.as_ref()?.identity.claim.settled
+    pub const fn source_set(&self) -> Option<SetId> {
+        self.source_set
     }
 
     /// Builds a member set from `nodes` and the configuration cookie that was current at the restore point.
@@ -315,10 +351,24 @@ fn examine_source(
 
 /// Collects the commands between the backup and `cut` that the old set has skipped.
 fn skipped_commands(logs: &LogsAfter, cut: CommandPosition) -> Result<Repairs, BackupError> {
+    if let Some(source) = &logs.other_source {
+        let refused = |reason| BackupError::Logs { path: logs.dir.clone(), reason };
+        let skips =
+            if logs.is_replicated_service() { source.skips(logs.backup, cut) } else { Ok(Vec::new()) };
+        let skips = skips.map_err(refused)?;
+        if let Some(first_too_many) = skips.get(MAX_SKIPS) {
+            return Err(refused(format!(
+                "the set has skipped more than {MAX_SKIPS} commands after the backup: cut at {first_too_many} or before"
+            )));
+        }
+        let mut repairs = Repairs::default();
+        repairs.add_skips(&skips);
+        return Ok(repairs);
+    }
     let mut repairs = read_repairs(&*logs.disk, &logs.dir).map_err(failed(&logs.dir))?;
     // Only a `Replicated` service logs which commands it skips.
     if logs.is_replicated_service() {
-        // An archive may lack the file that lists the skipped commands, so search the logs too. Read them to
+        // A copy may lack the file that lists the skipped commands, so search the logs too. Read them to
         // their end, because the entry that skips a command may come after the restore point.
         read_chosen(&logs.disk, &logs.dir, logs.backup, Decree(u64::MAX), &mut |vote| {
             repairs.add_skips(&(logs.timekeeping.skips)(vote));
