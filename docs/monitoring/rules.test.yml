@@ -185,3 +185,19 @@ tests:
               summary: Little space is left for replica 2
               description: 7 inodes are free. A full disk ends the replica.
               runbook: docs/RECOVERY.md#a-disk-is-full
+  - name: an archive that keeps up, one that stands still after a gap, and an archiver that ends
+    interval: 1m
+    input_series:
+      - { series: 'rsl_archive_caught_up_timestamp_seconds{job="rsl-a",instance="a"}', values: 0+60x20 }
+      - { series: 'rsl_archive_gaps{job="rsl-a",instance="a"}', values: 1x20 }
+      - { series: 'rsl_archive_caught_up_timestamp_seconds{job="rsl-b",instance="b"}', values: 60x20 }
+      - { series: 'rsl_archive_gaps{job="rsl-b",instance="b"}', values: 0 0 1x18 }
+      - { series: 'rsl_archive_gaps{job="rsl-c",instance="c"}', values: 0 0 stale }
+      - { series: 'up{job="rsl-c",instance="c"}', values: 1 1 0x18 }
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="RslArchiveBehind",job="rsl-b"}', value: 1 }
+          - { labels: '{alertname="RslArchiveGap",job="rsl-b"}', value: 1 }
+          - { labels: '{alertname="RslArchiveDown",job="rsl-c"}', value: 1 }

@@ -1,7 +1,7 @@
 # Alerts for replica sets: load them in Prometheus with `rule_files`.
 #
 # A set is what has the same `job`, and the same label `set` of `rsl_replica_info` if a job has several.
-# The first group needs the metrics of the library, the second one those of `rsl monitor`.
+# The first group needs the metrics of the library, the second one those of `rsl monitor`, and the third one those of `rsl archive`.
 # A process that is down has no metrics, so a rule must not count on them: a sum over no series is no series, not 0. A job is known
 # to be a set if it had a replica within a day, or if its name contains "rsl".
 # The annotation `runbook` names the entry of the manual that says what to do.
@@ -13,7 +13,10 @@ groups:
         expr: |
           (
             group by (job) (last_over_time(rsl_running[1d]))
-            or (max by (job) (up{job=~".*rsl.*"}) == 0 unless on (job) last_over_time(rsl_monitor_up[1d]))
+            or (
+              max by (job) (up{job=~".*rsl.*"} unless on (job, instance) last_over_time(rsl_archive_gaps[1d])) == 0
+              unless on (job) last_over_time(rsl_monitor_up[1d])
+            )
           )
           unless on (job) rsl_role{role="primary"} == 1
         for: 1m
@@ -39,7 +42,11 @@ groups:
           runbook: "docs/RECOVERY.md#no-primary"
       - alert: RslReplicaDown
         expr: |
-          (up{job=~".*rsl.*"} == 0 unless on (job) last_over_time(rsl_monitor_up[1d]))
+          (
+            up{job=~".*rsl.*"} == 0
+            unless on (job) last_over_time(rsl_monitor_up[1d])
+            unless on (job, instance) last_over_time(rsl_archive_gaps[1d])
+          )
           or (up == 0 and on (job) last_over_time(rsl_running[1d]))
           or rsl_running == 0
         for: 2m
@@ -262,3 +269,30 @@ groups:
         annotations:
           summary: "The replica at {{ $labels.address }} is {{ $value }} log entries behind"
           runbook: "docs/RECOVERY.md#an-alert-of-the-monitor"
+  - name: rsl-archive
+    rules:
+      - alert: RslArchiveBehind
+        expr: time() - rsl_archive_caught_up_timestamp_seconds > 300
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive at {{ $labels.instance }} has not caught up for five minutes"
+          runbook: "docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap"
+      - alert: RslArchiveDown
+        expr: group by (job, instance) (last_over_time(rsl_archive_gaps[1d])) unless on (job, instance) rsl_archive_gaps
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archiver at {{ $labels.instance }} does not answer"
+          runbook: "docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap"
+      - alert: RslArchiveGap
+        expr: rsl_archive_needs_base == 1 or rsl_archive_gaps > min_over_time(rsl_archive_gaps[1h])
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive at {{ $labels.instance }} has a new gap, or needs a base"
+          description: "It continues from the next base. If it waits for one, run `rsl checkpoint MEMBER`."
+          runbook: "docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap"

@@ -9,7 +9,8 @@ use crate::common::output;
 use crate::hosts::replica;
 use crate::rehearsal::{conformance, demo, upgrade};
 use crate::tool::{
-    admin, check_upgrade, convert, decode, inspect, monitor, recover, settings, status, verify, vouch,
+    admin, archive, check_upgrade, convert, decode, inspect, monitor, recover, settings, status, verify,
+    vouch,
 };
 use crate::{bench, help};
 
@@ -34,6 +35,7 @@ enum Command {
     Transfer(admin::TransferArgs),
     Checkpoint(admin::CheckpointArgs),
     Backup(admin::BackupArgs),
+    Archive(archive::Args),
     Restore(admin::RestoreArgs),
     Check(admin::CheckArgs),
     ChooseState(admin::ChooseStateArgs),
@@ -82,6 +84,7 @@ fn run(command: Command) -> ExitCode {
         Command::Transfer(args) => args.run(),
         Command::Checkpoint(args) => args.run(),
         Command::Backup(args) => args.run(),
+        Command::Archive(args) => args.run(),
         Command::Restore(args) => args.run(),
         Command::Check(args) => args.run(),
         Command::ChooseState(args) => args.run(),

@@ -10,7 +10,17 @@ use crate::common::output;
 const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Run a set",
-        &["status", "monitor", "member", "transfer", "checkpoint", "backup", "settings", "completions"],
+        &[
+            "status",
+            "monitor",
+            "member",
+            "transfer",
+            "checkpoint",
+            "backup",
+            "archive",
+            "settings",
+            "completions",
+        ],
     ),
     ("Look at files, and recover from a loss", &["inspect", "verify", "restore", "recover", "vouch"]),
     (

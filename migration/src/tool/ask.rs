@@ -154,17 +154,18 @@ fn query_as_learn_port_of(packet_port: SocketAddrV4, learn_port: SocketAddrV4) -
     is_same_replica.then_some(answer)
 }
 
-fn query_status(port: SocketAddrV4, timeout: Duration) -> Result<Answer, LearnError> {
+pub(crate) fn query_status(port: SocketAddrV4, timeout: Duration) -> Result<Answer, LearnError> {
     let query = Message::StatusQuery(header(Decree::ZERO));
     let (status, announcement) = status_announced(port, &query, timeouts(timeout))?;
     Ok(Answer { status, announcement })
 }
 
-fn header(decree: Decree) -> Header {
+/// The header of a request that names no member.
+pub(crate) fn header(decree: Decree) -> Header {
     Header::new(ProtocolVersion::V1, MemberId::EMPTY, decree, 1, Ballot::EMPTY)
 }
 
-const fn timeouts(timeout: Duration) -> LearnTimeouts {
+pub(crate) const fn timeouts(timeout: Duration) -> LearnTimeouts {
     LearnTimeouts { connect: timeout, send: timeout, receive: timeout }
 }
 

@@ -1,6 +1,7 @@
 //! The operator's commands: they ask a running set, or read and repair the directory of a stopped member.
 
 pub(crate) mod admin;
+pub(crate) mod archive;
 pub(crate) mod ask;
 pub mod check_upgrade;
 pub mod convert;

@@ -9,21 +9,22 @@ use rsl_core::storage::{CheckpointReader, IdentityAtStart, Note, StoredPosition,
 use serde_json::json;
 
 use crate::common::output;
+use crate::tool::archive;
 use crate::tool::inspect::dir::WorkingDir;
 use crate::tool::inspect::restart::{Members, VOUCH, plan_start, refusal, shortfall};
 use crate::tool::inspect::survey::{Problems, ShowNothing, Surveyed, survey};
 use crate::tool::inspect::{identity, store, write_problems};
 
-/// Check a log, a checkpoint, defunct.txt or a whole member directory, block checksums included.
+/// Check a log, a checkpoint, defunct.txt, a member directory or an archive, block checksums included.
 ///
 /// Prints nothing if everything is intact, except a note for an unchecked backup, and for a directory whose
-/// state is on disk: its store is not checked.
+/// state is on disk: its store is not checked. The gaps of an archive are listed, but are no damage.
 /// Exit code 0: intact; 1: damaged, or a replica would not start or not vote on the directory, or it contains
 /// no replica files, or the file only points to a state on disk and so is no backup, with one line for each
 /// problem; 2: cannot be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// A log or a checkpoint under any name, defunct.txt, or a member directory.
+    /// A log or a checkpoint under any name, defunct.txt, a member directory, or an archive.
     path: PathBuf,
     /// One JSON value instead of text.
     #[arg(long)]
@@ -92,6 +93,9 @@ impl Args {
 
     /// Writes the result to `out`, and returns whether everything is intact.
     fn check(&self, out: &mut impl Write) -> io::Result<bool> {
+        if archive::is_archive(&self.path) {
+            return archive::verify(&self.path, self.json, out);
+        }
         let (surveyed, mut problems) = survey(&self.path, &mut ShowNothing)?;
         let mut identity = None;
         let store_position = if let Surveyed::Directory(dir) = &surveyed {

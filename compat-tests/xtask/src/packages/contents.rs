@@ -104,6 +104,7 @@ pub(crate) fn entries(built: &Path, libraries: &str) -> Result<Vec<Entry>> {
         template(&place("pkgconfig/rsl-static.pc"), "rsl-static.pc.in")?,
         template(&place("cmake/rsl/rslConfig.cmake"), "rslConfig.cmake.in")?,
         template(&place("cmake/rsl/rslConfigVersion.cmake"), "rslConfigVersion.cmake.in")?,
+        template("share/rsl/rsl-archive@.service", "rsl-archive@.service")?,
         template("share/rsl/rsl-service@.service", "rsl-service@.service")?,
         template("share/rsl/samples/CMakeLists.txt", "samples.cmake.in")?,
     ];

@@ -1,21 +1,26 @@
-//! `rsl restore`: creates the member directories of a new set from a backup, and optionally from later logs.
+//! `rsl restore`: creates the member directories of a new set from an archive, or from a backup and
+//! optionally later logs.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
+use clap::error::ErrorKind;
 use rsl_core::replica::{BackupError, find_restore_point, restore_to_point, restore_with_token};
-use rsl_core::storage::tools::{Until, member_directory, restored_members};
-use rsl_core::storage::{CheckpointReader, ToolDisk};
-use rsl_core::types::{MemberId, MemberSet, Node, SetId};
+use rsl_core::storage::tools::{RestorePoint, Until, member_directory, restored_members};
+use rsl_core::storage::{CheckpointReader, Disk, ToolDisk};
+use rsl_core::types::{Decree, MemberId, MemberSet, Node, SetId};
 use serde_json::json;
 
 use super::{Done, escaped, finish, member_id};
 use crate::common::member::{Member, MemberList};
+use crate::common::output;
 use crate::common::text_input::Moment;
 use crate::common::text_input::values::warn_about;
+use crate::tool::archive;
 use crate::tool::verify::unchecked_note;
 
-/// Make the directories of a new set from a backup.
+/// Make the directories of a new set from a backup or an archive.
 ///
 /// Each member gets a directory below --into, named after its id. With --logs the set also has the requests
 /// after the backup, up to --until. The new set has an identity of its own, so members of the old one cannot
@@ -26,10 +31,17 @@ use crate::tool::verify::unchecked_note;
 /// directory, and on Windows its permissions. After an interruption, repeat the command for each member that
 /// has no checkpoint (.codex) yet. No replica starts on such an incomplete directory.
 ///
-/// A time for --until needs its zone, and a service without `Replicated` can give only a decree. The logs of
-/// different members end at different positions. So omit --until only on the first machine, and give the
-/// position that it prints on the others. The last entry of a log is never restored, because only a later one
-/// proves it committed. An idle set writes that one soon after its last request.
+/// From an archive, the set gets everything before --until, or else all of it, the last entry included. The
+/// command prints the --base and --until for the other machines. Stop the archiver first, or use one copy of
+/// the archive everywhere. If the log has no timestamps, a time means what the archiver had received by then.
+/// A cut that needs a gap or a damaged file is refused, with the nearest cuts that work.
+///
+/// A time for --until needs its zone. A service without `Replicated` can be cut only between two decrees, and
+/// with --logs not at a time.
+///
+/// The logs of different members end at different positions. So omit --until only on the first machine, and
+/// give the position that it prints on the others. The last entry of a log is never restored, because only a
+/// later one proves it committed. An idle set writes that one soon after its last request.
 ///
 /// If the cut is before the backup, use an earlier backup. If the logs do not reach back to the backup, use a
 /// later one, or the logs of another member. The setting `max_logs` decides how many a member keeps.
@@ -42,7 +54,8 @@ use crate::tool::verify::unchecked_note;
 /// because a backup does not record its set.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RestoreArgs {
-    /// A file of `rsl backup`, or any checkpoint.
+    /// A file of `rsl backup`, any checkpoint, or the directory of `rsl archive`.
+    #[arg(value_name = "FILE|ARCHIVE")]
     file: PathBuf,
     /// The members of the new set: ID@HOST:PORT[:LEARNPORT],...
     #[arg(long, value_name = "LIST")]
@@ -56,8 +69,11 @@ pub(crate) struct RestoreArgs {
     logs: Option<PathBuf>,
     /// Leave out this and all that follows: a command (17.3), a decree (17), or the batches from a time on
     /// (2026-03-14T14:02:00Z). `rsl inspect DIR --commands` shows positions and times.
-    #[arg(long, value_name = "POSITION|TIME", requires = "logs")]
+    #[arg(long, value_name = "POSITION|TIME")]
     until: Option<Moment>,
+    /// The base of an archive to begin with, in place of the newest one that leads to the cut.
+    #[arg(long, value_name = "DECREE", conflicts_with = "logs")]
+    base: Option<u64>,
     /// Make only the directory of this member. Every member needs the same file, list, cut and token.
     #[arg(long, value_parser = member_id)]
     id: Option<MemberId>,
@@ -72,8 +88,13 @@ pub(crate) struct RestoreArgs {
 
 impl RestoreArgs {
     pub(crate) fn run(self) -> ExitCode {
+        let is_archive = archive::is_archive(&self.file);
+        if let Some(why) = self.misuse(is_archive) {
+            return output::print_usage(&clap::Error::raw(ErrorKind::ArgumentConflict, format!("{why}\n")));
+        }
         let nodes = self.members.0.iter().map(Member::node).collect::<Result<_, _>>();
         let mut done = nodes.and_then(|nodes| match &self.logs {
+            None if is_archive => self.restore_archive(nodes),
             Some(logs) => self.restore_with_logs(logs, nodes),
             None => self.restore(nodes),
         });
@@ -84,6 +105,22 @@ impl RestoreArgs {
             fields["unchecked"] = true.into();
         }
         finish("restore", self.json, done)
+    }
+
+    /// The options that do not fit the kind of the source.
+    fn misuse(&self, is_archive: bool) -> Option<String> {
+        let file = escaped(self.file.display());
+        if is_archive {
+            self.logs
+                .as_ref()
+                .map(|_| format!("{file} is an archive, which has its own log: leave out --logs"))
+        } else if self.base.is_some() {
+            Some(format!("--base needs an archive, and {file} is none"))
+        } else if self.until.is_some() && self.logs.is_none() {
+            Some(format!("--until needs --logs or an archive, and {file} is none"))
+        } else {
+            None
+        }
     }
 
     fn restore(&self, nodes: Vec<Node>) -> Result<Done, String> {
@@ -108,9 +145,31 @@ impl RestoreArgs {
             Some(Moment::Time(time)) => Until::Time(time.system()),
         };
         let point = find_restore_point(&self.file, logs, until).map_err(|error| error.to_string())?;
+        self.restore_to(&point, nodes)
+    }
+
+    fn restore_archive(&self, nodes: Vec<Node>) -> Result<Done, String> {
+        let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
+        let plan = archive::plan(&disk, &self.file, self.until, self.base.map(Decree))?;
+        let Done { mut text, mut fields } = self.restore_to(&plan.point, nodes)?;
+        let base = plan.point.backup_decree();
+        text += &format!("\non the other machines, give --base {base} --until {}", plan.point.cut());
+        if plan.is_by_receipt {
+            text += "\nnote: the log has no timestamps, so the set has what the archiver had received by that time";
+        }
+        for warning in &plan.warnings {
+            text += &format!("\nwarning: {}", escaped(warning));
+        }
+        fields["base"] = base.0.into();
+        fields["byReceipt"] = plan.is_by_receipt.into();
+        fields["warnings"] = plan.warnings.into();
+        Ok(Done::new(text, fields))
+    }
+
+    fn restore_to(&self, point: &RestorePoint, nodes: Vec<Node>) -> Result<Done, String> {
         let members = point.members(nodes);
         let (made, set) = self.make_directories(&members, |directory, id| {
-            restore_to_point(&point, directory, id, members.clone(), self.token.trim())
+            restore_to_point(point, directory, id, members.clone(), self.token.trim())
         })?;
 
         let decree = point.backup_decree();
@@ -118,7 +177,7 @@ impl RestoreArgs {
         let old_set = point.source_set().map(|set| set.to_string());
         let left_out = point.unproved_requests();
         if left_out > 0 && !self.json {
-            crate::common::output::print_error(format_args!(
+            output::print_error(format_args!(
                 "warning: the last {left_out} requests in the logs, from {cut} on, are left out: the logs do not prove that they were \
                  committed, but they may have been acknowledged. `rsl recover` keeps them (see docs/RECOVERY.md#a-majority-is-gone)"
             ));

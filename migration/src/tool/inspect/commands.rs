@@ -1,4 +1,5 @@
-//! Lists the commands of a `Replicated` service in the logs of a directory, one on each line.
+//! Lists the commands of a `Replicated` service in the logs of a directory or in an archive, one on each
+//! line.
 
 use std::fmt::Write as _;
 use std::io::{self, Write};
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::json::add_hex_for_large_numbers;
 use crate::common::text_input::Moment;
+use crate::tool::archive;
 
 /// A list shows at most this many bytes of each command.
 const SHOWN_BYTES: usize = 256;
@@ -123,13 +125,9 @@ impl Selection {
         // The time of a batch depends on the batches before it, so even the votes before the selection count.
         let mut time = Time::default();
         let mut has_time = false;
-        let mut visit = |vote: &Vote, proof: Proof| {
-            // A checkpoint has the time as of its decree, even if the votes before it are gone.
-            let previous = vote.decree().previous();
-            if listing.checkpoints.contains(&previous) {
-                time = saved_time(&dir.join(Listing::checkpoint_name(previous))).unwrap_or(time);
-            }
-            time = time.after(vote);
+        // A checkpoint has the time as of its decree, even if the votes before it are gone.
+        let mut visit = |vote: &Vote, proof: Proof, saved_before: Option<Time>| {
+            time = saved_before.unwrap_or(time).after(vote);
             has_time |= time > Time::default();
 
             for (index, bytes) in (0..).zip(vote.request_slices()) {
@@ -145,7 +143,22 @@ impl Selection {
 
         let first_decree = decree_of(from).unwrap_or_default();
         let last_decree = decree_of(until).unwrap_or(Decree(u64::MAX));
-        let mut problems = read_votes(dir, listing, first_decree..=last_decree, &mut visit);
+        let selected = first_decree..=last_decree;
+        let mut problems = if archive::is_archive(dir) {
+            let from_time = if let Some(Moment::Time(time)) = from { Some(time) } else { None };
+            archive::read_votes(dir, selected, from_time, &mut |vote, saved| {
+                visit(vote, Proof::Chosen, saved)
+            })
+        } else {
+            read_votes(dir, listing, selected, &mut |vote, proof| {
+                let checkpoint = Some(vote.decree().previous()).filter(|at| listing.checkpoints.contains(at));
+                visit(
+                    vote,
+                    proof,
+                    checkpoint.and_then(|at| saved_time(&dir.join(Listing::checkpoint_name(at)))),
+                );
+            })
+        };
 
         let selects_by_time = [from, until].iter().any(|moment| matches!(moment, Some(Moment::Time(_))));
         if selects_by_time && !has_time {

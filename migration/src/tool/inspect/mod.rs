@@ -42,24 +42,28 @@ use serde_json::json;
 use crate::common::member::Member;
 
 use crate::common::output;
+use crate::tool::archive;
 use json::Fields;
 use restart::{Members, Restart};
 use show_json::ShowJson;
 use show_text::ShowText;
 use survey::{Problems, Surveyed, survey};
 
-/// Show the contents of a log, a checkpoint, defunct.txt or a whole member directory.
+/// Show the contents of a log, a checkpoint, defunct.txt, a member directory or an archive.
 ///
 /// Lists every record with offset, type, decree, ballot and checksum, and every checkpoint with members and
 /// blocks. For a directory it also predicts a restart with this library and with a legacy replica. Nothing is
 /// written. Exit code 0: intact; 1: damaged, or a restart with this library would fail, or the directory
 /// contains no replica files; 2: cannot be read.
 ///
+/// For an archive it lists the bases, the spans that can be restored, and the gaps. It reads little more than
+/// the headers, so only `rsl verify` finds all damage.
+///
 /// With --commands, each attempt of a repeated write is listed, although the application has applied only
 /// one. The last commands may be marked `unproved`, and the set may have applied those too.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// A log or a checkpoint under any name, defunct.txt, or a member directory.
+    /// A log or a checkpoint under any name, defunct.txt, a member directory, or an archive.
     path: PathBuf,
     /// One JSON value instead of text.
     #[arg(long)]
@@ -98,6 +102,8 @@ impl Args {
         let out = BufWriter::new(output::Stdout);
         if self.selection.is_given() {
             self.selection.write(&self.path, self.json, out)
+        } else if archive::is_archive(&self.path) {
+            archive::inspect(&self.path, self.json, &mut output::Lines(out))
         } else if self.json {
             inspect_json(&self.path, &members, out).map(|(is_intact, _)| is_intact)
         } else {

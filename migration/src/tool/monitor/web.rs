@@ -213,7 +213,8 @@ mod tests {
         };
         let mut history = History::new(vec!["host:1".to_owned()]);
         history.add(Sample { at: Instant::now(), replicas: vec![Ok(status)] });
-        let known = rsl_core::metrics::text() + &metrics_text(&history);
+        let of_archive = crate::tool::archive::Figures::default().metrics();
+        let known = rsl_core::metrics::text() + &metrics_text(&history) + &of_archive;
         let known: Vec<&str> =
             known.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
         let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring");

@@ -1,0 +1,343 @@
+//! The main loop of `rsl archive`: settles the identity of the set, and then gives the log, the bases and the
+//! disk their turns.
+
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rsl_core::replica::make_private;
+use rsl_core::storage::Disk;
+use rsl_core::types::SetId;
+
+use super::Args;
+use super::bases::{Bases, NEEDS_CHECKPOINT, State};
+use super::follower::{Failure, Follower};
+use super::members::{FirstContact, Members, Replies, View};
+use super::outline::{Depth, Outline};
+use super::progress::Progress;
+use super::store::{self, Store};
+
+/// One fetch brings all entries of this time.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The pause while the source saves checkpoints, after each of which it may delete a log.
+const SHORT_PAUSE: Duration = Duration::from_millis(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A set that has just been founded needs a moment to agree on its identity.
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
+/// An obstacle is reported when it has lasted this long, and again after the second time.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+const REPORT_EVERY: Duration = Duration::from_secs(60);
+/// How long a stopping archiver waits for the copy of a base to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs the archiver. Returns what to print at its end.
+pub(super) fn run(args: &Args, disk: &Arc<dyn Disk>, progress: &Progress) -> Result<String, String> {
+    let dir = args.dir.display();
+    let in_dir = |why: &dyn std::fmt::Display| format!("{dir}: {why}");
+    let _lock = store::lock(&**disk, &args.dir).map_err(|why| in_dir(&why))?;
+    let outline = Outline::read(disk, &args.dir, Depth::Headers).map_err(|why| in_dir(&why))?;
+    if outline.is_none() {
+        make_private(&args.dir);
+    }
+    let open = |set| Store::open(disk, &args.dir, set, outline.as_ref()).map_err(|why| in_dir(&why));
+    for problem in outline.iter().flat_map(|outline| &outline.problems) {
+        progress.warn(problem);
+    }
+    let existing = outline.as_ref().map(|outline| open(outline.set)).transpose()?;
+    if let Some(store) = &existing {
+        progress.update(store);
+    }
+
+    let given = args.addresses();
+    let mut contact = FirstContact::default();
+    let Some(set) = identify(args, &given, existing.as_ref(), &mut contact, progress)? else {
+        return if args.once { Err(STOPPED.to_owned()) } else { Ok(format!("{dir} is unchanged")) };
+    };
+    let store = existing.map_or_else(|| open(set), Ok)?;
+    drop(outline);
+    let members =
+        Members::watch(set, given, store.members.clone(), contact).map_err(|why| why.to_string())?;
+    if !args.once {
+        progress.say(format_args!("archiving set {set} in {dir}"));
+    }
+    let mut archiver = Archiver {
+        args,
+        follower: Follower::new(members.clone(), progress.clone()),
+        bases: Bases::new(args.every, args.keep, members.clone(), progress.clone()),
+        store,
+        members,
+        progress,
+        goal: None,
+        reached: None,
+        of_log: Obstacle::new(REPORT_AFTER),
+        of_bases: Obstacle::new(REPORT_AFTER),
+        of_disk: Obstacle::new(Duration::ZERO),
+    };
+    archiver.run()
+}
+
+const STOPPED: &str = "it was stopped before it had caught up";
+
+/// Returns the identity of the set at the given addresses, or `None` if the archiver is stopped first.
+fn identify(
+    args: &Args,
+    given: &[String],
+    existing: Option<&Store>,
+    contact: &mut FirstContact,
+    progress: &Progress,
+) -> Result<Option<SetId>, String> {
+    let mut obstacle = Obstacle::new(Duration::ZERO);
+    let mut first_answer = None;
+    while !progress.is_stopping() {
+        let replies = contact.ask(given);
+        if let Some(set) = choose_identity(&replies, existing.map(|store| store.set))? {
+            return Ok(Some(set));
+        }
+        if let Some((address, _)) = replies.iter().find(|(_, reply)| reply.is_ok()) {
+            if first_answer.get_or_insert_with(Instant::now).elapsed() >= IDENTITY_TIMEOUT {
+                return Err(format!(
+                    "the set at {address} has no identity, so an archive could not tell it from another set. It gets \
+                     one when all its members run this library (see docs/ADMINISTRATION.md#identity-of-a-set)"
+                ));
+            }
+        } else if let Some(store) = existing.filter(|store| !store.members.is_empty()) {
+            // The given members may have left the set.
+            return Ok(Some(store.set));
+        } else {
+            let failures = replies
+                .into_iter()
+                .filter_map(|(address, reply)| Some(format!("{address}: {}", reply.err()?)));
+            let why = format!("no member answers ({})", failures.collect::<Vec<_>>().join("; "));
+            if args.once {
+                return Err(why);
+            }
+            obstacle.report(Some(why), progress);
+        }
+        sleep(RETRY_PAUSE);
+    }
+    Ok(None)
+}
+
+fn choose_identity(replies: &Replies, archived: Option<SetId>) -> Result<Option<SetId>, String> {
+    let found: Vec<(&str, SetId)> = (replies.iter())
+        .filter_map(|(address, reply)| Some((address.as_str(), reply.as_ref().ok()?.answer.settled_set()?)))
+        .collect();
+    let Some(&(address, set)) = found.first() else { return Ok(None) };
+    match (archived, found.iter().find(|(_, other)| *other != set)) {
+        (Some(archived), _) if found.iter().any(|(_, set)| *set == archived) => Ok(Some(archived)),
+        (Some(archived), _) => Err(another_set(address, set, archived)),
+        (None, Some((other, _))) => Err(format!("{address} and {other} belong to different sets")),
+        (None, None) => Ok(Some(set)),
+    }
+}
+
+fn another_set(address: &str, found: SetId, archived: SetId) -> String {
+    format!(
+        "{address} belongs to set {found}, and the archive to set {archived}. A set that was restored or recovered is \
+         another set: keep this archive, and begin a new one in another directory"
+    )
+}
+
+/// Reports one thing that the archiver waits for, unless it passes quickly.
+struct Obstacle {
+    patience: Duration,
+    since: Option<Instant>,
+    reported: Option<(String, Instant)>,
+}
+
+impl Obstacle {
+    const fn new(patience: Duration) -> Obstacle {
+        Obstacle { patience, since: None, reported: None }
+    }
+
+    fn report(&mut self, why: Option<String>, progress: &Progress) {
+        let Some(why) = why else {
+            self.since = None;
+            if let Some((said, _)) = self.reported.take() {
+                progress.say(format_args!("this has ended: {said}"));
+            }
+            return;
+        };
+        let has_lasted = self.since.get_or_insert_with(Instant::now).elapsed() >= self.patience;
+        let pause = |said: &str| if said == why { REPORT_EVERY } else { REPORT_AFTER };
+        let is_due = self.reported.as_ref().is_none_or(|(said, at)| at.elapsed() >= pause(said));
+        if is_due && (has_lasted || why == NEEDS_CHECKPOINT) {
+            progress.warn(&why);
+            self.reported = Some((why, Instant::now()));
+        }
+    }
+}
+
+struct Archiver<'a> {
+    args: &'a Args,
+    store: Store,
+    members: Members,
+    follower: Follower,
+    bases: Bases,
+    progress: &'a Progress,
+    /// The oldest view with a confirmed primary that the archive does not cover yet, and the newest that it
+    /// does.
+    goal: Option<Arc<View>>,
+    reached: Option<Arc<View>>,
+    of_log: Obstacle,
+    of_bases: Obstacle,
+    of_disk: Obstacle,
+}
+
+impl Archiver<'_> {
+    fn run(&mut self) -> Result<String, String> {
+        let result = self.run_turns();
+        self.progress.stop();
+        let stopped = Instant::now();
+        while self.bases.is_working()
+            && stopped.elapsed() < STOP_TIMEOUT
+            && self.bases.collect(&mut self.store).is_ok()
+        {
+            sleep(SHORT_PAUSE);
+        }
+        let dir = self.args.dir.display();
+        // After a failed write, the store must write nothing more.
+        let committed = if matches!(result, Err(Failure::Disk(_))) { Ok(()) } else { self.store.commit() };
+        match result.and(committed.map_err(Failure::Disk)) {
+            Ok(()) => Ok(match (self.store.needed_base(), self.store.position()) {
+                (None, Some(decree)) => {
+                    format!("{dir} has the state of set {} after decree {decree}", self.store.set)
+                }
+                _ => format!("{dir} has no base that leads to its newest entry"),
+            }),
+            Err(failure @ Failure::Disk(_)) => Err(format!("{dir}: {failure}")),
+            Err(Failure::Refused(why)) => Err(why),
+        }
+    }
+
+    fn run_turns(&mut self) -> Result<(), Failure> {
+        let mut moved = (self.store.position(), Instant::now());
+        let mut failed_at = Instant::now();
+        while !self.progress.is_stopping() {
+            let Some(view) = self.members.view() else {
+                sleep(SHORT_PAUSE);
+                continue;
+            };
+            let bases = match self.turn(&view) {
+                Err(Failure::Disk(error)) if !self.args.once => {
+                    self.reopen(error)?;
+                    failed_at = Instant::now();
+                    continue;
+                }
+                bases => bases?,
+            };
+            // A turn that had nothing to write proves nothing about the disk.
+            if failed_at.elapsed() >= REPORT_AFTER {
+                self.of_disk.report(None, self.progress);
+            }
+            if self.args.once {
+                // After the log has caught up, its new entries are no progress towards the end.
+                if self.bases.is_working() || (self.reached.is_none() && self.store.position() != moved.0) {
+                    moved = (self.store.position(), Instant::now());
+                }
+                if self.is_done(&view, &bases, moved.1)? {
+                    return Ok(());
+                }
+            } else {
+                self.report(&view, bases);
+            }
+            sleep(if self.follower.has_seen_checkpoint { SHORT_PAUSE } else { PAUSE });
+        }
+        if self.args.once { Err(Failure::Refused(STOPPED.to_owned())) } else { Ok(()) }
+    }
+
+    /// Whether `--once` has caught up and has its base. Fails if it has waited since `moved` for too long.
+    fn is_done(&self, view: &View, bases: &State, moved: Instant) -> Result<bool, Failure> {
+        // A short `--every` must not ask for one base after the other.
+        let has_taken = self.bases.taken > 0 && !self.bases.is_working();
+        let is_settled = (*bases == State::Settled || has_taken) && self.store.needed_base().is_none();
+        if is_settled && self.reached.is_some() {
+            return Ok(true);
+        }
+        Err(Failure::Refused(match bases {
+            State::NeedsCheckpoint => NEEDS_CHECKPOINT.to_owned(),
+            _ if moved.elapsed() < self.args.timeout => return Ok(false),
+            State::Waits(why) => why.clone(),
+            State::Settled | State::Busy => self.follower.obstacle(&self.store, view),
+        }))
+    }
+
+    fn report(&mut self, view: &Arc<View>, bases: State) {
+        let is_caught_up = self.reached.as_ref().is_some_and(|reached| Arc::ptr_eq(reached, view));
+        let only_lacks_checkpoint = bases == State::NeedsCheckpoint && self.store.position().is_none();
+        let is_behind = !is_caught_up && !only_lacks_checkpoint;
+        self.of_log.report(is_behind.then(|| self.follower.obstacle(&self.store, view)), self.progress);
+        match bases {
+            State::Settled => self.of_bases.report(None, self.progress),
+            State::NeedsCheckpoint => self.of_bases.report(Some(NEEDS_CHECKPOINT.to_owned()), self.progress),
+            State::Waits(why) => self.of_bases.report(Some(why), self.progress),
+            State::Busy => {}
+        }
+    }
+
+    fn turn(&mut self, view: &Arc<View>) -> Result<State, Failure> {
+        if let Some((address, set)) = view.stranger.as_ref().filter(|_| view.members.is_empty()) {
+            return Err(Failure::Refused(another_set(address, *set, self.store.set)));
+        }
+        self.store.members = self.members.addresses();
+
+        // The bases come first, because on a full disk only retention can make room for the log. A base of
+        // another history would be restored with the entries of this one, so the log must have been compared.
+        let follows_jump = self.follower.has_jumped && self.store.needed_base().is_some();
+        let may_copy = follows_jump || self.follower.is_same_history(view);
+        let bases = self.bases.step(&mut self.store, view, may_copy)?;
+
+        self.follower.step(&mut self.store, view)?;
+        self.note_reached(view);
+        self.store.tick()?;
+        self.progress.update(&self.store);
+        Ok(bases)
+    }
+
+    fn note_reached(&mut self, view: &Arc<View>) {
+        let confirmed = view.ballot.map(|_| Arc::clone(view));
+        let is_covered = |view: &Arc<View>| self.follower.covers(&self.store, view);
+        if let Some(reached) = confirmed.clone().filter(is_covered).or(self.goal.clone().filter(is_covered)) {
+            self.store.note_caught_up(reached.asked);
+            self.reached = Some(reached);
+            self.goal = None;
+        } else if self.goal.as_ref().is_none_or(|goal| !self.follower.is_same_history(goal)) {
+            self.goal = confirmed;
+        }
+    }
+
+    /// Continues from what the files hold, as a new process would.
+    fn reopen(&mut self, mut error: std::io::Error) -> Result<(), Failure> {
+        let disk = Arc::clone(&self.store.disk);
+        let dir = &self.args.dir;
+        loop {
+            let why = format!("{}: the archive cannot be written: {error}", dir.display());
+            self.of_disk.report(Some(why), self.progress);
+            sleep(RETRY_PAUSE);
+            if self.progress.is_stopping() {
+                return Err(error.into());
+            }
+            let outline = Outline::read(&disk, dir, Depth::Headers).map_err(std::io::Error::other);
+            if let Ok(Some(outline)) = &outline
+                && outline.set != self.store.set
+            {
+                return Err(std::io::Error::other("it now holds the archive of another set").into());
+            }
+            let reopened = outline.and_then(|outline| {
+                let store = Store::open(&disk, dir, self.store.set, outline.as_ref())?;
+                Ok((store, outline.map(|outline| outline.problems).unwrap_or_default()))
+            });
+            match reopened {
+                Ok((store, problems)) => {
+                    for problem in problems {
+                        self.progress.warn(problem);
+                    }
+                    self.store = store;
+                    self.follower = Follower::new(self.members.clone(), self.progress.clone());
+                    return Ok(());
+                }
+                Err(again) => error = again,
+            }
+        }
+    }
+}

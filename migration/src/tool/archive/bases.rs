@@ -1,0 +1,183 @@
+//! Decides when a base is copied and when old files are deleted. One thread does either, so that the log is
+//! followed meanwhile.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant, SystemTime};
+
+use super::copy::{Copier, Known, Outcome};
+use super::members::{Members, View};
+use super::names::Base;
+use super::progress::Progress;
+use super::store::{NotDeleted, Store, delete_before};
+
+/// The pause after a failure doubles within these limits, because each copy costs the set something.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+
+enum Done {
+    Copy(Outcome, Known),
+    Deletion(Base, Result<(), NotDeleted>),
+}
+
+/// What the bases wait for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    /// No base is due, or the set has nothing newer.
+    Settled,
+    /// A job runs, or begins when the log allows it.
+    Busy,
+    /// The archive cannot be restored to its end until somebody takes a checkpoint.
+    NeedsCheckpoint,
+    Waits(String),
+}
+
+pub(super) const NEEDS_CHECKPOINT: &str = "no member has a checkpoint from which the archive can continue: run \
+    `rsl checkpoint MEMBER` (see docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap)";
+
+/// When the job of one kind may be tried again, and why it failed.
+struct Retry {
+    at: Instant,
+    pause: Duration,
+    why: String,
+}
+
+impl Retry {
+    fn after(earlier: Option<&Retry>, why: String) -> Retry {
+        let pause = earlier.map_or(FIRST_PAUSE, |earlier| LONGEST_PAUSE.min(2 * earlier.pause));
+        Retry { at: Instant::now() + pause, pause, why }
+    }
+
+    fn is_pending(&self) -> bool {
+        Instant::now() < self.at
+    }
+}
+
+pub(super) struct Bases {
+    every: Duration,
+    keep: Duration,
+    members: Members,
+    progress: Progress,
+    known: Known,
+    job: Option<JoinHandle<Done>>,
+    copy_retry: Option<Retry>,
+    deletion_retry: Option<Retry>,
+    /// The number of bases that this run has taken.
+    pub(super) taken: u64,
+}
+
+impl Bases {
+    pub(super) fn new(every: Duration, keep: Duration, members: Members, progress: Progress) -> Bases {
+        let known = Known::default();
+        Bases {
+            every,
+            keep,
+            members,
+            progress,
+            known,
+            job: None,
+            copy_retry: None,
+            deletion_retry: None,
+            taken: 0,
+        }
+    }
+
+    /// `may_copy` says that the set has the history of the archive.
+    pub(super) fn step(&mut self, store: &mut Store, view: &Arc<View>, may_copy: bool) -> io::Result<State> {
+        self.collect(store)?;
+        if self.job.is_some() {
+            return Ok(State::Busy);
+        }
+        let now = SystemTime::now();
+        if let Some(kept) = store.oldest_to_keep(self.keep, now)
+            && !self.deletion_retry.as_ref().is_some_and(Retry::is_pending)
+        {
+            store.begin_deleting(&kept);
+            let disk = Arc::clone(&store.disk);
+            let dir = store.dir.clone();
+            return self.start(move || Done::Deletion(kept, delete_before(&*disk, &dir, &kept)));
+        }
+
+        // A base from the far future shows that the clock was wrong, and must not hold back the next one.
+        let is_due = |newest: &&Base| newest.taken + self.every <= now || newest.taken > now + LONGEST_PAUSE;
+        let wanted = store.bases().last().filter(is_due).map(|newest| newest.decree.next());
+        let needed = store.needed_base();
+        let Some(at_least) = needed.or(wanted) else {
+            return Ok(State::Settled);
+        };
+        if view.members.is_empty() {
+            return Ok(State::Busy);
+        }
+        if !self.known.is_worth_asking(view, at_least) {
+            return Ok(if needed.is_some() { State::NeedsCheckpoint } else { State::Settled });
+        }
+        if let Some(retry) = self.copy_retry.as_ref().filter(|retry| retry.is_pending()) {
+            return Ok(State::Waits(retry.why.clone()));
+        }
+        if let Some(member) = view.catching_up {
+            return Ok(State::Waits(format!("no base is copied while member {member} catches up")));
+        }
+        if !may_copy || !view.sees_lag {
+            return Ok(State::Busy);
+        }
+
+        let copier = Copier {
+            disk: Arc::clone(&store.disk),
+            dir: store.dir.clone(),
+            set: store.set,
+            members: self.members.clone(),
+            progress: self.progress.clone(),
+            at_least,
+        };
+        let view = Arc::clone(view);
+        let mut known = self.known;
+        self.start(move || Done::Copy(copier.run(&view, &mut known), known))
+    }
+
+    fn start(&mut self, job: impl FnOnce() -> Done + Send + 'static) -> io::Result<State> {
+        self.job = Some(std::thread::Builder::new().name("bases".to_owned()).spawn(job)?);
+        Ok(State::Busy)
+    }
+
+    pub(super) const fn is_working(&self) -> bool {
+        self.job.is_some()
+    }
+
+    /// Takes the result of a job that has ended.
+    pub(super) fn collect(&mut self, store: &mut Store) -> io::Result<()> {
+        let Some(job) = self.job.take_if(|job| job.is_finished()) else { return Ok(()) };
+        self.progress.set_copied(None);
+        match job.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+            Done::Copy(outcome, known) => {
+                self.known = known;
+                match outcome {
+                    Outcome::Taken(base, member) => {
+                        self.copy_retry = None;
+                        self.taken += 1;
+                        self.progress.say(format_args!(
+                            "a new base has the state after decree {}, from member {member}",
+                            base.decree
+                        ));
+                        store.add_base(base)?;
+                    }
+                    Outcome::TooOld => {
+                        self.copy_retry = Some(Retry::after(None, "no checkpoint is new enough".to_owned()));
+                    }
+                    Outcome::Failed(why) => {
+                        let why = format!("no base could be copied: {why}");
+                        self.copy_retry = Some(Retry::after(self.copy_retry.as_ref(), why));
+                    }
+                }
+            }
+            Done::Deletion(kept, result) => {
+                store.end_deleting(&kept, &result);
+                self.deletion_retry = result.err().map(|why| {
+                    self.progress.warn(&why);
+                    Retry::after(self.deletion_retry.as_ref(), why.to_string())
+                });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! The format of a segment: a header, and then one chosen vote for each decree (docs/spec/archive.md).
+
+use std::fmt::Display;
+use std::io::{self, BufReader, Read};
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use rsl_core::node::replicated::Time;
+use rsl_core::storage::{Disk, DiskFile, OpenMode};
+use rsl_core::types::{Decree, SetId};
+use rsl_core::wire::{Vote, checksum};
+
+use super::names::segment_name;
+
+const MAGIC: &[u8; 8] = b"RSLSEG01";
+const HEADER_LEN: usize = 64;
+/// The bytes before each vote.
+const HEAD_LEN: usize = 28;
+
+/// How far a segment reaches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Extent {
+    /// The decree in the segment's name.
+    pub(super) first: Decree,
+    pub(super) last: Decree,
+    /// The offset after the vote of `last`.
+    pub(super) len: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Header {
+    pub(super) set: SetId,
+    pub(super) first: Decree,
+    /// The segment before this one. That tells a gap from a file that is missing or cut.
+    pub(super) previous: Option<Extent>,
+}
+
+impl Header {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.put_slice(MAGIC);
+        out.put_slice(&self.set.to_bytes());
+        out.put_u64_le(self.first.0);
+        for number in
+            self.previous.map_or([0; 3], |previous| [previous.first.0, previous.last.0, previous.len])
+        {
+            out.put_u64_le(number);
+        }
+        out.put_u64_le(checksum(&out[start..]));
+    }
+
+    fn decode(bytes: &[u8; HEADER_LEN]) -> Option<Header> {
+        let (set, mut fields) = verified(bytes)?.strip_prefix(MAGIC)?.split_first_chunk()?;
+        let first = Decree(fields.get_u64_le());
+        let previous = Extent {
+            first: Decree(fields.get_u64_le()),
+            last: Decree(fields.get_u64_le()),
+            len: fields.get_u64_le(),
+        };
+        let previous = (previous.first > Decree::ZERO).then_some(previous);
+        let is_in_order = previous.is_none_or(|previous| (previous.first..first).contains(&previous.last));
+        is_in_order.then_some(Header { set: SetId::from_bytes(*set)?, first, previous })
+    }
+}
+
+/// Returns the bytes before the checksum that ends them, if it is right.
+fn verified(bytes: &[u8]) -> Option<&[u8]> {
+    let (fields, sum) = bytes.split_last_chunk()?;
+    (checksum(fields) == u64::from_le_bytes(*sum)).then_some(fields)
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    /// When the archiver got the proof, by its own clock.
+    pub(super) received: Time,
+    pub(super) vote: Vote,
+}
+
+impl Entry {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        let vote = self.vote.encoded();
+        let start = out.len();
+        out.put_u32_le(u32::try_from(vote.len()).expect("a message has a length of 32 bits"));
+        out.put_u64_le(self.received.0);
+        // The vote's own checksum leaves out its version.
+        out.put_u64_le(checksum(vote));
+        out.put_u64_le(checksum(&out[start..]));
+        out.put_slice(vote);
+    }
+}
+
+/// Reads a file up to the size that it had when it was opened, because the archiver may be appending.
+struct Snapshot {
+    file: Arc<dyn DiskFile>,
+    offset: u64,
+}
+
+impl Read for Snapshot {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read_at(self.offset, into)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}
+
+/// Why a segment cannot be read further.
+#[derive(Clone, Debug)]
+pub(super) struct Fault {
+    /// A sentence that names the file.
+    pub(super) text: String,
+    /// The system has failed, which says nothing about the stored bytes.
+    pub(super) may_pass: bool,
+}
+
+impl Fault {
+    pub(super) fn damage(first: Decree, why: impl Display) -> Fault {
+        Fault { text: format!("{}: {why}", segment_name(first)), may_pass: false }
+    }
+}
+
+impl From<Fault> for String {
+    fn from(fault: Fault) -> String {
+        fault.text
+    }
+}
+
+/// Reads the entries of a segment in order.
+pub(super) struct Reader {
+    pub(super) header: Header,
+    stream: BufReader<io::Take<Snapshot>>,
+    size: u64,
+    /// The offset and the decree of the next entry.
+    offset: u64,
+    decree: Decree,
+}
+
+impl Reader {
+    pub(super) fn open(disk: &dyn Disk, dir: &Path, first: Decree) -> Result<Reader, Fault> {
+        let name = segment_name(first);
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => Fault::damage(first, "it is cut inside its header"),
+            _ => Fault { may_pass: true, ..Fault::damage(first, error) },
+        };
+        let file = disk.open(&dir.join(&name), OpenMode::Read).map_err(failed)?;
+        let size = file.size().map_err(failed)?;
+        let mut stream = Snapshot { file, offset: 0 }.take(size);
+        let mut bytes = [0; HEADER_LEN];
+        stream.read_exact(&mut bytes).map_err(failed)?;
+        let header = Header::decode(&bytes).ok_or_else(|| Fault::damage(first, "its header is damaged"))?;
+        if header.first != first {
+            return Err(Fault::damage(
+                first,
+                format_args!("it has the contents of {}", segment_name(header.first)),
+            ));
+        }
+        let stream = BufReader::with_capacity(64 << 10, stream);
+        Ok(Reader { header, stream, size, offset: HEADER_LEN as u64, decree: first })
+    }
+
+    /// The part that has been read.
+    pub(super) fn extent(&self) -> Option<Extent> {
+        let first = self.header.first;
+        (self.decree > first).then(|| Extent { first, last: self.decree.previous(), len: self.offset })
+    }
+
+    /// Returns `None` at the end of the file, and at a write that was interrupted. Only the next segment or
+    /// the index can tell whether the file should go on.
+    pub(super) fn next_entry(&mut self) -> Result<Option<Entry>, Fault> {
+        self.read_entry().map_err(|error| {
+            let why = format!("decree {}, at offset {}: {error}", self.decree, self.offset);
+            Fault { may_pass: error.raw_os_error().is_some(), ..Fault::damage(self.header.first, why) }
+        })
+    }
+
+    fn read_entry(&mut self) -> io::Result<Option<Entry>> {
+        let Some(remaining) = (self.size - self.offset).checked_sub(HEAD_LEN as u64) else { return Ok(None) };
+        let mut head = [0; HEAD_LEN];
+        self.stream.read_exact(&mut head)?;
+        let Some(mut fields) = verified(&head).filter(|_| head != [0; HEAD_LEN]) else {
+            return self.end_at_damage(&head);
+        };
+        let len = fields.get_u32_le();
+        let received = Time(fields.get_u64_le());
+        if u64::from(len) > remaining {
+            return Ok(None);
+        }
+        let mut bytes = vec![0; len as usize];
+        self.stream.read_exact(&mut bytes)?;
+        if checksum(&bytes) != fields.get_u64_le() {
+            return self.end_at_damage(&bytes);
+        }
+        let vote = Vote::decode_own(&Bytes::from(bytes)).map_err(io::Error::other)?;
+        if vote.decree() != self.decree {
+            return Err(io::Error::other(format!("the entry has decree {}", vote.decree())));
+        }
+        self.offset += HEAD_LEN as u64 + u64::from(len);
+        self.decree = self.decree.next();
+        Ok(Some(Entry { received, vote }))
+    }
+
+    /// After a power failure, some file systems show zeroes in place of the last writes. Any other wrong
+    /// `bytes` are damage.
+    fn end_at_damage(&mut self, bytes: &[u8]) -> io::Result<Option<Entry>> {
+        let damaged = || Err(io::Error::other("the entry is damaged"));
+        if bytes.last() != Some(&0) {
+            return damaged();
+        }
+        for byte in (&mut self.stream).bytes() {
+            if byte? != 0 {
+                return damaged();
+            }
+        }
+        Ok(None)
+    }
+}
