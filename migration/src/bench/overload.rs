@@ -231,7 +231,7 @@ fn print(outcomes: &[Outcome], as_json: bool) {
         let latency = latency.map_or_else(|| "-".to_owned(), |latency| latency.as_millis().to_string());
         table.add_row(rates.into_iter().chain([latency]));
     }
-    output::print_line(table);
+    output::print(table);
 }
 
 #[cfg(test)]

@@ -6,17 +6,27 @@ use serde_json::Value;
 
 use crate::fixture::RSL;
 
-/// The figures depend on the machine's load, so this checks only that the run works.
+/// Runs a short measurement with further options, and returns its output. The figures depend on the machine's
+/// load, so the tests check only that the run works.
+fn overload(options: &[&str]) -> String {
+    let short = "bench --overload 50 --capacity 20 --warm-up 0 --seconds 1";
+    let output = Command::new(RSL).args(short.split(' ')).args(options).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
 #[test]
-fn an_overload_is_measured_and_drawn() {
+fn an_overload_is_listed_and_drawn() {
     let directory = tempfile::tempdir().unwrap();
     let picture = directory.path().join("overload.svg");
-    let mut command = Command::new(RSL);
-    command.args("bench --overload 50 --capacity 20 --warm-up 0 --seconds 1 --json --svg".split(' '));
-    let output = command.arg(&picture).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let outcome: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let table = overload(&["--svg", picture.to_str().unwrap()]);
+    assert!(table.lines().any(|row| row.starts_with("| 10 ")), "{table}");
+    assert!(std::fs::read_to_string(picture).unwrap().contains("offered writes per second"));
+}
+
+#[test]
+fn an_overload_is_printed_as_json() {
+    let outcome: Value = serde_json::from_str(&overload(&["--json"])).unwrap();
     assert_eq!(outcome["offered_per_s"], 10.0);
     assert!(outcome["answered_per_s"].as_f64().unwrap() <= 10.0, "{outcome}");
-    assert!(std::fs::read_to_string(picture).unwrap().contains("offered writes per second"));
 }
