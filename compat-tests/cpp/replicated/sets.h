@@ -89,7 +89,7 @@ inline void versions() {
     Bank::build = 2;
     {
         const Replica bank = Replica::start(founder(1, 1)).value();
-        CHECK(soon([&] { return bank.progress()->version == 2; }));
+        CHECK(soon([&] { return bank.version().value() == 2; }));
         CHECK(bank.write({Order::Double, 0}).get().value == 8 && bank.read(&Bank::version).get() == 2);
     }
     // This build has another digest, which it must declare.
