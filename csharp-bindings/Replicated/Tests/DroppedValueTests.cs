@@ -57,6 +57,9 @@ static class DroppedValueTests
     [Test]
     static async Task OnlyAValueThatNothingReadsAndNoListNamesStopsABuild()
     {
+        static string Line(string type) => $$"""{"$type":"{{type}}","number":1}""";
+        // There are more lines than probes of one name.
+        static string Lines(string many, string last) => $$"""{"lines":[{{string.Join(',', Enumerable.Repeat(Line(many), 64))}},{{Line(last)}}]}""";
         (string Json, string? Name)[] rows =
         [
             ("""{"a":0,"b":-0.00,"c":false,"d":"","e":null,"f":[],"g":{"h":0},"day":1,"count":1}""", null),
@@ -71,6 +74,9 @@ static class DroppedValueTests
             ("""{"price":{"trace":"web"}}""", "trace"),
             ("""{"lines":[{"$type":"cash","note":"a"},{"$type":"card","number":1,"note":"b"}]}""", "note"),
             ("""{"lines":[{"$type":"card","number":1},{"$type":"cash","number":1}]}""", "number"),
+            (Lines("card", "cash"), "number"),
+            (Lines("voucher", "cash"), "number"),
+            (Lines("voucher", "card"), null),
         ];
         using Place place = new();
         string file = Path.Join(place.Path, "history");
@@ -236,10 +242,18 @@ static class DroppedValueTests
 
     [JsonDerivedType(typeof(Cash), "cash")]
     [JsonDerivedType(typeof(Card), "card")]
+    [JsonDerivedType(typeof(Voucher), "voucher")]
     abstract record Means;
 
     [RemovedFields("Note")]
     sealed record Cash : Means;
 
     sealed record Card(int Number) : Means;
+
+    sealed record Voucher : Means
+    {
+        public int Code { get; set; }
+
+        public int Number { set => Code = value; }
+    }
 }

@@ -37,8 +37,11 @@ pub(super) enum CommandHasher<'a> {
     Ignoring(&'a HashSet<u64>),
     /// Collects each scalar in `found`.
     CollectingScalars { found: &'a RefCell<Vec<Scalar>>, enclosing_key: u64 },
-    /// Collects the hashed name of each field that is skipped, with the number of JSON keys around it.
-    CollectingSkipped { found: &'a RefCell<HashSet<(u64, usize)>>, depth: usize },
+    /// Collects the position of each field that is skipped. That is a hash of the JSON keys and the indexes
+    /// in lists that lead to it.
+    CollectingSkipped { found: &'a RefCell<HashSet<u64>>, position: u64 },
+    /// Hashes the key of a map like the text that JSON makes of it.
+    KeyAsText,
 }
 
 /// A number, string or boolean in a command.
@@ -117,20 +120,38 @@ impl<'a> CommandHasher<'a> {
         };
         // JSON writes the name of a variant as a key.
         let hasher = if variant == NO_VARIANT { self } else { self.inside(key_hash(variant)) };
-        Ok(CompoundHasher { hasher, hashed, order, pending_key: 0 })
+        Ok(CompoundHasher { hasher, hashed, order, pending_key: 0, next_index: 0 })
     }
 
     /// The hasher for the value of `key`.
-    const fn inside(self, key: u64) -> CommandHasher<'a> {
+    fn inside(self, key: u64) -> CommandHasher<'a> {
         match self {
             CommandHasher::CollectingScalars { found, .. } => {
                 CommandHasher::CollectingScalars { found, enclosing_key: key }
             }
-            CommandHasher::CollectingSkipped { found, depth } => {
-                CommandHasher::CollectingSkipped { found, depth: depth + 1 }
-            }
-            CommandHasher::Whole | CommandHasher::CollectingDefaults(_) | CommandHasher::Ignoring(_) => self,
+            _ => self.step(key),
         }
+    }
+
+    /// The hasher for the value that a hashed key or an index leads to. It differs only in its position.
+    fn step(self, step: u64) -> CommandHasher<'a> {
+        match self {
+            CommandHasher::CollectingSkipped { found, position } => {
+                CommandHasher::CollectingSkipped { found, position: mix(position, step) }
+            }
+            _ => self,
+        }
+    }
+
+    /// Hashes a scalar that is no string, but can be the key of a map.
+    fn possible_key(
+        self,
+        value: impl fmt::Display,
+        hash: u64,
+        looks_default: bool,
+    ) -> Result<CommandHash, Error> {
+        let is_key = matches!(self, CommandHasher::KeyAsText);
+        self.scalar(if is_key { key_hash(&value.to_string()) } else { hash }, looks_default)
     }
 }
 
@@ -150,6 +171,7 @@ pub(super) struct CompoundHasher<'a> {
     order: Order,
     /// The hash of the map key whose value comes next.
     pending_key: u64,
+    next_index: u64,
 }
 
 impl CompoundHasher<'_> {
@@ -165,9 +187,13 @@ impl CompoundHasher<'_> {
 
     /// Adds an element of a list or a tuple. A value that has such an element never looks like a default.
     fn add_item(&mut self, item: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        let item = item.serialize(self.hasher)?;
-        self.combine(CommandHash { looks_default: false, ..item });
+        self.add_wrapped(item.serialize(self.hasher.step(self.next_index))?);
+        self.next_index += 1;
         Ok(())
+    }
+
+    fn add_wrapped(&mut self, value: CommandHash) {
+        self.combine(CommandHash { looks_default: false, ..value });
     }
 
     /// Hashes the value of a field or a map entry, without adding it.
@@ -191,7 +217,7 @@ impl CompoundHasher<'_> {
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
         fn $method(self, number: $type) -> Result<CommandHash, Error> {
-            self.scalar(scalar_hash(b'i', &i128::from(number).to_le_bytes()), number == 0)
+            self.possible_key(number, scalar_hash(b'i', &i128::from(number).to_le_bytes()), number == 0)
         }
     )*};
 }
@@ -211,11 +237,11 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
     integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
 
     fn serialize_u128(self, number: u128) -> Result<CommandHash, Error> {
-        self.scalar(scalar_hash(b'i', &number.to_le_bytes()), number == 0)
+        self.possible_key(number, scalar_hash(b'i', &number.to_le_bytes()), number == 0)
     }
 
     fn serialize_bool(self, is_true: bool) -> Result<CommandHash, Error> {
-        self.scalar(scalar_hash(b'b', &[is_true.into()]), !is_true)
+        self.possible_key(is_true, scalar_hash(b'b', &[is_true.into()]), !is_true)
     }
 
     fn serialize_f32(self, number: f32) -> Result<CommandHash, Error> {
@@ -273,6 +299,9 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         _: u32,
         variant: &'static str,
     ) -> Result<CommandHash, Error> {
+        if matches!(self, CommandHasher::KeyAsText) {
+            return self.serialize_str(variant);
+        }
         Ok(CommandHash {
             hash: mix(UNIT_VARIANT_TAG, key_hash(variant)),
             looks_default: true,
@@ -296,7 +325,7 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         value: &T,
     ) -> Result<CommandHash, Error> {
         let mut compound = self.begin_compound(variant, Order::Significant)?;
-        compound.add_item(value)?;
+        compound.add_wrapped(value.serialize(compound.hasher)?);
         Ok(compound.hashed)
     }
 
@@ -383,8 +412,8 @@ macro_rules! impl_struct {
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), Error> {
-                if let CommandHasher::CollectingSkipped { found, depth } = self.hasher {
-                    found.borrow_mut().insert((key_hash(name), depth));
+                if let CommandHasher::CollectingSkipped { found, position } = self.hasher {
+                    found.borrow_mut().insert(mix(position, key_hash(name)));
                 }
                 self.add_entry(key_hash(name), NULL);
                 Ok(())
@@ -405,7 +434,11 @@ impl ser::SerializeMap for CompoundHasher<'_> {
     type Error = Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        self.pending_key = key.serialize(CommandHasher::Whole)?.hash;
+        let hasher = match self.hasher {
+            CommandHasher::CollectingSkipped { .. } => CommandHasher::KeyAsText,
+            _ => CommandHasher::Whole,
+        };
+        self.pending_key = key.serialize(hasher)?.hash;
         Ok(())
     }
 

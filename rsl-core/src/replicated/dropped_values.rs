@@ -31,8 +31,8 @@ struct Entry<'a> {
     name: &'a str,
     /// The index of the nearest entry around this one.
     parent: Option<usize>,
-    /// How many entries are around this one.
-    depth: usize,
+    /// The position of its object: a hash of the names and the indexes in lists that lead there.
+    object: u64,
     /// A hash of the names that lead here. The items of a list share their place.
     place: u64,
     span: Range<usize>,
@@ -56,7 +56,8 @@ fn entries(json: &[u8]) -> Vec<Entry<'_>> {
     let mut entries: Vec<Entry<'_>> = Vec::new();
     // The entries whose values have not ended, each with the number of brackets around it.
     let mut open: Vec<(usize, usize)> = Vec::new();
-    let mut brackets = 0_usize;
+    // The objects and lists that have not ended, each with its position and its present hashed name or index.
+    let mut brackets: Vec<(u64, u64)> = Vec::new();
     let next_byte = |from: usize| json.get(from..).and_then(|rest| rest.trim_ascii_start().first().copied());
     let mut at = 0;
     while let Some(&byte) = json.get(at) {
@@ -72,23 +73,29 @@ fn entries(json: &[u8]) -> Vec<Entry<'_>> {
                     let place = mix(parent.map_or(0, |index| entries[index].place), key_hash(name));
                     at = json.len() - json[at + 1..].trim_ascii_start().len();
                     let span = at + 1..json.len();
-                    entries.push(Entry { name, parent, depth: open.len(), place, span, is_empty: true });
-                    open.push((entries.len() - 1, brackets));
+                    let object = brackets.last_mut().map_or(0, |(position, step)| {
+                        *step = key_hash(name);
+                        *position
+                    });
+                    entries.push(Entry { name, parent, object, place, span, is_empty: true });
+                    open.push((entries.len() - 1, brackets.len()));
                 } else {
                     is_value = at > start;
                 }
             }
             b'{' | b'[' => {
-                brackets += 1;
+                brackets.push((brackets.last().map_or(0, |(position, step)| mix(*position, *step)), 0));
                 is_value = byte == b'[' && next_byte(at + 1) != Some(b']');
             }
             b',' | b'}' | b']' => {
-                if let Some((ended, _)) = open.pop_if(|(_, around)| *around == brackets) {
+                if let Some((ended, _)) = open.pop_if(|(_, around)| *around == brackets.len()) {
                     entries[ended].span.end = at;
                     is_value = !entries[ended].is_empty;
                 }
                 if byte != b',' {
-                    brackets = brackets.saturating_sub(1);
+                    brackets.pop();
+                } else if let Some((_, step)) = brackets.last_mut() {
+                    *step = step.wrapping_add(1);
                 }
             }
             // Of the words, only `true` has this letter.
@@ -115,6 +122,15 @@ fn shape(entries: &[Entry<'_>]) -> u64 {
     entries.iter().fold(0, |sum, entry| sum.wrapping_add(entry.place))
 }
 
+/// A hash of the names in each object, by the position of that object.
+fn names_by_object(entries: &[Entry<'_>]) -> HashMap<u64, u64> {
+    let mut objects = HashMap::new();
+    for entry in entries {
+        *objects.entry(entry.object).or_default() ^= key_hash(entry.name);
+    }
+    objects
+}
+
 /// Runs the service's `serde` code on data that it would otherwise never get, so a panic is only a failure.
 fn attempt<T>(call: impl FnOnce() -> Option<T>) -> Option<T> {
     catch_unwind(AssertUnwindSafe(call)).ok().flatten()
@@ -131,6 +147,7 @@ struct Comparison<'a> {
     json: &'a [u8],
     logged: Vec<Entry<'a>>,
     kept_places: HashSet<u64>,
+    kept_objects: HashMap<u64, u64>,
     kept_shape: u64,
     /// Decodes JSON, and encodes the command again.
     round_trip: fn(&[u8]) -> Option<Vec<u8>>,
@@ -139,12 +156,7 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     /// The suspects, grouped by name, the outer ones first. A value is no suspect if its place remains, as
     /// with another spelling of a number. Nor is it one if it appears elsewhere, as inside an alias.
-    fn suspects(
-        &self,
-        kept: &[Entry<'_>],
-        kept_json: &[u8],
-        skipped: &HashSet<(u64, usize)>,
-    ) -> Vec<Vec<usize>> {
+    fn suspects(&self, kept: &[Entry<'_>], kept_json: &[u8], skipped: &HashSet<u64>) -> Vec<Vec<usize>> {
         let mut lost_places: HashMap<u64, i64> = HashMap::new();
         let mut lost_contents: HashMap<_, i64> = HashMap::new();
         for (entries, json, weight) in [(&self.logged[..], self.json, 1), (kept, kept_json, -1)] {
@@ -161,7 +173,7 @@ impl Comparison<'_> {
             let is_lost = !entry.is_empty
                 && lost_places[&entry.place] > 0
                 && lost_contents[&entry.content(self.json)] > 0;
-            if is_lost && !skipped.contains(&(key_hash(entry.name), entry.depth)) {
+            if is_lost && !skipped.contains(&mix(entry.object, key_hash(entry.name))) {
                 let group = *group_of_name.entry(entry.name).or_insert(groups.len());
                 groups.resize_with(groups.len().max(group + 1), Vec::new);
                 groups[group].push(index);
@@ -189,23 +201,24 @@ impl Comparison<'_> {
     }
 
     /// Returns those suspects of one name that nothing reads.
-    fn ignored_among(&self, mut suspects: Vec<usize>) -> Vec<usize> {
+    fn ignored_among(&self, suspects: Vec<usize>) -> Vec<usize> {
         if self.ignores_all(&suspects) {
             return suspects;
         }
         if suspects.len() == 1 {
             return Vec::new();
         }
-        // One type reads the name, but another may not. One suspect stands for its place, unless that place
-        // has kept some values and lost others, as in a list of variants.
-        let is_partly_kept = |index: &usize| self.kept_places.contains(&self.logged[*index].place);
-        let mut places = HashSet::new();
-        suspects.retain(|index| is_partly_kept(index) || places.insert(self.logged[*index].place));
-        let mut ignored = suspects.split_off(suspects.len().min(MAX_SINGLE_PROBES));
-        // Beyond the limit, the count of the lost values has to do.
-        ignored.retain(is_partly_kept);
-        ignored.extend(suspects.into_iter().filter(|index| self.ignores_all(&[*index])));
-        ignored
+        // One type reads the name, but another may not. A suspect stands for all at its place whose objects
+        // have kept the same names. The rest gets the remaining probes if that place has kept some values and
+        // lost others, as in a list of variants.
+        let mut kinds = HashSet::new();
+        let (typical, rest): (Vec<_>, Vec<_>) = suspects.into_iter().partition(|index| {
+            let entry = &self.logged[*index];
+            kinds.insert((entry.place, self.kept_objects.get(&entry.object)))
+        });
+        let rest = rest.into_iter().filter(|index| self.kept_places.contains(&self.logged[*index].place));
+        let singles = typical.into_iter().chain(rest).take(MAX_SINGLE_PROBES);
+        singles.filter(|index| self.ignores_all(&[*index])).collect()
     }
 
     /// An entry, and then the entries around it.
@@ -222,10 +235,10 @@ impl Comparison<'_> {
     }
 }
 
-/// The fields that a command's type has, and that `skip_serializing_if` has left out, each with its depth.
-fn skipped_fields(command: &impl Serialize) -> HashSet<(u64, usize)> {
+/// The positions of the fields that a command's type has, and that `skip_serializing_if` has left out.
+fn skipped_fields(command: &impl Serialize) -> HashSet<u64> {
     let found = RefCell::default();
-    attempt(|| command.serialize(CommandHasher::CollectingSkipped { found: &found, depth: 0 }).ok());
+    attempt(|| command.serialize(CommandHasher::CollectingSkipped { found: &found, position: 0 }).ok());
     found.into_inner()
 }
 
@@ -241,6 +254,7 @@ pub fn dropped_values<C: Codec + Serialize>(command: &C, json: &[u8], removed: &
         json,
         logged: entries(json),
         kept_places: kept.iter().map(|entry| entry.place).collect(),
+        kept_objects: names_by_object(&kept),
         kept_shape: shape(&kept),
         round_trip: |json| attempt(|| C::decode(json).ok()).map(|command| encoded(&command)),
     };
@@ -321,7 +335,17 @@ mod tests {
     #[serde(tag = "kind")]
     enum Means {
         Cash,
-        Card { number: u64 },
+        Card {
+            number: u64,
+        },
+        Voucher {
+            #[serde(alias = "number")]
+            code: u64,
+        },
+        Cheque {
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            bank: Option<u64>,
+        },
     }
 
     crate::json_codec!(Pay, removed: ["trace", "steps.note"]);
@@ -348,15 +372,29 @@ mod tests {
             (r#"{"by_name":{"a":{"kind":"Cash","tip":5}}}"#, "tip"),
             (r#"{"steps":[{"kind":"Card","number":1},{"kind":"Cash","number":1}]}"#, "number"),
             (r#"{"note":"a","steps":[{"kind":"Cash","note":"b"}]}"#, "note"),
+            // Another object has a field of that name, and leaves it out.
+            (r#"{"steps":[{"kind":"Cash","currency":"EUR"}]}"#, "currency"),
+            (r#"{"steps":[{"kind":"Cheque"},{"kind":"Cash","bank":1}]}"#, "bank"),
         ] {
             assert_eq!(dropped::<Pay>(json), names, "{json}");
         }
         assert_eq!(dropped::<Option<Pay>>("\x01{\"tip\":1} "), "tip");
-        let cards = r#"{"kind":"Card","number":1},"#.repeat(2 * MAX_SINGLE_PROBES);
-        assert_eq!(
-            dropped::<Pay>(&format!(r#"{{"steps":[{cards}{{"kind":"Cash","number":1}}]}}"#)),
-            "number"
-        );
+    }
+
+    /// [V7-53]
+    #[test]
+    fn the_length_of_a_list_of_variants_does_not_matter() {
+        let step = |kind: &str| format!(r#"{{"kind":"{kind}","number":1}}"#);
+        for (many, last, names) in [
+            ("Card", "Cash", "number"),
+            ("Voucher", "Cash", "number"),
+            ("Voucher", "Card", ""),
+            ("Card", "Voucher", ""),
+        ] {
+            let steps = vec![step(many); 2 * MAX_SINGLE_PROBES].join(",");
+            let json = format!(r#"{{"steps":[{steps},{}]}}"#, step(last));
+            assert_eq!(dropped::<Pay>(&json), names, "{many} and {last}");
+        }
     }
 
     /// [V7-53]
@@ -387,6 +425,7 @@ mod tests {
     #[derive(Serialize, Deserialize)]
     enum Hinted {
         Many(BTreeMap<u8, Vec<Hints>>),
+        Keyed(BTreeMap<bool, Hints>, BTreeMap<Side, Option<Hints>>),
         One {
             #[serde(skip_deserializing, skip_serializing_if = "String::is_empty")]
             text: String,
@@ -398,6 +437,11 @@ mod tests {
         },
     }
 
+    #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    enum Side {
+        Left,
+    }
+
     crate::json_codec!(Hints, Hinted);
 
     /// [V7-53]
@@ -407,8 +451,11 @@ mod tests {
         let hints = || Hints { number: 1, map: [(1, price())].into(), price: Some(price()) };
         let text = |bytes| String::from_utf8(bytes).unwrap();
         assert_eq!(dropped::<Hints>(&text(encoded(&hints()))), "");
-        for command in [Hinted::Many([(7, vec![hints(), hints()])].into()), Hinted::One { text: "a".into() }]
-        {
+        for command in [
+            Hinted::Many([(7, vec![hints(), hints()])].into()),
+            Hinted::Keyed([(true, hints())].into(), [(Side::Left, Some(hints()))].into()),
+            Hinted::One { text: "a".into() },
+        ] {
             assert_eq!(dropped::<Hinted>(&text(encoded(&command))), "");
         }
         assert_eq!(dropped::<Hinted>(r#"{"Earlier":{"count":1,"tip":2}}"#), "tip");

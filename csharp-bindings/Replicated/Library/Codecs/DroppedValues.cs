@@ -21,6 +21,9 @@ internal sealed class DroppedValues
     /// <summary>Gives each path of names a number. The items of a list share their place, and 0 is the command itself.</summary>
     private readonly Dictionary<(int Parent, string Name), int> places = [];
 
+    /// <summary>Gives each path of names and of indexes in lists a number.</summary>
+    private readonly Dictionary<(int Parent, string? Name, int Index), int> positions = [];
+
     private readonly List<Entry> kept;
     private readonly ILookup<int, Entry> keptAt;
     private byte[] json;
@@ -105,11 +108,12 @@ internal sealed class DroppedValues
         {
             return [];
         }
-        // One type reads the name, but another may not. One suspect stands for its place, unless that place has kept some values and
-        // lost others, as in a list of variants. Beyond the limit, the count of the lost values has to do.
-        HashSet<int> seen = [];
-        List<Entry> singles = suspects.FindAll(entry => keptAt.Contains(entry.Place) || seen.Add(entry.Place));
-        return [.. singles.Where((entry, index) => index < MaxSingleProbes ? IgnoresAll([entry]) : keptAt.Contains(entry.Place))];
+        // One type reads the name, but another may not. A suspect stands for all at its place whose objects have kept the same names.
+        // The rest gets the remaining probes if that place has kept some values and lost others, as in a list of variants.
+        Dictionary<int, string> keptNames = kept.GroupBy(entry => entry.Owner, entry => entry.Name).ToDictionary(names => names.Key, names => string.Join(',', names));
+        IEnumerable<Entry> typical = suspects.DistinctBy(entry => (entry.Place, keptNames.GetValueOrDefault(entry.Owner)));
+        IEnumerable<Entry> singles = typical.Union(suspects.Where(entry => keptAt.Contains(entry.Place))).Take(MaxSingleProbes);
+        return [.. singles.Where(entry => IgnoresAll([entry]))];
     }
 
     /// <summary>The probe: whether the command decodes as before if these entries, in the order of the text, have invalid values.</summary>
@@ -139,27 +143,33 @@ internal sealed class DroppedValues
         Utf8JsonReader reader = new(text, reading);
         if (text.Length > 0 && reader.Read())
         {
-            ReadValue(ref reader, null, entries);
+            ReadValue(ref reader, null, default, entries);
         }
         return entries;
     }
 
     /// <summary>Adds the entries inside the value at which the reader stands. Returns whether that value is empty.</summary>
-    private bool ReadValue(ref Utf8JsonReader reader, Entry? parent, List<Entry> entries)
+    private bool ReadValue(ref Utf8JsonReader reader, Entry? parent, (int, string?, int) path, List<Entry> entries)
     {
         bool isEmpty = true;
+        int position = 0;
+        if (reader.TokenType is JsonTokenType.StartObject or JsonTokenType.StartArray)
+        {
+            positions.TryAdd(path, positions.Count + 1);
+            position = positions[path];
+        }
         switch (reader.TokenType)
         {
             case JsonTokenType.StartObject:
                 while (reader.Read() && reader.TokenType != JsonTokenType.EndObject)
                 {
-                    isEmpty &= ReadEntry(ref reader, parent, entries).IsEmpty;
+                    isEmpty &= ReadEntry(ref reader, parent, position, entries).IsEmpty;
                 }
                 return isEmpty;
             case JsonTokenType.StartArray:
-                while (reader.Read() && reader.TokenType != JsonTokenType.EndArray)
+                for (int index = 0; reader.Read() && reader.TokenType != JsonTokenType.EndArray; index++)
                 {
-                    ReadValue(ref reader, parent, entries);
+                    ReadValue(ref reader, parent, (position, null, index), entries);
                     isEmpty = false;
                 }
                 return isEmpty;
@@ -169,21 +179,21 @@ internal sealed class DroppedValues
         }
     }
 
-    private Entry ReadEntry(ref Utf8JsonReader reader, Entry? parent, List<Entry> entries)
+    private Entry ReadEntry(ref Utf8JsonReader reader, Entry? parent, int owner, List<Entry> entries)
     {
         (int, string Name) path = (parent?.Place ?? 0, reader.GetString()!);
         places.TryAdd(path, places.Count + 1);
         reader.Read();
         string? scalar = reader.TokenType is JsonTokenType.StartObject or JsonTokenType.StartArray ? null : Encoding.UTF8.GetString(reader.ValueSpan);
-        Entry entry = new(path.Name, scalar, parent, places[path], (int)reader.TokenStartIndex);
+        Entry entry = new(path.Name, scalar, parent, places[path], owner, (int)reader.TokenStartIndex);
         entries.Add(entry);
-        entry.IsEmpty = ReadValue(ref reader, entry, entries);
+        entry.IsEmpty = ReadValue(ref reader, entry, (owner, path.Name, 0), entries);
         entry.End = (int)reader.BytesConsumed;
         return entry;
     }
 
     /// <summary>A name in a JSON object, with its value. The parent is the nearest entry around it.</summary>
-    private sealed class Entry(string name, string? scalar, Entry? parent, int place, int start)
+    private sealed class Entry(string name, string? scalar, Entry? parent, int place, int owner, int start)
     {
         internal string Name => name;
 
@@ -191,6 +201,9 @@ internal sealed class DroppedValues
         internal (string, string?) Content => (name, scalar);
 
         internal int Place => place;
+
+        /// <summary>The position of the object that has this entry.</summary>
+        internal int Owner => owner;
 
         internal int Start => start;
 
