@@ -394,7 +394,7 @@ impl Directory {
 
     /// Clears `relearn` in the promise file if `should_clear` accepts its value.
     fn clear_relearn_if(&self, should_clear: impl FnOnce(Position) -> bool) -> io::Result<()> {
-        let _changing = self.lock_changes();
+        let changing = self.lock_changes();
         let stored = read_promise(&*self.disk, &self.path)?;
         if !stored.relearn.is_some_and(should_clear) {
             return Ok(());
@@ -406,7 +406,8 @@ impl Directory {
         } else {
             self.replace(PROMISE_FILE, &cleared.encode())?;
         }
-        guard::update(&*self.disk, &self.path)
+        drop(changing);
+        self.update_guard()
     }
 
     /// Stores in the directory which journal the log uses from now on. Call this before the first log record

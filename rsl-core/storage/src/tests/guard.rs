@@ -114,3 +114,17 @@ fn a_damaged_checkpoint_keeps_the_guard_and_does_not_stop_a_conversion() {
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     assert_eq!(crate::Conversion::new(&shared, &root()).plan().unwrap().changes(), [""; 0]);
 }
+
+#[test]
+fn the_end_of_one_reason_keeps_the_guard_of_a_running_change() {
+    for (begin, end) in REASONS {
+        let disk = disk();
+        let directory = open(&disk);
+        assert!(begin(&directory));
+        let change = || {
+            assert!(end(&directory) && is_guarded(&disk));
+            Ok(())
+        };
+        directory.guarded_without_lock(&disk, change).unwrap();
+    }
+}
