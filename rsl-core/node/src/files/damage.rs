@@ -16,10 +16,22 @@ use super::Files;
 /// pass, and says nothing about the stored bytes.
 const READ_ERRORS_FOR_DAMAGE: u32 = 3;
 
+/// An unreadable checkpoint that no other one stands in for is offered again after this many checks of the
+/// directory, which take about ten seconds.
+const CHECKS_BEFORE_RETRY: u32 = 7;
+
 #[derive(Clone, Copy, Debug, Default)]
 struct ReadErrors {
     count: u32,
     last_offset: u64,
+    /// The checks of the directory since the last error at which the replica has offered no checkpoint.
+    checks_without_offer: u32,
+}
+
+impl ReadErrors {
+    const fn is_repeated(self) -> bool {
+        self.count >= READ_ERRORS_FOR_DAMAGE
+    }
 }
 
 /// The part of the runbook for trouble with this file.
@@ -34,7 +46,8 @@ const fn runbook_for(name: FileName) -> &'static str {
 pub(super) struct Damage {
     /// Each damaged file, with the offset of the last damage that is known in it.
     files: BTreeMap<FileName, u64>,
-    /// The failed reads of each file, since a transfer last got past the place of the failure.
+    /// The failed reads of each file, since a transfer last got past the place of the failure. A file with
+    /// wrong bytes has no entry.
     read_errors: BTreeMap<FileName, ReadErrors>,
     /// The files that the last scrub could not read.
     unreadable: BTreeSet<FileName>,
@@ -42,6 +55,21 @@ pub(super) struct Damage {
     substitute: Option<LogRange>,
     /// A log that a restart may need is damaged, and the engine has not been told.
     needs_new_log: bool,
+}
+
+impl Damage {
+    /// Puts the current checkpoint on offer again if only read errors have withdrawn it, and no other one has
+    /// stood in for a while. The errors may have passed, and a new checkpoint may need the very member that
+    /// waits for this one. The next error withdraws it at once.
+    fn retry_unreadable(&mut self, current: FileName) {
+        let offers_none = self.substitute.is_some_and(|offer| offer.checkpoint_size == 0);
+        if offers_none && let Some(errors) = self.read_errors.get_mut(&current) {
+            errors.checks_without_offer += 1;
+            if errors.checks_without_offer >= CHECKS_BEFORE_RETRY {
+                self.files.remove(&current);
+            }
+        }
+    }
 }
 
 impl Files {
@@ -54,6 +82,11 @@ impl Files {
     }
 
     pub(super) fn note_damage(&self, name: FileName, offset: u64, reason: &str) {
+        self.damage.lock().read_errors.remove(&name);
+        self.withdraw(name, offset, reason);
+    }
+
+    fn withdraw(&self, name: FileName, offset: u64, reason: &str) {
         let is_needed_log = matches!(name, FileName::Log(_)) && self.is_needed(name);
         let mut damage = self.damage.lock();
         let known_offset = damage.files.get(&name).copied();
@@ -69,12 +102,18 @@ impl Files {
     /// Records that a transfer has failed to read a file at `offset`.
     pub(super) fn note_read_error(&self, name: FileName, offset: u64, error: &io::Error) {
         let mut damage = self.damage.lock();
+        if damage.files.contains_key(&name) && !damage.read_errors.contains_key(&name) {
+            // The file has wrong bytes, which no later read can refute.
+            drop(damage);
+            return self.withdraw(name, offset, &error.to_string());
+        }
         let errors = damage.read_errors.entry(name).or_default();
-        *errors = ReadErrors { count: errors.count.saturating_add(1), last_offset: offset };
-        let is_repeated = errors.count >= READ_ERRORS_FOR_DAMAGE;
+        let count = errors.count.saturating_add(1);
+        *errors = ReadErrors { count, last_offset: offset, checks_without_offer: 0 };
+        let is_repeated = errors.is_repeated();
         drop(damage);
         if is_repeated {
-            self.note_damage(name, offset, &format!("reading fails repeatedly: {error}"));
+            self.withdraw(name, offset, &format!("reading fails repeatedly: {error}"));
         } else {
             let path = self.directory.file(name);
             let see = runbook_for(name);
@@ -82,11 +121,12 @@ impl Files {
         }
     }
 
-    /// Records that a transfer has read this part of a file.
+    /// Records that this part of a file has been read. That refutes an earlier read error in it.
     pub(super) fn note_readable(&self, name: FileName, part: Range<u64>) {
-        let read_errors = &mut self.damage.lock().read_errors;
-        if read_errors.get(&name).is_some_and(|errors| part.contains(&errors.last_offset)) {
-            read_errors.remove(&name);
+        let mut damage = self.damage.lock();
+        if damage.read_errors.get(&name).is_some_and(|errors| part.contains(&errors.last_offset)) {
+            damage.read_errors.remove(&name);
+            damage.files.remove(&name);
         }
     }
 
@@ -115,11 +155,14 @@ impl Files {
         self.damage.lock().unreadable = files;
     }
 
-    /// The number of files that are damaged, or that the last scrub could not read.
+    /// The number of files that are damaged, or that the last scrub or repeated transfers could not read.
     pub(super) fn count_damaged(&self) -> u64 {
         let damage = self.damage.lock();
-        let only_unreadable = damage.unreadable.iter().filter(|name| !damage.files.contains_key(name));
-        (damage.files.len() + only_unreadable.count()) as u64
+        let mut names: BTreeSet<_> = damage.files.keys().chain(&damage.unreadable).collect();
+        names.extend(
+            damage.read_errors.iter().filter(|(_, errors)| errors.is_repeated()).map(|(name, _)| name),
+        );
+        names.len() as u64
     }
 
     /// Whether a member that fetches the votes from this decree on would meet known damage.
@@ -149,9 +192,12 @@ impl Files {
             damage.substitute = None;
             return;
         }
+        let current = self.current_checkpoint();
+        if let Some(current) = current {
+            damage.retry_unreadable(FileName::Checkpoint(current));
+        }
         let mut files = damage.files.clone();
         drop(damage);
-        let current = self.current_checkpoint();
         let Ok(listing) = Listing::read(&**self.directory.disk(), self.directory.path()) else { return };
 
         // The index also serves older logs that no restart needs. Stop serving each damaged one, and those

@@ -104,7 +104,7 @@ impl Files {
             match verified {
                 // An operator has put an intact copy in its place.
                 Ok(()) if was_damaged => self.note_intact(name),
-                Ok(()) => {}
+                Ok(()) => self.note_readable(name, 0..u64::MAX),
                 Err(SendError::Damaged { offset, reason }) => self.note_damage(name, offset, &reason),
                 // The file stays on offer, because the next read may succeed. But no restart should need it.
                 Err(SendError::Unreadable { error, .. }) => {

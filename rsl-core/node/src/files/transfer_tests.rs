@@ -391,6 +391,47 @@ fn an_older_checkpoint_stands_in_after_repeated_read_errors() {
 
 /// [XFER-56]
 #[test]
+fn an_unreadable_checkpoint_without_a_substitute_is_offered_again() {
+    let (_, files) = start(Build(2));
+    let name = FileName::Checkpoint(NEWER);
+    for errors in [3, 1] {
+        for _ in 0..errors {
+            fail_to_read(&files, name, PAGE);
+        }
+        assert_eq!(substitute(&files), Some((Decree::ZERO, NEWER.next())));
+        assert!((0..10).any(|_| substitute(&files).is_none()));
+        assert_eq!(files.checkpoints().damaged_files, 1);
+    }
+    assert!(!fetch(&files, Message::FetchCheckpoint, NEWER).is_empty());
+    assert_eq!((substitute(&files), files.checkpoints().damaged_files), (None, 0));
+}
+
+/// [XFER-56]
+#[test]
+fn read_errors_do_not_bring_a_checkpoint_with_wrong_bytes_back() {
+    let (disk, files) = start(Build(2));
+    let name = FileName::Checkpoint(NEWER);
+    fail_to_read(&files, name, PAGE);
+    flip(&disk, &files, name, IN_STATE);
+    fetch(&files, Message::FetchCheckpoint, NEWER);
+    fail_to_read(&files, name, PAGE);
+    assert!((0..10).all(|_| substitute(&files).is_some()));
+}
+
+/// [XFER-56]
+#[test]
+fn a_log_that_can_be_read_again_is_no_longer_damaged() {
+    let (_, files) = start(Build(1));
+    for _ in 0..3 {
+        fail_to_read(&files, FileName::Log(Decree::ZERO), 5 * PAGE);
+    }
+    assert_eq!(files.checkpoints().damaged_files, 1);
+    fetch(&files, Message::FetchVotes, EARLIER.next());
+    assert_eq!(files.checkpoints().damaged_files, 0);
+}
+
+/// [XFER-56]
+#[test]
 fn a_checkpoint_leads_past_repeated_read_errors_in_a_log() {
     let (_, files) = start(Build(1));
     for _ in 0..3 {
