@@ -244,6 +244,17 @@ fn an_old_directory_is_exposed_after_it_has_forked_the_set() {
     });
 }
 
+/// Two wiped members found a set while the third is cut off, and then catch up with its history. One of them
+/// loses its log again. The third exposes the other only now, so a majority has lost data, and has to wait.
+#[test]
+fn a_wiped_founder_is_exposed_after_it_has_caught_up() {
+    let plan = Plan::new(14_001_136, Profile::Swarm);
+    reach(std::iter::once(plan), |world| {
+        let has_lost_again = world.nodes[0].soundness == Soundness::Lost;
+        has_lost_again && world.is_exposed_late(1) && world.checker.excuses.contains(Excuse::NoMajority)
+    });
+}
+
 /// Newcomers with another list call the founders before the set has begun. The set must begin when the
 /// operator has corrected that [V7-54].
 #[test]

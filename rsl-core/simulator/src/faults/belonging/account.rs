@@ -90,6 +90,9 @@ pub(crate) struct Observations {
     catch_up_target: Option<State>,
     /// When the member first participated in an election since its last loss.
     pub(super) first_election_at: Option<Instant>,
+    /// The member was wiped, and then took the right to vote by founding a set. Unlike `loss`, this outlasts
+    /// the catching up, because a member that remembers the earlier directory can still take that right away.
+    pub(super) has_founded_blindly: bool,
     pub(super) started_at: Instant,
     /// The founders (the first members) with which the directory has been in touch since its last loss.
     founders_met: BTreeSet<usize>,
@@ -108,6 +111,7 @@ impl Observations {
             is_damaged: false,
             catch_up_target: None,
             first_election_at: None,
+            has_founded_blindly: false,
             started_at: Instant(0),
             founders_met: BTreeSet::new(),
             has_answered: false,
@@ -364,6 +368,7 @@ impl World<'_> {
         let observed = &mut self.nodes[host].observed;
         observed.catch_up_target = None;
         observed.first_election_at = None;
+        observed.has_founded_blindly = false;
         observed.founders_met.clear();
 
         match loss {
@@ -409,7 +414,9 @@ impl World<'_> {
         observed.first_election_at = Some(self.now);
         // The empty directories at time 0 are no mistake.
         let has_lost_by_mistake = observed.has_lost_after(Instant(0));
-        self.account.has_blind_founder |= has_lost_by_mistake && self.could_found(host);
+        let is_blind_founder = has_lost_by_mistake && self.could_found(host);
+        self.nodes[host].observed.has_founded_blindly = is_blind_founder;
+        self.account.has_blind_founder |= is_blind_founder;
     }
 
     /// Records a start with a wrong list of members. The host's earlier contacts then no longer count.

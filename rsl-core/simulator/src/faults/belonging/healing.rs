@@ -183,11 +183,13 @@ impl World<'_> {
         has_all_data && !is_outvoted && !keeps_wrong_list && self.follows_set(host)
     }
 
-    /// Whether a host has served from an old directory, and has given up its vote because a member that
-    /// remembers the newer directory has returned.
+    /// Whether a host has served from an old directory, or from a wiped one as a founder, and has given up
+    /// its vote because a member that remembers the lost directory has returned.
     pub(crate) fn is_exposed_late(&self, host: usize) -> bool {
         let had_old_directory = self.account.is_restored || self.account.ran_unnoticed.contains(&host);
-        had_old_directory && self.nodes[host].process.as_ref().is_some_and(|member| member.must_relearn())
+        let machine = &self.nodes[host];
+        let has_voted_after_loss = had_old_directory || machine.observed.has_founded_blindly;
+        has_voted_after_loss && machine.process.as_ref().is_some_and(|member| member.must_relearn())
     }
 
     /// Why the set need not serve. `None` if the hosts that have lost nothing are a majority, also in each
