@@ -60,10 +60,12 @@ pub(super) fn run(args: &Args, disk: &Arc<dyn Disk>, progress: &Progress) -> Res
     if !args.once {
         progress.say(format_args!("archiving set {set} in {dir}"));
     }
+    let keep = args.keep.unwrap_or_else(|| store.default_keep());
     let mut archiver = Archiver {
         args,
+        keep,
         follower: Follower::new(members.clone(), progress.clone()),
-        bases: Bases::new(args.every, args.keep, members.clone(), progress.clone()),
+        bases: Bases::new(args.every, keep, members.clone(), progress.clone()),
         store,
         members,
         progress,
@@ -170,6 +172,7 @@ impl Obstacle {
 
 struct Archiver<'a> {
     args: &'a Args,
+    keep: Duration,
     store: Store,
     members: Members,
     follower: Follower,
@@ -280,6 +283,7 @@ impl Archiver<'_> {
             return Err(Failure::Refused(another_set(address, *set, self.store.set)));
         }
         self.store.members = self.members.addresses();
+        self.store.keep = Some(self.keep);
 
         // The bases come first, because on a full disk only retention can make room for the log. A base of
         // another history would be restored with the entries of this one, so the log must have been compared.

@@ -29,6 +29,9 @@ pub(super) struct Index {
     pub(super) newest_segment: Option<[u64; 2]>,
     /// The first and the last decree after which the state can be restored, for each span.
     pub(super) spans: Vec<[u64; 2]>,
+    /// The `--keep` of the last run, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) keep: Option<u64>,
     pub(super) checksum: String,
 }
 

@@ -91,16 +91,40 @@ pub(crate) struct Args {
     #[arg(long, default_value = "1m", value_name = "TIME", requires = "once", value_parser = duration(SECOND..=CENTURY))]
     timeout: Duration,
     /// Take a new base at most this often. A restore applies all entries after its base.
-    #[arg(long, default_value = "1d", value_name = "TIME", value_parser = duration(SECOND..=CENTURY))]
+    #[arg(long, default_value = "1d", value_name = "TIME", value_parser = every)]
     every: Duration,
-    /// Keep the newest base that is older than this, and everything after it.
-    #[arg(long, default_value = "7d", value_name = "TIME", value_parser = duration(Duration::ZERO..=CENTURY))]
-    keep: Duration,
+    /// Keep the newest base that is older than this, and everything after it. The default is 7d, or the time
+    /// of the previous run if that is longer.
+    #[arg(long, value_name = "TIME", value_parser = keep)]
+    keep: Option<Duration>,
     /// Serve /metrics for Prometheus at this address, without authentication.
     #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     listen: Option<SocketAddr>,
     #[command(flatten)]
     tls: TlsArgs,
+}
+
+fn every(text: &str) -> Result<Duration, String> {
+    period(text, SECOND, &["M"])
+}
+
+/// Other backup programs read `6m` as six months, and a time that is too short deletes files.
+fn keep(text: &str) -> Result<Duration, String> {
+    period(text, Duration::ZERO, &["M", "m"])
+}
+
+/// Refuses a bare number, which may mean days, and the units in `ambiguous`, which may mean months.
+fn period(text: &str, least: Duration, ambiguous: &[&str]) -> Result<Duration, String> {
+    let time = duration(least..=CENTURY)(text)?;
+    let units: Vec<&str> =
+        text.split(|letter: char| !letter.is_alphabetic()).filter(|unit| !unit.is_empty()).collect();
+    if units.is_empty() && !time.is_zero() {
+        Err("it needs a unit, as in 30d or 12h".to_owned())
+    } else if let Some(unit) = units.iter().find(|unit| ambiguous.contains(unit)) {
+        Err(format!("{unit} can mean minutes or months: write min or months"))
+    } else {
+        Ok(time)
+    }
 }
 
 /// The addresses in one argument.

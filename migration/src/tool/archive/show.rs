@@ -27,8 +27,16 @@ fn format_time(time: SystemTime) -> String {
 
 impl Outline {
     /// The decrees after the oldest base for which no state can be restored.
-    fn gaps(&self) -> Vec<Range> {
-        let spans = self.spans();
+    pub(super) fn gaps(&self) -> Vec<Range> {
+        let mut spans = self.spans();
+        // The base of an idle set may include its last vote, which the log gets only with the next one.
+        if let [.., before, newest] = &mut spans[..]
+            && newest.first == self.end
+            && newest.first.follows(before.last)
+        {
+            before.last = newest.last;
+            spans.pop();
+        }
         let ends = spans.iter().skip(1).map(|span| span.first).chain([self.end]);
         let gaps = spans.iter().zip(ends).map(|(span, last)| Range { first: span.last.next(), last });
         gaps.filter(|gap| gap.first <= gap.last).collect()

@@ -26,6 +26,7 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 const INDEX_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the index is written if only its time has changed.
 const IDLE_INDEX_INTERVAL: Duration = Duration::from_secs(60);
+const DEFAULT_KEEP: Duration = Duration::from_secs(7 * 86_400);
 
 /// Creates the directory if necessary, locks it, and deletes the files that an earlier run left unfinished.
 pub(super) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DirLock>, String> {
@@ -86,6 +87,8 @@ pub(super) struct Store {
     position: Option<Decree>,
     pub(super) witnesses: Witnesses,
     pub(super) members: Vec<String>,
+    /// The `--keep` that the index records.
+    pub(super) keep: Option<Duration>,
     /// The bases before this decree are being deleted, so the index leaves them out.
     kept_from: Decree,
 
@@ -124,6 +127,7 @@ impl Store {
             position: None,
             witnesses: Witnesses::after(Decree::ZERO),
             members: Vec::new(),
+            keep: None,
             kept_from: Decree::ZERO,
             open: None,
             newest: None,
@@ -146,6 +150,7 @@ impl Store {
         self.bases = outline.bases.clone();
         self.runs = outline.runs.clone();
         self.members = outline.index.as_ref().map(|index| index.members.clone()).unwrap_or_default();
+        self.keep = outline.index.as_ref().and_then(|index| index.keep).map(Duration::from_secs);
         self.caught_up = outline.caught_up().filter(|_| outline.problems.is_empty());
         self.durably_caught_up = self.caught_up;
         self.newest = outline.segments.last().copied();
@@ -313,6 +318,7 @@ impl Store {
             bases: bases.iter().map(Base::name).collect(),
             newest_segment: newest.map(|newest| [newest.first.0, newest.last.0]),
             spans: spans(&bases, &runs).iter().map(|span| [span.first.0, span.last.0]).collect(),
+            keep: self.keep.map(|keep| keep.as_secs()),
             checksum: String::new(),
         }
     }
@@ -357,6 +363,11 @@ impl Store {
             self.bases.sort_unstable();
         }
         self.end_segment()
+    }
+
+    /// The time to keep without `--keep`. A run by hand must not delete what the service has kept.
+    pub(super) fn default_keep(&self) -> Duration {
+        self.keep.unwrap_or_default().max(DEFAULT_KEEP)
     }
 
     /// The base that retention must keep, if there are bases before it.

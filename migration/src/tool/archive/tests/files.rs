@@ -192,6 +192,40 @@ fn a_gap_is_no_damage_and_no_cut_lies_inside_it() {
     assert_eq!(times.map(|until| restore(&disk, until)), ["10 to 15.0", "31 to 33.0", "31 to 34.0"]);
 }
 
+#[test]
+fn a_base_with_the_unproved_last_vote_leaves_no_gap() {
+    for (decree, gaps) in [(20, 0), (21, 1)] {
+        let disk = three_segments();
+        add_base(&mut open(&disk), decree, b"later state");
+        assert_eq!(outline(&disk).unwrap().gaps().len(), gaps);
+    }
+}
+
+#[test]
+fn a_run_without_keep_deletes_nothing_that_the_previous_one_has_kept() {
+    let days = |count: u64| Duration::from_secs(count * 86_400);
+    let disk = three_segments();
+    assert_eq!(open(&disk).default_keep(), days(7));
+    for (previous, default) in [(90, 90), (1, 7)] {
+        let mut store = open(&disk);
+        store.keep = Some(days(previous));
+        store.commit().unwrap();
+        assert_eq!(open(&disk).default_keep(), days(default));
+    }
+}
+
+#[test]
+fn a_time_that_may_mean_days_or_months_is_refused() {
+    use super::super::{every, keep};
+    for text in ["30", "1.5", "1M", "6m", "1y 6m"] {
+        assert!(keep(text).is_err(), "{text}");
+    }
+    assert!(every("1").is_err() && every("1M").is_err());
+    let seconds = ["0", "90min", "30 Days", "1month"].map(|text| keep(text).unwrap().as_secs());
+    assert_eq!(seconds, [0, 5400, 30 * 86_400, 2_630_016]);
+    assert_eq!(every("30m"), Ok(Duration::from_secs(1800)));
+}
+
 /// Whichever write is the last, the archive keeps what was committed, and an archiver continues it.
 #[test]
 fn a_power_failure_or_a_full_disk_harms_nothing() {
