@@ -248,7 +248,12 @@ fn a_set_that_went_back_is_refused() {
 fn a_set_without_an_identity_is_refused() {
     let mut scene = Scene::start(Service::Ported, 1);
     scene.set = Plan::new(1, &[]).start(&legacy());
-    assert_has(&scene.archive_once().unwrap_err(), "has no identity");
+    // At some moments a legacy replica closes a status query without an answer.
+    let said = until_ok(|| {
+        let said = scene.archive_once().unwrap_err();
+        if said.contains("no member answers") { Err(said) } else { Ok(said) }
+    });
+    assert_has(&said, "has no identity");
     scene.set.kill_all();
     assert_has(&scene.archive_once().unwrap_err(), "no member answers");
 }
