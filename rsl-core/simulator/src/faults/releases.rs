@@ -76,8 +76,18 @@ impl World<'_> {
 
         let older_founders = older.iter().filter(|node| **node < self.plan.initial).count();
         // The chances are per 1000 steps. The set stays longest with a single founder on the earlier build.
-        let upgrade_chance = if older_founders == 1 { 100 } else { 400 };
-        let rollback_chance = if is_rollback_advised { 200 } else { 20 };
+        // A hold matters only once all members have the new build, so such a rollout gets there sooner.
+        let is_held_rollout = self.plan.service.holds_version && !is_complete;
+        let upgrade_chance = match (is_held_rollout, older_founders) {
+            (true, _) => 1000,
+            (false, 1) => 100,
+            (false, _) => 400,
+        };
+        let rollback_chance = match (is_rollback_advised, is_held_rollout) {
+            (true, _) => 200,
+            (false, true) => 4,
+            (false, false) => 20,
+        };
         if is_time_up || self.rng.chance(rollback_chance) {
             // The members return one at a time, or all at once.
             let count = if is_time_up || self.rng.chance(500) { upgraded.len() } else { 1 };
@@ -115,7 +125,7 @@ impl World<'_> {
     fn maybe_lift_hold(&mut self) {
         let holder = (0..self.nodes.len()).find(|node| self.nodes[*node].build.max_set_version.is_some());
         let Some(node) = holder else { return };
-        if self.keeps_founders() && self.rng.chance(200) {
+        if self.keeps_founders() && self.rng.chance(500) {
             self.nodes[node].build.max_set_version = None;
             self.release.unheld.insert(node);
             self.restart_for_release(node);
