@@ -148,11 +148,6 @@ impl Forwarder {
         !self.waiting.is_empty() || self.overload.trips.under_way() > 0
     }
 
-    /// Whether writes wait here because the set is overloaded.
-    pub(super) fn holds_writes(&self) -> bool {
-        self.overload.is_limiting() && !self.waiting.is_empty()
-    }
-
     pub(super) const fn set_execution_paused(&mut self, is_paused: bool) {
         self.overload.is_execution_paused = is_paused;
     }
@@ -340,6 +335,7 @@ impl Forwarder {
         let mut allowance = self.overload.allowance(cx, demand);
         loop {
             while let Some(write) = self.waiting.pop_front_if(|write| write.until < allowance.min_deadline) {
+                self.overload.on_refusal();
                 self.returned.push((write, Fate::Busy));
             }
             if self.waiting.is_empty() || allowance.writes == 0 || !self.has_room(cx) {
@@ -447,8 +443,8 @@ impl Forwarder {
         let payloads: Vec<Bytes> = writes.iter().flatten().map(|write| write.payload.clone()).collect();
         self.last_number += 1;
         if cx.settings.limits_overload {
-            let bytes = payloads.iter().map(Bytes::len).sum();
-            self.overload.trips.on_sent(cx, self.last_number, count as u64, bytes);
+            let is_limiting = self.overload.is_limiting();
+            self.overload.trips.on_sent(cx, self.last_number, &payloads, is_limiting);
         }
         let batch = Batch {
             writes,

@@ -196,15 +196,12 @@ impl Pace {
         }
     }
 
-    /// Decides at each heartbeat whether to throttle writes. `holds_writes` says whether this primary holds
-    /// writes of its own back. They count as delayed by the throttling while the secondary has a
-    /// backlog [V7-68].
-    pub(super) fn review(&mut self, cx: &Context, holds_writes: bool) {
+    /// Decides at each heartbeat whether to throttle writes.
+    pub(super) fn review(&mut self, cx: &Context) {
         self.applied.add(cx.now, cx.executed, cx.election_delay);
         // A member is near if it has applied what this primary had applied an election delay ago.
         let near_from = self.applied.as_of(cx.now, cx.election_delay).unwrap_or(Decree::ZERO);
         let was_holding = self.holds_requests();
-        let was_throttling = self.is_throttling();
         // Throttling ends, unless it is renewed below.
         let unspent = self.throttle.take().map_or(0, |throttle| throttle.credit);
         if cx.excuses_lag {
@@ -213,9 +210,6 @@ impl Pace {
 
         let Some((member, executed)) = self.pace_setter(cx, near_from) else { return };
         let is_near = executed >= near_from;
-        let has_backlog =
-            || self.applied.as_of(cx.now, cx.heartbeat_period()).is_some_and(|own| executed < own);
-        let was_holding = was_holding || (was_throttling && holds_writes && has_backlog());
         // Keep throttling while requests are still held back. Releasing them all at once would put the
         // lagging member far behind again.
         if !is_near || was_holding {

@@ -98,6 +98,8 @@ pub(super) struct Proposer {
     /// Whether writes are being throttled. If so, a batch may not grow beyond `average_vote_len`, because
     /// larger batches would defeat the throttling.
     is_throttled: bool,
+    /// The value of `average_vote_len` when the throttling began.
+    unthrottled_vote_len: u64,
     /// The decree that follows the first vote of this term.
     fence: Decree,
     /// True while execution is paused after this replica has won an election. The application may not start
@@ -155,13 +157,17 @@ impl Proposer {
         self.awaits_identity_since.is_some()
     }
 
-    /// While writes are throttled, the bytes that the requests of one vote may have.
+    /// While writes are throttled, the bytes that a batch of this primary's own writes may have. The present
+    /// average would shrink to one request, and such votes waste a narrow link.
     pub(super) fn throttled_batch_len(&self, cx: &Context) -> Option<u64> {
         self.is_throttled
-            .then(|| self.average_vote_len.saturating_sub(envelope_len(cx.version, &self.cookie)))
+            .then(|| self.unthrottled_vote_len.saturating_sub(envelope_len(cx.version, &self.cookie)))
     }
 
     pub(super) const fn set_throttled(&mut self, is_throttled: bool) {
+        if !self.is_throttled {
+            self.unthrottled_vote_len = self.average_vote_len;
+        }
         self.is_throttled = is_throttled;
     }
 

@@ -336,7 +336,7 @@ impl Engine {
         // If no secondary subscribes to heartbeats, stop slowing the writes now, because no later heartbeat
         // would end the slowdown.
         if self.heartbeats.has_subscribers() {
-            self.pace.review(&self.cx, self.forwarder.holds_writes())
+            self.pace.review(&self.cx)
         } else {
             self.pace.stop_throttling()
         }

@@ -4,7 +4,7 @@ mod callers;
 
 use std::time::Duration;
 
-use self::callers::{Callers, Offer, Tally, plans};
+use self::callers::{Callers, Offer, Tally, more_plans, plans};
 use super::SECOND;
 use crate::plan::member;
 use crate::world::disk::Crash;
@@ -135,9 +135,10 @@ fn frequent_digests_do_not_disturb_the_limit() {
     }
 }
 
+/// The followers hear of commits late, so the primary may throttle too.
 #[test]
 fn a_set_with_narrow_links_answers_what_they_carry() {
-    for (plan, writers) in plans().flat_map(|plan| [(plan.clone(), 1), (plan, 3)]) {
+    for (plan, writers) in more_plans(3).flat_map(|plan| [(plan.clone(), 1), (plan, 3)]) {
         let mut callers = Callers::new(&plan, Duration::ZERO);
         // A request takes about 150 bytes of a vote.
         callers.world.network.byte_takes = SECOND / (CAPACITY * 5 * 150);
@@ -183,6 +184,39 @@ fn slow_disks_cost_no_write() {
             let tally = callers.run(SECOND * 20, &load);
             assert_none_fails(callers, tally);
         }
+    }
+}
+
+/// Some of these writes time out without any limit too.
+#[test]
+fn slow_disks_make_no_write_busy_that_barely_fits_its_timeout() {
+    for (plan, writers) in plans().zip([1, 3]) {
+        let mut callers = Callers::new(&plan, Duration::ZERO);
+        let load = offers(&callers.members()[..writers], 300, MILLISECOND * 1200);
+        callers.run(SECOND * 2, &load);
+        callers.world.plan.durations.steady_sync = Some(MILLISECOND * 700);
+        callers.run(SECOND * 5, &load);
+        callers.world.plan.durations.steady_sync = Some(MILLISECOND * 500);
+        assert_answers(&mut callers, &load, 300, 75);
+        assert_eq!(callers.world.checker.busy, 0);
+    }
+}
+
+/// Each burst is late, and the next one follows at once or after a pause.
+#[test]
+fn repeated_bursts_that_fit_their_timeout_are_answered() {
+    for (plan, period) in plans().zip([MILLISECOND * 1620, MILLISECOND * 2200]) {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let trickle = offers(&callers.members()[..1], 5, TIMEOUT);
+        let mut tally = Tally::default();
+        for _ in 0..10 {
+            for _ in 0..300 {
+                callers.write(trickle[0]);
+            }
+            tally = callers.run(period, &trickle);
+            assert_eq!(tally.failed, 0, "{tally:?}");
+        }
+        assert_none_fails(callers, tally);
     }
 }
 

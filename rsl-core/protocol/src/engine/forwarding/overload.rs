@@ -4,11 +4,12 @@
 //! 1. Nothing is held until a write has been under way for longer than the *threshold*, or this primary
 //!    throttles its votes. A limit that always applied would starve a set whose commits are merely slow.
 //! 2. The member then keeps only a *window* of writes under way. That is as many as its last trip says can be
-//!    applied in half the threshold, the *target*.
-//! 3. A held write is refused when it has less time left than the recent writes have needed. Otherwise only
-//!    writes that are about to time out would reach the front of the queue.
+//!    applied within the *target*, which is usually half the threshold.
+//! 3. When its turn comes, a held write is refused if it has less time left than the recent writes have
+//!    needed. Otherwise only writes that are about to time out would be sent.
 //!
-//! The limit ends when no write has been late or held for as long as the threshold.
+//! The limit ends when no write has been late or held for as long as the threshold. If it has refused none,
+//! it also ends as soon as no write is open.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,12 +18,15 @@ use super::trips::{Trip, Trips};
 use crate::engine::context::Context;
 use crate::types::{Instant, RareBranch};
 
-/// Without any queue, a write waits for the commit in flight and then for its own. That must fit into the
-/// target.
+/// Without any queue, a write waits for the commit in flight and then for its own. The target must be longer,
+/// whatever the timeout is, or the window would shrink with every trip.
+const COMMITS_PER_TARGET: u32 = 3;
 const COMMITS_PER_THRESHOLD: u32 = 4;
 /// While writes are held, the loop looks for applied ones this often within the target.
 const CHECKS_PER_TARGET: u32 = 32;
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+/// Held writes leave in portions. If each left alone, its vote could take more of a narrow link than itself.
+const PORTIONS_PER_WINDOW: u64 = 8;
 /// A slow trip counts for less as it ages. It takes this many times its length to be forgotten.
 const SLOW_TRIP_MEMORY: u32 = 16;
 
@@ -71,13 +75,36 @@ pub(super) struct Demand {
     pub(super) is_throttled: bool,
 }
 
+/// The lengths of a trip that the limit goes by.
+#[derive(Clone, Copy, Debug)]
+struct Bounds {
+    /// A longer trip shows an overload.
+    threshold: Duration,
+    /// The trip that the member aims at.
+    target: Duration,
+}
+
+impl Bounds {
+    /// `timeout` is the longest of the open writes, and `base` the time of a commit without a queue.
+    fn new(cx: &Context, timeout: Duration, base: Duration) -> Bounds {
+        let threshold = (timeout / 3 * 2).min(cx.majority_timeout());
+        Bounds {
+            threshold: threshold.max(base * COMMITS_PER_THRESHOLD),
+            // On a narrow link, the trip of a secondary is twice the primary's, because the news of a commit
+            // queues behind further votes.
+            target: (threshold / 2).max(base * COMMITS_PER_TARGET),
+        }
+    }
+}
+
 /// The state of one period in which the writes are limited.
 #[derive(Clone, Copy, Debug)]
 struct Limit {
-    threshold: Duration,
+    bounds: Bounds,
     began_at: Instant,
     /// When a write was last late or held.
     needed_at: Instant,
+    has_refused: bool,
     window: u64,
     /// When the window of a throttled primary may next grow.
     grows_at: Instant,
@@ -87,11 +114,12 @@ struct Limit {
 }
 
 impl Limit {
-    const fn new(now: Instant, threshold: Duration) -> Limit {
+    const fn new(now: Instant, bounds: Bounds) -> Limit {
         Limit {
-            threshold,
+            bounds,
             began_at: now,
             needed_at: now,
+            has_refused: false,
             window: u64::MAX,
             grows_at: now,
             slow_trip: Duration::ZERO,
@@ -99,18 +127,13 @@ impl Limit {
         }
     }
 
-    /// The trip that the member aims at. On a narrow link, the trip of a secondary is twice the primary's,
-    /// because the news of a commit queues behind further votes.
-    fn target(&self) -> Duration {
-        self.threshold / 2
-    }
-
     /// Sizes the window so that each write takes about the target. A member gets at least an equal share of
     /// what the set applies, because the others would starve it otherwise.
     fn estimate_window(&self, cx: &Context, trip: Trip) -> u64 {
         let members = cx.peers.len() as u64 + 1;
         let writes = trip.own_writes.max(trip.requests / members);
-        let window = (u128::from(writes) * self.target().as_micros()).div_ceil(trip.took.as_micros().max(1));
+        let window =
+            (u128::from(writes) * self.bounds.target.as_micros()).div_ceil(trip.took.as_micros().max(1));
         u64::try_from(window).unwrap_or(u64::MAX).max(1)
     }
 
@@ -119,7 +142,7 @@ impl Limit {
     fn ceiling(&mut self, now: Instant, under_way: u64) -> u64 {
         let mut ceiling = self.window;
         if now >= self.grows_at {
-            self.grows_at = now + (self.target() / 2).max(MIN_CHECK_INTERVAL);
+            self.grows_at = now + (self.bounds.target / 2).max(MIN_CHECK_INTERVAL);
             ceiling = ceiling.saturating_add(ceiling / 4 + 2);
         }
         ceiling.max(under_way)
@@ -165,14 +188,25 @@ impl Overload {
         self.limit.is_some()
     }
 
-    /// Ends a limit that has not been needed for a while. Called while no write waits.
+    pub(super) const fn on_refusal(&mut self) {
+        if let Some(limit) = &mut self.limit {
+            limit.has_refused = true;
+        }
+    }
+
+    /// Ends a limit that is not needed. Called while no write waits. Under overload, refusals can leave no
+    /// write open for a moment.
     pub(super) fn relax(&mut self, cx: &Context) {
-        self.limit.take_if(|limit| cx.now.since(limit.needed_at) > limit.threshold);
+        let is_idle = self.trips.under_way() == 0;
+        self.limit.take_if(|limit| {
+            let is_burst_over = is_idle && !limit.has_refused;
+            is_burst_over || cx.now.since(limit.needed_at) > limit.bounds.threshold
+        });
     }
 
     /// When a member that holds writes next looks for room. Applying a decree does not wake the loop.
     pub(super) fn next_check_at(&self, cx: &Context) -> Option<Instant> {
-        let interval = self.limit.as_ref()?.target() / CHECKS_PER_TARGET;
+        let interval = self.limit.as_ref()?.bounds.target / CHECKS_PER_TARGET;
         Some(cx.now + interval.max(MIN_CHECK_INTERVAL))
     }
 
@@ -184,13 +218,13 @@ impl Overload {
         }
         let under_way = self.trips.under_way();
         let timeout = self.timeouts.longest(under_way + demand.waiting);
-        let threshold = self.threshold(cx, timeout);
-        let is_late = self.trips.oldest_at().is_some_and(|sent_at| cx.now.since(sent_at) > threshold);
+        let bounds = Bounds::new(cx, timeout, self.trips.base());
+        let is_late = self.trips.is_late(cx.now, bounds.threshold, timeout);
         if self.limit.is_none() && !is_late && !demand.is_throttled {
             return Allowance::UNLIMITED;
         }
-        let limit = self.limit.get_or_insert(Limit::new(cx.now, threshold));
-        limit.threshold = threshold;
+        let limit = self.limit.get_or_insert(Limit::new(cx.now, bounds));
+        limit.bounds = bounds;
 
         // Without a trip to go by, the writes under way have to end first.
         let mut window = 1;
@@ -203,6 +237,9 @@ impl Overload {
         }
         limit.window = window;
         let mut room = window.saturating_sub(under_way);
+        if room < demand.waiting.min(window / PORTIONS_PER_WINDOW) {
+            room = 0;
+        }
         // What still counts may be a batch whose placement was lost. The next placement settles it.
         if !demand.awaits_commit && cx.execution_is_idle() {
             room = room.max(1);
@@ -216,15 +253,9 @@ impl Overload {
             return Allowance::UNLIMITED;
         }
         RareBranch::WritesHeld.reached();
-        let needed =
-            if self.is_execution_paused { Duration::ZERO } else { limit.time_needed(cx.now, timeout) };
+        // A write whose turn has not come may yet find the way free, as at the end of a burst.
+        let may_refuse = room > 0 && !self.is_execution_paused;
+        let needed = if may_refuse { limit.time_needed(cx.now, timeout) } else { Duration::ZERO };
         Allowance { writes: usize::try_from(room).unwrap_or(usize::MAX), min_deadline: cx.now + needed }
-    }
-
-    /// The age at which a write under way shows an overload, if `timeout` is the longest of the open writes.
-    fn threshold(&self, cx: &Context, timeout: Duration) -> Duration {
-        let for_quick_commits = (timeout / 3 * 2).min(cx.majority_timeout());
-        // Slow is not overloaded, unless the writes time out.
-        for_quick_commits.max(self.trips.base() * COMMITS_PER_THRESHOLD).min(timeout)
     }
 }

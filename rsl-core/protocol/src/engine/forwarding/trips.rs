@@ -5,12 +5,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::engine::context::Context;
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// Up to this many bytes, the time of a commit hardly depends on its size.
-const SMALL_BYTES: usize = 64 << 10;
+/// Up to this many bytes, the time of a commit hardly depends on its size. One request counts as small
+/// whatever its size, because no limit can make a commit smaller.
+const SMALL_BYTES: usize = 32 << 10;
 /// A batch that waits in no queue is in the vote after the one in flight, at the latest.
 const VOTES_WITHOUT_QUEUE: u32 = 2;
 
@@ -18,6 +21,8 @@ const VOTES_WITHOUT_QUEUE: u32 = 2;
 #[derive(Clone, Copy, Debug)]
 struct Start {
     at: Instant,
+    /// The value of `Trips::progress_at`.
+    progress_at: Instant,
     /// This member's writes that were under way, including the batch.
     under_way: u64,
     /// The values of `Trips::applied_requests` and `Trips::paused_for`.
@@ -30,6 +35,7 @@ struct Start {
 struct Sent {
     number: u64,
     writes: u64,
+    bytes: usize,
     start: Start,
     /// The batch is committed with this decree at the latest.
     decree: Option<Decree>,
@@ -47,12 +53,12 @@ struct Committed {
 #[derive(Clone, Copy, Debug)]
 struct OwnWrites {
     writes: u64,
-    oldest_at: Instant,
+    oldest: Start,
     /// The newest batch has waited least for its vote, so its trip shows best what the set can do.
     newest: Start,
 }
 
-/// A small batch that was sent while no other was waiting for its commit.
+/// A small batch that was sent while no queue was waiting for its commit.
 #[derive(Debug)]
 struct Probe {
     sent_at: Instant,
@@ -64,6 +70,8 @@ struct Probe {
 /// A completed trip.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Trip {
+    /// This includes the time that the decree in progress had taken before the batch was sent, because all of
+    /// that decree's writes count.
     pub(super) took: Duration,
     /// When the oldest write of the same decree was sent, and when all were applied.
     pub(super) oldest_at: Instant,
@@ -77,10 +85,13 @@ pub(super) struct Trip {
 #[derive(Debug, Default)]
 pub(super) struct Trips {
     sent: VecDeque<Sent>,
+    sent_bytes: usize,
     /// Begins with the first decree that was committed while a write was under way.
     committed: VecDeque<Committed>,
     under_way: u64,
     applied_requests: u64,
+    /// When a decree was last applied, or a write was sent while none was under way.
+    progress_at: Instant,
     /// The total length of the pauses that have ended, and the beginning of the present one.
     paused_for: Duration,
     paused_since: Option<Instant>,
@@ -110,24 +121,39 @@ impl Trips {
         self.base
     }
 
-    /// When the oldest write under way was sent.
-    pub(super) fn oldest_at(&self) -> Option<Instant> {
+    /// Whether a write has been under way for longer than `threshold`. Pauses count only once it is also
+    /// older than `timeout`.
+    pub(super) fn is_late(&self, now: Instant, threshold: Duration, timeout: Duration) -> bool {
         let committed = self.committed.iter().find_map(|committed| committed.own);
-        committed.map(|own| own.oldest_at).or_else(|| Some(self.sent.front()?.start.at))
+        let Some(oldest) = committed.map(|own| own.oldest).or_else(|| Some(self.sent.front()?.start)) else {
+            return false;
+        };
+        let age = now.since(oldest.at);
+        let paused_for = self.paused_by(now) - oldest.paused_for;
+        age > threshold + paused_for || age > threshold.max(timeout)
     }
 
-    pub(super) fn on_sent(&mut self, cx: &Context, number: u64, writes: u64, bytes: usize) {
-        if self.sent.is_empty() && bytes <= SMALL_BYTES {
-            self.probe = Some(Probe { sent_at: cx.now, votes: 0, bytes: 0 });
+    /// Records a batch. While the member `is_limiting` its writes, even a few before it are a queue.
+    pub(super) fn on_sent(&mut self, cx: &Context, number: u64, requests: &[Bytes], is_limiting: bool) {
+        let writes = requests.len() as u64;
+        let bytes = requests.iter().map(Bytes::len).sum();
+        self.sent_bytes += bytes;
+        let is_small = self.sent_bytes <= SMALL_BYTES || (self.sent.is_empty() && writes == 1);
+        if is_small && (self.sent.is_empty() || !is_limiting) {
+            self.probe.get_or_insert(Probe { sent_at: cx.now, votes: 0, bytes: 0 });
+        }
+        if self.under_way == 0 {
+            self.progress_at = cx.now;
         }
         self.under_way += writes;
         let start = Start {
             at: cx.now,
+            progress_at: self.progress_at,
             under_way: self.under_way,
             applied_requests: self.applied_requests,
             paused_for: self.paused_by(cx.now),
         };
-        self.sent.push_back(Sent { number, writes, start, decree: None });
+        self.sent.push_back(Sent { number, writes, bytes, start, decree: None });
     }
 
     /// Records the decree of a batch. The primary proposes batches in order, so this also settles the earlier
@@ -145,6 +171,7 @@ impl Trips {
             && let Some(batch) = self.sent.remove(index)
         {
             self.under_way -= batch.writes;
+            self.sent_bytes -= batch.bytes;
             self.probe = None;
         }
     }
@@ -152,6 +179,7 @@ impl Trips {
     /// Forgets the batches that their term has not committed.
     pub(super) fn on_term_closed(&mut self) {
         self.under_way -= self.sent.drain(..).map(|batch| batch.writes).sum::<u64>();
+        self.sent_bytes = 0;
         self.probe = None;
     }
 
@@ -165,7 +193,8 @@ impl Trips {
         if let Some(probe) = &mut self.probe {
             probe.votes += 1;
             probe.bytes += vote.encoded().len();
-            if probe.votes <= VOTES_WITHOUT_QUEUE && probe.bytes <= SMALL_BYTES {
+            let is_small = probe.bytes <= SMALL_BYTES || (probe.votes == 1 && vote.request_count() == 1);
+            if probe.votes <= VOTES_WITHOUT_QUEUE && is_small {
                 self.base = self.base.max(cx.now.since(probe.sent_at));
             } else {
                 self.probe = None;
@@ -179,8 +208,9 @@ impl Trips {
     fn take_committed(&mut self, cx: &Context) -> Option<OwnWrites> {
         let is_committed = |batch: &mut Sent| batch.decree.is_some_and(|decree| decree <= cx.passed);
         let mut own = None;
-        while let Some(Sent { writes, start, .. }) = self.sent.pop_front_if(is_committed) {
-            own = OwnWrites::join(own, Some(OwnWrites { writes, oldest_at: start.at, newest: start }));
+        while let Some(Sent { writes, bytes, start, .. }) = self.sent.pop_front_if(is_committed) {
+            self.sent_bytes -= bytes;
+            own = OwnWrites::join(own, Some(OwnWrites { writes, oldest: start, newest: start }));
             self.base = self.base.min(cx.now.since(start.at));
             self.probe = None;
         }
@@ -211,6 +241,7 @@ impl Trips {
         }
         while let Some(applied) = self.committed.pop_front_if(|committed| committed.through <= cx.executed) {
             self.applied_requests += applied.requests;
+            self.progress_at = cx.now;
             if let Some(own) = applied.own {
                 self.under_way -= own.writes;
                 self.measure(cx.now, own);
@@ -221,14 +252,14 @@ impl Trips {
 
     fn measure(&mut self, now: Instant, own: OwnWrites) {
         let start = own.newest;
-        let took = now.since(start.at);
+        let took = now.since(start.progress_at);
         // A short pause does not spoil a trip, or frequent digests would leave none to go by.
         let was_paused = self.paused_for - start.paused_for > took / 4;
         if !was_paused {
             let requests = self.applied_requests - start.applied_requests;
             self.last = Some(Trip {
                 took,
-                oldest_at: own.oldest_at,
+                oldest_at: own.oldest.at,
                 ended_at: now,
                 own_writes: start.under_way,
                 requests,

@@ -18,7 +18,11 @@ const GRACE: Duration = Duration::from_millis(250);
 
 /// Sets of three with the defaults of a new service, and no clients of their own.
 pub(super) fn plans() -> impl Iterator<Item = Plan> {
-    sets(3, &[]).take(2).map(|mut plan| {
+    more_plans(2)
+}
+
+pub(super) fn more_plans(count: usize) -> impl Iterator<Item = Plan> {
+    sets(3, &[]).take(count).map(|mut plan| {
         plan.safety = SECOND * 1000;
         // The clients of the plan only read. They also make time advance in small steps.
         plan.load = SECOND / 200;
