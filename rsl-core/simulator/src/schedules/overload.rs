@@ -39,6 +39,15 @@ fn assert_none_fails(mut callers: Callers, tally: Tally) {
     assert_eq!(tally.failed + rest.failed, 0, "seed {}: {tally:?}", callers.world.plan.seed);
 }
 
+/// Makes the first follower begin a save that `lasts`.
+fn save_slowly(callers: &mut Callers, lasts: Duration) {
+    let [_, follower, _] = callers.members();
+    let world = &mut callers.world;
+    world.nodes[follower].conditions.hung_save_until = world.now + lasts;
+    let decree = world.checker.history.last_executed();
+    world.give_event(world.pid_of(follower).unwrap(), Event::OrderCheckpoint(decree));
+}
+
 /// [V7-68]
 #[test]
 fn an_overloaded_set_answers_what_it_can_apply() {
@@ -144,6 +153,21 @@ fn a_set_with_narrow_links_answers_what_they_carry() {
         callers.world.network.byte_takes = SECOND / (CAPACITY * 5 * 150);
         let overload = offers(&callers.members()[..writers], CAPACITY * 15, TIMEOUT);
         callers.run(SECOND * 15, &overload);
+        assert_answers(&mut callers, &overload, CAPACITY * 5, 70);
+    }
+}
+
+#[test]
+fn a_stall_does_not_weaken_the_limit_on_narrow_links() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, Duration::ZERO);
+        callers.world.network.byte_takes = SECOND / (CAPACITY * 5 * 150);
+        let primary = &callers.members()[..1];
+        callers.world.plan.durations.steady_sync = Some(SECOND);
+        callers.run(MILLISECOND * 500, &offers(primary, 100, TIMEOUT));
+        callers.world.plan.durations.steady_sync = None;
+        let overload = offers(primary, CAPACITY * 15, TIMEOUT);
+        callers.run(SECOND * 30, &overload);
         assert_answers(&mut callers, &overload, CAPACITY * 5, 70);
     }
 }
@@ -256,13 +280,24 @@ fn a_long_save_costs_no_write() {
         let [_, follower, _] = callers.members();
         let load = offers(&[follower], CAPACITY, SECOND * 10);
         callers.run(SECOND * 2, &load);
-        let world = &mut callers.world;
-        world.nodes[follower].conditions.hung_save_until = world.now + SECOND * 9;
-        let decree = world.checker.history.last_executed();
-        world.give_event(world.pid_of(follower).unwrap(), Event::OrderCheckpoint(decree));
+        save_slowly(&mut callers, SECOND * 9);
         let tally = callers.run(SECOND * 15, &load);
         assert!(tally.slowest_answer > SECOND * 7, "{tally:?}");
         assert_none_fails(callers, tally);
+    }
+}
+
+/// The first writes of such a save time out without any limit too.
+#[test]
+fn a_save_that_outlasts_the_timeout_makes_no_write_busy() {
+    for mut plan in plans() {
+        plan.service.saves_aside = false;
+        let mut callers = Callers::new(&plan, APPLY_TAKES / 5);
+        let load = offers(&[0, 1, 2], 450, SECOND * 12);
+        callers.run(SECOND * 2, &load);
+        save_slowly(&mut callers, SECOND * 16);
+        assert!(callers.run(SECOND * 35, &load).failed > 0);
+        assert_eq!(callers.world.checker.busy, 0);
     }
 }
 

@@ -148,11 +148,14 @@ impl Limit {
         ceiling.max(under_way)
     }
 
+    /// Earlier writes have waited behind a backlog that the window does not allow.
+    fn was_within_window(&self, trip: Trip) -> bool {
+        trip.oldest_at >= self.began_at
+    }
+
     fn note_trip(&mut self, trip: Trip, timeout: Duration) {
-        // Earlier writes have waited behind a backlog that the window does not allow.
-        let was_within_window = trip.oldest_at >= self.began_at;
         let took = trip.ended_at.since(trip.oldest_at).min(timeout);
-        if was_within_window && took > self.slow_trip(trip.ended_at) {
+        if self.was_within_window(trip) && took > self.slow_trip(trip.ended_at) {
             self.slow_trip = took;
             self.slow_trip_at = trip.ended_at;
         }
@@ -230,6 +233,12 @@ impl Overload {
         let mut window = 1;
         if let Some(trip) = self.trips.last() {
             limit.note_trip(trip, timeout);
+            // The base may stem from one stall, and on a narrow link no quick commit corrects it. So it is
+            // given up if the window that it allows makes writes time out.
+            let fills_target = trip.took > timeout.max(bounds.target * 5 / 6);
+            if limit.has_refused && limit.was_within_window(trip) && fills_target {
+                self.trips.doubt_base(timeout / (2 * COMMITS_PER_THRESHOLD));
+            }
             window = limit.estimate_window(cx, trip);
         }
         if demand.is_throttled {

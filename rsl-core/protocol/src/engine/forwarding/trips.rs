@@ -11,8 +11,7 @@ use crate::engine::context::Context;
 use crate::types::{Decree, Instant};
 use crate::wire::Vote;
 
-/// Up to this many bytes, the time of a commit hardly depends on its size. One request counts as small
-/// whatever its size, because no limit can make a commit smaller.
+/// Up to this many bytes, the time of a commit hardly depends on its size.
 const SMALL_BYTES: usize = 32 << 10;
 /// A batch that waits in no queue is in the vote after the one in flight, at the latest.
 const VOTES_WITHOUT_QUEUE: u32 = 2;
@@ -62,6 +61,8 @@ struct OwnWrites {
 #[derive(Debug)]
 struct Probe {
     sent_at: Instant,
+    /// The limit has left one request under way. That counts as small, because a commit cannot be smaller.
+    is_minimal: bool,
     /// The votes with requests that were committed since, and their size.
     votes: u32,
     bytes: usize,
@@ -121,8 +122,13 @@ impl Trips {
         self.base
     }
 
-    /// Whether a write has been under way for longer than `threshold`. Pauses count only once it is also
-    /// older than `timeout`.
+    /// Lowers the base to `bound`, until the next probe.
+    pub(super) fn doubt_base(&mut self, bound: Duration) {
+        self.base = self.base.min(bound);
+    }
+
+    /// Whether a write has been under way for longer than `threshold`. Pauses do not count, except at a
+    /// member that has completed no trip and has outlasted `timeout`. It may have joined an overloaded set.
     pub(super) fn is_late(&self, now: Instant, threshold: Duration, timeout: Duration) -> bool {
         let committed = self.committed.iter().find_map(|committed| committed.own);
         let Some(oldest) = committed.map(|own| own.oldest).or_else(|| Some(self.sent.front()?.start)) else {
@@ -130,7 +136,7 @@ impl Trips {
         };
         let age = now.since(oldest.at);
         let paused_for = self.paused_by(now) - oldest.paused_for;
-        age > threshold + paused_for || age > threshold.max(timeout)
+        age > threshold + paused_for || (self.last.is_none() && age > threshold.max(timeout))
     }
 
     /// Records a batch. While the member `is_limiting` its writes, even a few before it are a queue.
@@ -138,9 +144,10 @@ impl Trips {
         let writes = requests.len() as u64;
         let bytes = requests.iter().map(Bytes::len).sum();
         self.sent_bytes += bytes;
-        let is_small = self.sent_bytes <= SMALL_BYTES || (self.sent.is_empty() && writes == 1);
+        let is_minimal = is_limiting && self.under_way == 0 && writes == 1;
+        let is_small = self.sent_bytes <= SMALL_BYTES || is_minimal;
         if is_small && (self.sent.is_empty() || !is_limiting) {
-            self.probe.get_or_insert(Probe { sent_at: cx.now, votes: 0, bytes: 0 });
+            self.probe.get_or_insert(Probe { sent_at: cx.now, is_minimal, votes: 0, bytes: 0 });
         }
         if self.under_way == 0 {
             self.progress_at = cx.now;
@@ -193,7 +200,7 @@ impl Trips {
         if let Some(probe) = &mut self.probe {
             probe.votes += 1;
             probe.bytes += vote.encoded().len();
-            let is_small = probe.bytes <= SMALL_BYTES || (probe.votes == 1 && vote.request_count() == 1);
+            let is_small = probe.bytes <= SMALL_BYTES || (probe.is_minimal && vote.request_count() == 1);
             if probe.votes <= VOTES_WITHOUT_QUEUE && is_small {
                 self.base = self.base.max(cx.now.since(probe.sent_at));
             } else {
