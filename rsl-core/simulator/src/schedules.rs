@@ -351,7 +351,7 @@ fn the_effect_of_a_stray_command_is_kept_across_restarts() {
 fn a_sole_member_cannot_repair_a_hole() {
     let mut plan = Plan::new(8_201_635, Profile::Swarm);
     plan.node.limits = Limits::DEFAULT;
-    reach(std::iter::once(plan), |world| {
-        world.plan.repairs && world.checker.excuses.contains(Excuse::TornAppend)
-    });
+    // The faults stay, and the seed varies their timing.
+    let plans = (plan.seed..).take(MAX_RUNS).map(|seed| Plan { seed, ..plan.clone() });
+    reach(plans, |world| world.plan.repairs && world.checker.excuses.contains(Excuse::TornAppend));
 }

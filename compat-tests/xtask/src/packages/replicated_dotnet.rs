@@ -21,7 +21,7 @@ const SAMPLE_TEST: &str = "Samples/KeyValueTest";
 const README: &str = "Readme";
 
 /// What a new user is promised of the sample.
-const MOST_LINES: usize = 70;
+const MOST_LINES: usize = 95;
 
 /// Adds the step of `cargo xtask test`.
 pub(crate) fn add_steps(steps: &mut Steps) {

@@ -157,13 +157,6 @@ impl Proposer {
         self.awaits_identity_since.is_some()
     }
 
-    /// While writes are throttled, the bytes that a batch of this primary's own writes may have. The present
-    /// average would shrink to one request, and such votes waste a narrow link.
-    pub(super) fn throttled_batch_len(&self, cx: &Context) -> Option<u64> {
-        self.is_throttled
-            .then(|| self.unthrottled_vote_len.saturating_sub(envelope_len(cx.version, &self.cookie)))
-    }
-
     pub(super) const fn set_throttled(&mut self, is_throttled: bool) {
         if !self.is_throttled {
             self.unthrottled_vote_len = self.average_vote_len;

@@ -68,6 +68,13 @@ impl Proposer {
         self.leads(cx) && !self.draining
     }
 
+    /// While writes are throttled, the bytes that a batch of this primary's own writes may have. The present
+    /// average would shrink to one request, and such votes waste a narrow link.
+    pub(in crate::engine) fn throttled_batch_len(&self, cx: &Context) -> Option<u64> {
+        self.is_throttled
+            .then(|| self.unthrottled_vote_len.saturating_sub(envelope_len(cx.version, &self.cookie)))
+    }
+
     /// Keeps a placement for a resend. A member stops forwarding when `forwarded_batches` are unconfirmed,
     /// so it has received the placements before that many.
     pub(in crate::engine) fn note_placement(&mut self, cx: &Context, member: MemberId, placement: Placement) {
