@@ -346,12 +346,23 @@ fn the_effect_of_a_stray_command_is_kept_across_restarts() {
     });
 }
 
-/// The hole must be in a record of several pages, which few runs achieve [STOR-20].
+/// The hole must be in an append of several pages and records, so the power fails while long requests
+/// queue [STOR-20].
 #[test]
 fn a_sole_member_cannot_repair_a_hole() {
-    let mut plan = Plan::new(8_201_635, Profile::Swarm);
-    plan.node.limits = Limits::DEFAULT;
-    // The faults stay, and the seed varies their timing.
-    let plans = (plan.seed..).take(MAX_RUNS).map(|seed| Plan { seed, ..plan.clone() });
-    reach(plans, |world| world.plan.repairs && world.checker.excuses.contains(Excuse::TornAppend));
+    let round = |second: u32| {
+        let at = SECOND * second;
+        let requests = (0..3).map(move |index| (at + MOMENT / 50 * index, Fault::LongRequest));
+        requests.chain([(at + MOMENT * 3 / 2, Fault::Holes { node: 0, down: MOMENT })])
+    };
+    let plans = sets(1, &[]).map(|plan| Plan {
+        repairs: true,
+        zeroes_ahead: 0,
+        sync: MOMENT,
+        long_requests: true,
+        writes: 1000,
+        faults: (5..30).step_by(2).flat_map(round).collect(),
+        ..plan
+    });
+    reach(plans, |world| world.checker.excuses.contains(Excuse::TornAppend));
 }
