@@ -62,7 +62,7 @@ fn check_with(all: &[(&str, &[&str])], years: &[u8]) -> Result<Outcome> {
     // It needs a whole standard library, which the stand-ins for Microsoft's are not.
     let replicated = root().join("compat-tests/cpp/replicated/main.cc");
     for year in years {
-        let with_macros = directory.path().join("macros.cc");
+        let with_macros = directory.path().join("after_windows_h.cc");
         fs::write(&with_macros, with_microsoft_macros(*year)?)?;
         for source in [&with_macros, &replicated] {
             run(windows::compiler(Language::Cpp(*year)).arg("-fsyntax-only").arg(source))?;

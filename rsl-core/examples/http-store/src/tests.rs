@@ -15,7 +15,10 @@ async fn every_member_shows_a_write_at_once() {
     let set = TestSet::start(3, Store::default).await;
     let (at, key) = (|member| State(set.member(member).clone()), || Path("colour".to_owned()));
     let ok = |text: &str| (StatusCode::OK, text.to_owned());
-    assert_eq!(text(put(at(0), key(), HeaderMap::new(), "red".to_owned()).await).await, ok(r#"{"before":null}"#));
+    assert_eq!(
+        text(put(at(0), key(), HeaderMap::new(), "red".to_owned()).await).await,
+        ok(r#"{"before":null}"#)
+    );
     assert_eq!(text(read(at(1), key()).await).await, ok("red"));
     assert_eq!(text(delete(at(2), key(), HeaderMap::new()).await).await, ok(r#"{"before":"red"}"#));
     assert_eq!(read(at(0), key()).await.status(), StatusCode::NOT_FOUND);
