@@ -25,12 +25,12 @@ use crate::tool::ask;
 const SOURCE_GRACE: Duration = Duration::from_millis(400);
 /// A gap needs so many failed sweeps in a row.
 const SWEEPS_FOR_GAP: u32 = 3;
-/// If a member was silent or a connection broke, the entries may still exist, so the sweeps go on this long.
+/// If a member was silent or a connection broke, the entries may still exist, so the sweeps last this long.
 const PATIENCE_IN_DOUBT: Duration = Duration::from_secs(20);
 /// While a long answer arrives, the archive is synced and the progress shown after each such time.
 const TICK: Duration = Duration::from_millis(100);
 
-/// Why the archiver cannot go on as it is.
+/// Why the archiver cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("the archive cannot be written: {0}")]

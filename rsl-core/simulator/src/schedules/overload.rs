@@ -144,7 +144,7 @@ fn frequent_digests_do_not_disturb_the_limit() {
     }
 }
 
-/// The followers hear of commits late, so the primary may throttle too.
+/// The followers learn of commits late, so the primary may throttle too.
 #[test]
 fn a_set_with_narrow_links_answers_what_they_carry() {
     for (plan, writers) in more_plans(3).flat_map(|plan| [(plan.clone(), 1), (plan, 3)]) {
