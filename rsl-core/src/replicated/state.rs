@@ -135,7 +135,7 @@ impl<T: Codec> untyped::Answer for Typed<T> {
     }
 }
 
-impl<A: Replicable> untyped::Application for Typed<A> {
+impl<A: Replicable> untyped::ByteApplication for Typed<A> {
     type Answer = Typed<A::Answer>;
 
     fn traits(&mut self) -> Traits {

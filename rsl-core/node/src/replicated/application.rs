@@ -14,7 +14,7 @@ use crate::shared::ServiceState;
 pub type Snapshot = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// The interface to an application that takes its commands as bytes. Its state may be in memory or on disk.
-pub trait Application {
+pub trait ByteApplication {
     /// What a command returns.
     type Answer: Answer;
 

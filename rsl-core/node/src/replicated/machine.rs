@@ -25,7 +25,7 @@ use super::state_check::canary::Canary;
 use super::state_check::proof::caught;
 use super::streams::Saver;
 use super::submit::Leadership;
-use super::{Alarm, Application, Callers, CoreHost, Done, Objects, Recent, State, Traits, ValueCheck};
+use super::{Alarm, ByteApplication, Callers, CoreHost, Done, Objects, Recent, State, Traits, ValueCheck};
 use crate::service_data::request::Head;
 use crate::service_data::rules::TooOld;
 use crate::service_data::{Clients, DigestRecord, Kind, cure_of_unreadable};
@@ -101,7 +101,7 @@ pub struct Core<A> {
     pub(super) leadership: Leadership,
 }
 
-impl<A: Application> Core<A> {
+impl<A: ByteApplication> Core<A> {
     /// Creates the `Core` for `application`. `create` makes an empty state object, and is `None` for a state
     /// on disk. Up to `stream_memory` bytes of recent log entries are kept for the streams of applied
     /// commands.
@@ -473,7 +473,7 @@ impl<A: Application> Core<A> {
 
 /// Compares the state with the digests that the log entry `vote` contains. Runs before the batch is applied,
 /// so that a store saves the result in the same transaction as its new log position [V7-58].
-fn compare_with_digests<A: Application>(
+fn compare_with_digests<A: ByteApplication>(
     state: &mut State<A>,
     vote: &Vote,
     head: Head,

@@ -37,7 +37,9 @@ pub use crate::service_data::{
 };
 pub use crate::shared::Traits;
 pub use alarm::Alarm;
-pub use application::{Answer, Application, Callers, CoreHost, Snapshot, Store};
+#[doc(hidden)] // The name up to release 1.3.0.
+pub use application::ByteApplication as Application;
+pub use application::{Answer, ByteApplication, Callers, CoreHost, Snapshot, Store};
 pub use batch::{Batch, Done};
 pub use handover::{LeaderTransfer, Shutdown, ShutdownStep, TransferStep};
 pub use machine::{Core, Create, DueDigest, Ended};

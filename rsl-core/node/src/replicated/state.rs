@@ -14,7 +14,7 @@ use rsl_core_storage::StoredPosition;
 use super::notes::read_position;
 use super::state_check::answers::Answers;
 use super::streams::Watched;
-use super::{Application, Batch, CoreHost, Done, Notebook, Notes, ValueCheck, read_head};
+use super::{Batch, ByteApplication, CoreHost, Done, Notebook, Notes, ValueCheck, read_head};
 use crate::service_data::request::Head;
 use crate::service_data::rules::{TooOld, load_head_as};
 use crate::service_data::{Clients, DigestRecord, Fingerprint, Position, Rules, Time};
@@ -59,11 +59,11 @@ pub(super) struct BatchInput<'a> {
     pub(super) clients: &'a RwLock<Clients>,
 }
 
-pub(super) fn fingerprint_of<A: Application>(traits: Traits) -> fn(&[u8]) -> Fingerprint {
+pub(super) fn fingerprint_of<A: ByteApplication>(traits: Traits) -> fn(&[u8]) -> Fingerprint {
     if traits.has_unordered_commands { Fingerprint::of_unordered } else { A::fingerprint }
 }
 
-impl<A: Application> State<A> {
+impl<A: ByteApplication> State<A> {
     pub(super) fn new(mut application: A) -> State<A> {
         State {
             fingerprint: fingerprint_of::<A>(application.traits()),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rsl_core_protocol::types::Instant;
 
 use super::batch::{duplicate_outcome, refuse_if_evicted};
-use super::{Application, Core};
+use super::{ByteApplication, Core};
 use crate::service_data::clients::MAX_CLIENTS;
 use crate::service_data::{Fingerprint, Key, Kind, NoAnswer, RequestId, Time};
 use crate::shared::{Refused, ServiceState};
@@ -64,7 +64,7 @@ pub enum Submission<Answer, Call> {
     Submitted(Call),
 }
 
-impl<A: Application> Core<A> {
+impl<A: ByteApplication> Core<A> {
     /// This member's present term as leader, or its next term if it does not lead.
     pub fn term(&self) -> Term {
         Term(self.leadership.ended_terms.load(Ordering::Acquire))
@@ -283,7 +283,7 @@ mod tests {
     struct Idle;
 
     #[rustfmt::skip]
-    impl Application for Idle {
+    impl ByteApplication for Idle {
         type Answer = Vec<u8>;
         fn traits(&mut self) -> Traits { Traits::default() }
         fn loaded(&mut self, _: u32) {}

@@ -17,7 +17,7 @@ use crate::execution::Proof;
 use crate::replicated::state_check::canary::{Canary, Sharing};
 use crate::replicated::state_check::proof::{caught, proof};
 use crate::replicated::streams::Saver;
-use crate::replicated::{Application, CoreHost, Objects, Snapshot, State, unknown_values};
+use crate::replicated::{ByteApplication, CoreHost, Objects, Snapshot, State, unknown_values};
 use crate::service_data::Clients;
 use crate::service_data::rules::{OfNewerBuild, TooOld};
 use crate::state_check::Agreement;
@@ -25,7 +25,7 @@ use crate::state_check::Agreement;
 const CLEARED: &str = "a new object of the state has changed the one that executes, because they share their data. The files are sound, \
                        so start the member again (see docs/SERVICES.md#what-the-library-checks)";
 
-impl<A: Application> Core<A> {
+impl<A: ByteApplication> Core<A> {
     /// Loads `saved`, which holds a saved state and its decree. If `saved` is `None`, a state in memory
     /// starts empty, and a state on disk stays unchanged. `run` is a number that changes with every restart
     /// of the replica.

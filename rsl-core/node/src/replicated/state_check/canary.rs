@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use rsl_core_protocol::wire::Checksum;
 
 use super::proof::caught;
-use crate::replicated::Application;
+use crate::replicated::ByteApplication;
 
 /// A canary that saves fewer bytes than this is never dropped. It costs little memory, and can still detect
 /// data that becomes shared later.
@@ -43,7 +43,7 @@ impl Write for Measuring {
 }
 
 impl Contents {
-    fn of(application: &impl Application, limit: usize) -> Contents {
+    fn of(application: &impl ByteApplication, limit: usize) -> Contents {
         let mut into = Measuring { length: 0, limit, sum: Checksum::new() };
         // An error is ignored: a save that fails does so in the same way each time, so the results stay
         // comparable.
@@ -51,7 +51,7 @@ impl Contents {
         Contents { length: into.length, sum: into.sum.value() }
     }
 
-    fn matches(self, application: &impl Application) -> bool {
+    fn matches(self, application: &impl ByteApplication) -> bool {
         Contents::of(application, self.length) == self
     }
 }
@@ -79,7 +79,7 @@ enum Stage<A> {
     Ended,
 }
 
-impl<A: Application> Canary<A> {
+impl<A: ByteApplication> Canary<A> {
     /// Records the output of `save` for the application's first state object. Must be called before a second
     /// object is created.
     pub(crate) fn new(first: &A) -> Canary<A> {

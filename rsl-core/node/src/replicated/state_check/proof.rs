@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::execution::Proof;
-use crate::replicated::Application;
+use crate::replicated::ByteApplication;
 use crate::replicated::machine::Ended;
 use crate::service_data::load_head;
 
@@ -35,7 +35,7 @@ pub(crate) fn caught<T>(call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
 }
 
 /// Creates the check that verifies a checkpoint of a state. `expected` is the state's digest, if it has one.
-pub(crate) fn proof<A: Application + 'static>(
+pub(crate) fn proof<A: ByteApplication + 'static>(
     create: Arc<dyn Fn() -> A + Send + Sync>,
     expected: io::Result<Option<u64>>,
     objects: Objects,

@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use rsl_core_node::replicated::{
-    self, Application, Batch, Fingerprint, Notes, Position, Snapshot, Time, Traits,
+    self, Batch, ByteApplication, Fingerprint, Notes, Position, Snapshot, Time, Traits,
 };
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::checksum;
@@ -146,7 +146,7 @@ impl Model {
     }
 }
 
-impl Application for Model {
+impl ByteApplication for Model {
     type Answer = Vec<u8>;
 
     /// The fingerprint of a JSON command whose members come in either order.
