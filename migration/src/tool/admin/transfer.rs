@@ -19,9 +19,9 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// Make a named member the primary of a running set.
 ///
 /// That member first applies its backlog. The writes may be slowed meanwhile, and wait for up to 2 s if it
-/// stalls. Requests then wait for up to a second and three round trips, which is at most 4 s. The command
-/// needs the setting `admin` at the primary or at that member. Exit code 0: a majority has confirmed that it
-/// leads; 1: it has not.
+/// stalls. Requests then wait for up to a second and three round trips, which is at most 4 s. No replica
+/// restarts. The command needs the setting `admin` at the primary or at that member. Exit code 0: it leads;
+/// 1: it does not.
 ///
 /// The command gives up after 15 s without progress on the backlog. The member can still take over within
 /// about ten seconds after that.
