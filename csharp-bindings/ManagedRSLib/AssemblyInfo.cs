@@ -4,7 +4,8 @@ using System.Runtime.CompilerServices;
 
 [assembly: AssemblyTitle("ManagedRSLib")]
 [assembly: AssemblyVersion("6.0.0.0")]
-// The version of the package after a 6: always higher than that of the legacy file, which installers compare.
+// This is 6, followed by the version of the package. It must be higher than that of the legacy file, because installers compare
+// them.
 [assembly: AssemblyFileVersion("6.1.4.0")]
 // `cargo xtask dotnet` gives this version itself, with the commit.
 #if !HAS_COMMIT

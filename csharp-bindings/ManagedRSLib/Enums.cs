@@ -1,26 +1,26 @@
 // The enumerations of the managed API. Values are the legacy ones and never change.
 namespace ManagedRSLib
 {
-    /// <summary>Results of requests and of what was asked of a machine.</summary>
+    /// <summary>The result of a request or of another call to a machine.</summary>
     public enum RSLResponse
     {
-        /// <summary>Accepted: its cookie comes back in exactly one callback.</summary>
+        /// <summary>The call has succeeded. If it has a cookie, exactly one callback gets that.</summary>
         RSLSuccess = 0,
-        /// <summary>This replica is not far enough for the fast read.</summary>
+        /// <summary>This replica has not yet executed the decree that the fast read needs.</summary>
         RSLFastReadStale = 1,
-        /// <summary>This replica is not the primary. For an aborted request: its outcome is unknown.</summary>
+        /// <summary>This replica is not the primary. If a request is aborted with this result, its outcome is unknown.</summary>
         RSLNotPrimary = 2,
-        /// <summary>The replica drains, shuts down, or has ended.</summary>
+        /// <summary>The replica takes no more requests, is shutting down, or has ended.</summary>
         RSLShuttingDown = 3,
         /// <summary>A primary of an earlier bootstrap has been seen.</summary>
         RSLAlreadyBootstrapped = 4,
-        /// <summary>The bootstrap did not come to a primary in time.</summary>
+        /// <summary>No primary was elected before the timeout of the bootstrap.</summary>
         RSLBootstrapFailed = 5,
-        /// <summary>An argument that cannot be used.</summary>
+        /// <summary>An argument is invalid.</summary>
         RSLInvalidParameter = 6,
-        /// <summary>Too many bytes of requests wait already; try again later. Not a legacy code.</summary>
+        /// <summary>The queue of requests is full, so try again later. The legacy library has no such result.</summary>
         RSLQueueFull = 100,
-        /// <summary>A forwarded request has reached no primary, and is never executed. Not a legacy code.</summary>
+        /// <summary>A forwarded request has reached no primary, and is never executed. The legacy library has no such result.</summary>
         RSLNotForwarded = 101
     }
 
@@ -44,17 +44,17 @@ namespace ManagedRSLib
     /// <summary>How serious a notification is.</summary>
     public enum NotificationLevel
     {
-        /// <summary>For developers.</summary>
+        /// <summary>A detail for developers.</summary>
         Debug = 0,
         /// <summary>Normal operation.</summary>
         Info = 1,
         /// <summary>A change worth knowing.</summary>
         Status = 2,
-        /// <summary>Something odd.</summary>
+        /// <summary>Something unexpected has happened.</summary>
         Warning = 3,
         /// <summary>Something failed.</summary>
         Error = 4,
-        /// <summary>A broken belief; the process ends.</summary>
+        /// <summary>An assertion has failed, and the process ends.</summary>
         Assert = 5,
         /// <summary>An operator has to act.</summary>
         Alert = 6

@@ -4,12 +4,12 @@ using ManagedRSLib.ManagedRSLInterop;
 
 namespace ManagedRSLib
 {
-    /// <summary>What a primary knows of one member. Times are UTC; <see cref="DateTime.MinValue"/> = never.</summary>
+    /// <summary>What a primary knows about one member. Times are in UTC, and <see cref="DateTime.MinValue"/> means never.</summary>
     public class ManagedReplicaHealth
     {
         private static readonly DateTime Epoch = new DateTime(1970, 1, 1);
 
-        /// <summary>Nothing known; its MemberId is null.</summary>
+        /// <summary>Creates an entry without information, whose MemberId is null.</summary>
         public ManagedReplicaHealth()
         {
         }
@@ -28,37 +28,37 @@ namespace ManagedRSLib
             NeedsResolve = health->needs_resolve != 0;
         }
 
-        /// <summary>The member; empty where nothing is known.</summary>
+        /// <summary>The id of the member. It is empty in an entry of MemberSetHealth that holds no information.</summary>
         public string MemberId { get; set; }
 
-        /// <summary>It is connected, as far as known.</summary>
+        /// <summary>Whether the member is connected, as far as the primary knows.</summary>
         public bool IsConnected { get; set; }
 
-        /// <summary>It is the primary that was asked.</summary>
+        /// <summary>Whether the member is the primary that has made this report.</summary>
         public bool IsPrimary { get; set; }
 
-        /// <summary>Packets submitted and not finished.</summary>
+        /// <summary>The number of packets for the member that are queued or being sent.</summary>
         public int NumOutstanding { get; set; }
 
-        /// <summary>When it was marked failed; never while there are no failures.</summary>
+        /// <summary>When the member was marked as failed. It is <see cref="DateTime.MinValue"/> while there are no failures.</summary>
         public DateTime FailedAt { get; set; }
 
-        /// <summary>Failed sends since the last one that worked.</summary>
+        /// <summary>The number of sends that have failed since the last successful one.</summary>
         public int ConsecutiveFailures { get; set; }
 
-        /// <summary>When the last send completed, well or not.</summary>
+        /// <summary>When the last send has ended, whether or not it has succeeded.</summary>
         public DateTime LastRequestSentAt { get; set; }
 
-        /// <summary>When its last vote answer arrived.</summary>
+        /// <summary>When the member's last answer to a vote has arrived.</summary>
         public DateTime LastRequestVotedAt { get; set; }
 
-        /// <summary>The payload of its last vote answer.</summary>
+        /// <summary>The payload of the member's last answer to a vote.</summary>
         public ulong LastVotePayload { get; set; }
 
-        /// <summary>Its address is not known.</summary>
+        /// <summary>Whether the member's address still has to be resolved.</summary>
         public bool NeedsResolve { get; set; }
 
-        /// <summary>Microseconds since 1970 to whole milliseconds.</summary>
+        /// <summary>Converts microseconds since 1970 to a time, rounded down to milliseconds. 0 means never.</summary>
         internal static DateTime Time(long microseconds)
         {
             return microseconds == 0
@@ -67,32 +67,32 @@ namespace ManagedRSLib
         }
     }
 
-    /// <summary>Increments since the previous snapshot.</summary>
+    /// <summary>The statistics of a machine for the period since the previous snapshot.</summary>
     public class ManagedRSLStats
     {
-        /// <summary>Length of the period.</summary>
+        /// <summary>The length of the period.</summary>
         public ulong captureTimeInMicroseconds;
-        /// <summary>Advance of the current sequence number.</summary>
+        /// <summary>How far the current sequence number has advanced.</summary>
         public ulong decreesExecuted;
-        /// <summary>Votes read back, and files served.</summary>
+        /// <summary>The number of votes that were read from the log, and of files that were served.</summary>
         public ulong logReads;
-        /// <summary>Their bytes.</summary>
+        /// <summary>The total size of those reads.</summary>
         public ulong logReadBytes;
-        /// <summary>Their time.</summary>
+        /// <summary>The total duration of those reads.</summary>
         public ulong logReadMicroseconds;
-        /// <summary>The longest.</summary>
+        /// <summary>The duration of the longest read.</summary>
         public uint logReadMaxMicroseconds;
-        /// <summary>Votes appended to the log.</summary>
+        /// <summary>The number of votes that were appended to the log.</summary>
         public ulong logWrites;
-        /// <summary>Their bytes.</summary>
+        /// <summary>The total size of those writes.</summary>
         public ulong logWriteBytes;
-        /// <summary>Their time.</summary>
+        /// <summary>The total duration of those writes.</summary>
         public ulong logWriteMicroseconds;
-        /// <summary>The longest.</summary>
+        /// <summary>The duration of the longest write.</summary>
         public uint logWriteMaxMicroseconds;
-        /// <summary>From proposing votes to their majority, altogether.</summary>
+        /// <summary>The total time from the proposal of each vote until a majority has accepted it.</summary>
         public ulong votingTimeMicroseconds;
-        /// <summary>The longest.</summary>
+        /// <summary>The longest such time for one vote.</summary>
         public uint votingTimeMaxMicroseconds;
 
         internal static unsafe ManagedRSLStats Of(rsl_stats* stats)

@@ -6,7 +6,7 @@ using System.Threading.Tasks;
 
 namespace ManagedRSLib
 {
-    /// <summary>A call that was awaited has no result.</summary>
+    /// <summary>An awaited call has failed.</summary>
     public sealed class ManagedRSLCallException : Exception
     {
         internal ManagedRSLCallException(RSLResponse response, bool mayBeExecuted)
@@ -16,26 +16,28 @@ namespace ManagedRSLib
             MayBeExecuted = mayBeExecuted;
         }
 
-        /// <summary>Why.</summary>
+        /// <summary>The reason for the failure.</summary>
         public RSLResponse Response { get; private set; }
 
-        /// <summary>The request may have been executed, or may still be, without its answer.</summary>
+        /// <summary>Whether the request may have been executed, or may still be, although the caller gets no answer.</summary>
         public bool MayBeExecuted { get; private set; }
     }
 
-    /// <summary>A call that ends without callbacks of the service.</summary>
+    /// <summary>
+    /// The cookie of an awaited call. The bindings complete its task themselves, and do not call the service's abort callback.
+    /// </summary>
     internal interface IAwaitedCall
     {
-        /// <summary>A request is executed and committed; a read is to be executed now.</summary>
+        /// <summary>Reports that a request has been executed and committed, or that a read must run now.</summary>
         void Executed();
 
         void Aborted(RSLResponse why);
     }
 
     /// <summary>
-    /// The cookie of a request that somebody awaits: ExecuteReplicatedRequest gets it on the machine where ReplicateAsync was
-    /// called, and sets the result. The service sets none if it expects another type. Without a result, a call whose type can be null
-    /// ends with null. With another type ForwardAsync fails, and ReplicateAsync logs a warning once and ends with the default.
+    /// The cookie of an awaited request. ExecuteReplicatedRequest gets it on the machine where the request was submitted, and sets
+    /// the result. A service that expects another type sets none. The call then returns null if its type can be null. Otherwise
+    /// ForwardAsync fails, and ReplicateAsync logs a warning once and returns the default value.
     /// </summary>
     public sealed class ManagedRSLReply<T> : IAwaitedCall
     {
@@ -55,17 +57,20 @@ namespace ManagedRSLib
             get { return source; }
         }
 
-        /// <summary>What the caller gets when ExecuteReplicatedRequest has returned, and with a state on disk CommitDecree too.</summary>
+        /// <summary>
+        /// Sets the result. The caller gets it after ExecuteReplicatedRequest has returned, or with a state on disk after
+        /// CommitDecree.
+        /// </summary>
         public void SetResult([AllowNull] T value)
         {
             result = value;
             hasResult = true;
         }
 
-        // On a thread of the pool: what the caller does next must not hold up the machine.
+        // The task completes on the thread pool, so that the caller's continuation cannot block the machine.
         void IAwaitedCall.Executed()
         {
-            // Null says that there is no answer, but 0 and false pass for one.
+            // A caller can recognize null as a missing answer, but would take 0 or false for a real one.
             if (!hasResult && result != null)
             {
                 var text = "The request was executed, but ExecuteReplicatedRequest has set no result in its cookie, a ManagedRSLReply<" + typeof(T) + ">";
@@ -109,7 +114,7 @@ namespace ManagedRSLib
             }
             catch (Exception exception)
             {
-                // The caller's function: the caller gets its exception.
+                // The function belongs to the caller, so its exception fails only the caller's task.
                 ThreadPool.QueueUserWorkItem(state => Source.TrySetException(exception));
             }
         }
@@ -123,13 +128,13 @@ namespace ManagedRSLib
     /// <summary>Requests and reads that can be awaited.</summary>
     public static class ManagedRSLCalls
     {
-        // Only the machine can tell that no primary has taken a request. After the timeout it gets this long to say so.
-        private const long VerdictMilliseconds = 250;
+        // Only the machine knows whether a primary has taken a request. After the timeout, it gets this much longer to report that.
+        private const long GraceMilliseconds = 250;
 
         /// <summary>
         /// Replicates a request. ExecuteReplicatedRequest gets a <see cref="ManagedRSLReply{T}"/> as its cookie on this machine and
-        /// sets the result; AbortRequest is not called for it. With a state on disk the call ends after CommitDecree. With a token that is
-        /// cancelled already nothing is written; cancelling later ends the wait, not the request.
+        /// sets the result; AbortRequest is not called for it. With a state on disk the call ends after CommitDecree. With a token
+        /// that is already cancelled, nothing is written. A later cancellation ends the wait, but not the request.
         /// </summary>
         /// <exception cref="ArgumentNullException">The request is null.</exception>
         public static Task<T> ReplicateAsync<T>(this ManagedRSLStateMachine machine, byte[] request, CancellationToken cancellation = default(CancellationToken))
@@ -138,15 +143,15 @@ namespace ManagedRSLib
             var reply = new ManagedRSLReply<T>(false);
             if (cancellation.IsCancellationRequested)
             {
-                return Cancelled(reply.Source);
+                return CancelledTask(reply.Source);
             }
-            return Awaited(reply.Source, machine.ReplicateRequest(request, reply), cancellation);
+            return TaskFor(reply.Source, machine.ReplicateRequest(request, reply), cancellation);
         }
 
         /// <summary>
-        /// As <see cref="ReplicateAsync{T}"/>, on any member: see <see cref="ManagedRSLNewService.ForwardRSLRequest"/>. The timeout may be
-        /// Timeout.Infinite. If the type cannot be null and the service sets no result of it, the task fails with an
-        /// InvalidOperationException although the request was executed.
+        /// Like <see cref="ReplicateAsync{T}"/>, but works on any member, as <see cref="ManagedRSLNewService.ForwardRSLRequest"/>
+        /// does. The timeout may be Timeout.Infinite. If the type cannot be null and the service sets no result of it, the task
+        /// fails with an InvalidOperationException although the request was executed.
         /// </summary>
         /// <exception cref="ArgumentNullException">The request is null.</exception>
         public static Task<T> ForwardAsync<T>(this ManagedRSLStateMachine machine, byte[] request, int timeoutMilliseconds = 30000, CancellationToken cancellation = default(CancellationToken))
@@ -156,16 +161,16 @@ namespace ManagedRSLib
             var reply = new ManagedRSLReply<T>(true);
             if (cancellation.IsCancellationRequested)
             {
-                return Cancelled(reply.Source);
+                return CancelledTask(reply.Source);
             }
-            var task = Awaited(reply.Source, machine.ForwardRSLRequest(request, reply, timeout), cancellation);
-            return Limited(task, reply, RSLResponse.RSLNotPrimary, timeoutMilliseconds);
+            var task = TaskFor(reply.Source, machine.ForwardRSLRequest(request, reply, timeout), cancellation);
+            return WithTimeout(task, reply, RSLResponse.RSLNotPrimary, timeoutMilliseconds);
         }
 
         /// <summary>
         /// Reads the state of this machine, primary or not, after it has executed everything that was answered before this call.
-        /// The function runs on a reader thread, beside the execution of requests. Nothing is written to the log. The timeout may
-        /// be Timeout.Infinite.
+        /// The function runs on a reader thread, concurrently with the execution of requests. Nothing is written to the log. The
+        /// timeout may be Timeout.Infinite.
         /// </summary>
         /// <exception cref="ArgumentNullException">The function is null.</exception>
         public static Task<T> ReadAsync<T>(this ManagedRSLStateMachine machine, Func<T> read, int timeoutMilliseconds = 30000, CancellationToken cancellation = default(CancellationToken))
@@ -178,10 +183,10 @@ namespace ManagedRSLib
             var call = new AwaitedRead<T>(read);
             if (cancellation.IsCancellationRequested)
             {
-                return Cancelled(call.Source);
+                return CancelledTask(call.Source);
             }
             var response = machine.ConsistentRead(call, timeout);
-            return Limited(Awaited(call.Source, response, cancellation), call, RSLResponse.RSLFastReadStale, timeoutMilliseconds);
+            return WithTimeout(TaskFor(call.Source, response, cancellation), call, RSLResponse.RSLFastReadStale, timeoutMilliseconds);
         }
 
         private static void CheckRequest(ManagedRSLStateMachine machine, byte[] request)
@@ -202,24 +207,25 @@ namespace ManagedRSLib
             return timeoutMilliseconds == Timeout.Infinite ? uint.MaxValue : (uint)timeoutMilliseconds;
         }
 
-        private static Task<T> Cancelled<T>(TaskCompletionSource<T> source)
+        private static Task<T> CancelledTask<T>(TaskCompletionSource<T> source)
         {
             source.SetCanceled();
             return source.Task;
         }
 
-        // The machine ends a call in a callback, which waits while the service executes slowly or loads its state.
-        private static Task<T> Limited<T>(Task<T> task, IAwaitedCall call, RSLResponse late, int timeoutMilliseconds)
+        // Enforces the timeout with a timer. The machine reports it in a callback, which is delayed while the service executes
+        // slowly or loads its state.
+        private static Task<T> WithTimeout<T>(Task<T> task, IAwaitedCall call, RSLResponse onTimeout, int timeoutMilliseconds)
         {
             if (!task.IsCompleted && timeoutMilliseconds != Timeout.Infinite)
             {
-                var timer = new Timer(state => ((IAwaitedCall)state).Aborted(late), call, timeoutMilliseconds + VerdictMilliseconds, Timeout.Infinite);
+                var timer = new Timer(state => ((IAwaitedCall)state).Aborted(onTimeout), call, timeoutMilliseconds + GraceMilliseconds, Timeout.Infinite);
                 task.ContinueWith(ended => timer.Dispose(), TaskContinuationOptions.ExecuteSynchronously);
             }
             return task;
         }
 
-        private static Task<T> Awaited<T>(TaskCompletionSource<T> source, RSLResponse response, CancellationToken cancellation)
+        private static Task<T> TaskFor<T>(TaskCompletionSource<T> source, RSLResponse response, CancellationToken cancellation)
         {
             if (response != RSLResponse.RSLSuccess)
             {

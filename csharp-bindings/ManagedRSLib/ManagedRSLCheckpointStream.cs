@@ -1,4 +1,4 @@
-// A checkpoint as a stream: read in LoadState, written in SaveState, or over files.
+// The stream that LoadState reads and SaveState writes. It can also open a checkpoint file directly.
 using System;
 using System.Diagnostics.CodeAnalysis;
 using System.IO;
@@ -8,26 +8,28 @@ using ManagedRSLib.ManagedRSLInterop;
 namespace ManagedRSLib
 {
     /// <summary>
-    /// The state in a checkpoint. Readers can seek; writers append. A stream given to a callback can be read or written
-    /// during that callback only, and may be closed in it without harm. Not for use by several threads at once.
+    /// Reads or writes the state in a checkpoint. A reader can seek, and a writer only appends. A stream that a callback receives
+    /// is valid only during that callback, which may safely close it. The stream is not thread-safe.
     /// </summary>
     public unsafe class ManagedRSLCheckpointStream : Stream
     {
-        private readonly bool isOwner;
-        private readonly ManagedRSLCheckpointStream source;
+        private readonly bool ownsFile;
+        private readonly ManagedRSLCheckpointStream headerSource;
         private ReaderHandle reader;
         private WriterHandle writer;
         private string fileName;
         private long position;
-        // That of a reader that is not closed, which stays known after its callback; else null.
+        // The size of the state. It is null for a writer and after Close, and stays valid after the callback has returned.
         private long? size;
-        private bool isExpired;
+        private bool hasCallbackEnded;
 
-        /// <summary>Creates or overwrites a file that gets new state under the header of another checkpoint.</summary>
-        /// <param name="fileName">The file.</param>
-        /// <param name="reader">False.</param>
-        /// <param name="readerStr">The other checkpoint, opened by the constructor with two parameters; it has to stay open
-        /// until this stream is closed.</param>
+        /// <summary>Creates or overwrites a checkpoint file that has the header of another checkpoint and a new state.</summary>
+        /// <param name="fileName">The path of the new file.</param>
+        /// <param name="reader">It must be false.</param>
+        /// <param name="readerStr">
+        /// The checkpoint whose header is copied. It must come from the constructor with two parameters, and stay open until this
+        /// stream is closed.
+        /// </param>
         /// <exception cref="ArgumentNullException">A name or a stream is null.</exception>
         /// <exception cref="ArgumentException">The file cannot be created, or <paramref name="reader"/> is true.</exception>
         public ManagedRSLCheckpointStream(string fileName, bool reader, ManagedRSLCheckpointStream readerStr)
@@ -40,7 +42,7 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException(readerStr == null ? "readerStr" : "fileName");
             }
-            if (readerStr.reader == null || !readerStr.isOwner)
+            if (readerStr.reader == null || !readerStr.ownsFile)
             {
                 throw new ArgumentException("It is no open checkpoint file", "readerStr");
             }
@@ -52,18 +54,19 @@ namespace ManagedRSLib
             if (result != Abi.RSL_WIN32_OK)
             {
                 writer.Dispose();
-                throw new ArgumentException("Can not open given file", Status.Win32(result, fileName));
+                throw new ArgumentException("Can not open given file", Status.ToIOException(result, fileName));
             }
             this.fileName = fileName;
-            isOwner = true;
-            source = readerStr;
+            ownsFile = true;
+            headerSource = readerStr;
         }
 
         /// <summary>Opens a checkpoint file for reading.</summary>
-        /// <param name="fileName">The file.</param>
-        /// <param name="reader">True.</param>
-        /// <exception cref="ArgumentException">It cannot be opened or is no checkpoint, or <paramref name="reader"/> is
-        /// false.</exception>
+        /// <param name="fileName">The path of the file.</param>
+        /// <param name="reader">It must be true.</param>
+        /// <exception cref="ArgumentException">
+        /// The file cannot be opened or is not a checkpoint, or <paramref name="reader"/> is false.
+        /// </exception>
         public ManagedRSLCheckpointStream(string fileName, bool reader)
         {
             if (!reader)
@@ -75,19 +78,19 @@ namespace ManagedRSLib
                 throw new ArgumentException("Can not open given file");
             }
             NativeLibrary.Load();
-            var result = Open(fileName, out this.reader);
+            var result = OpenReader(fileName, out this.reader);
             if (result != Abi.RSL_WIN32_OK)
             {
                 this.reader.Dispose();
                 this.reader = null;
-                throw new ArgumentException("Can not open given file", Status.Win32(result, fileName));
+                throw new ArgumentException("Can not open given file", Status.ToIOException(result, fileName));
             }
             this.fileName = fileName;
-            isOwner = true;
+            ownsFile = true;
             size = SizeOf(this.reader);
         }
 
-        /// <summary>The reader of LoadState.</summary>
+        /// <summary>Wraps the native reader for a call of LoadState.</summary>
         internal ManagedRSLCheckpointStream(ReaderHandle borrowed)
         {
             reader = borrowed;
@@ -95,13 +98,13 @@ namespace ManagedRSLib
             size = SizeOf(borrowed);
         }
 
-        /// <summary>The writer of SaveState.</summary>
+        /// <summary>Wraps the native writer for a call of SaveState.</summary>
         internal ManagedRSLCheckpointStream(WriterHandle borrowed)
         {
             writer = borrowed;
         }
 
-        /// <summary>The file; null for the writer of SaveState, and after Close.</summary>
+        /// <summary>The path of the file. It is null for the writer of SaveState, and after Close.</summary>
         [MaybeNull]
         public virtual string FileName
         {
@@ -126,19 +129,19 @@ namespace ManagedRSLib
             get { return writer != null; }
         }
 
-        /// <summary>False.</summary>
+        /// <summary>Always false.</summary>
         public override bool CanTimeout
         {
             get { return false; }
         }
 
-        /// <summary>Bytes of state: all of a reader; for a writer, and after Close, <see cref="Position"/>.</summary>
+        /// <summary>The size of the state in bytes. For a writer, and after Close, it equals <see cref="Position"/>.</summary>
         public override long Length
         {
             get { return size ?? position; }
         }
 
-        /// <summary>Bytes of state read or written so far.</summary>
+        /// <summary>The offset in the state at which the next byte is read or written.</summary>
         public override long Position
         {
             get { return position; }
@@ -146,14 +149,14 @@ namespace ManagedRSLib
         }
 
         /// <summary>
-        /// Reads 1 to <paramref name="count"/> bytes, fewer where a block of the file or the array ends: call it in a loop.
-        /// 0 at the end.
+        /// Reads up to <paramref name="count"/> bytes, and returns their number, which is 0 at the end of the state. A read stops
+        /// at the end of a block of the file or of the array, so call it in a loop.
         /// </summary>
-        /// <exception cref="IOException">The checkpoint is damaged; HResult holds the Win32 number.</exception>
+        /// <exception cref="IOException">The checkpoint is damaged. HResult holds the Win32 error code.</exception>
         public override int Read(byte[] buffer, int offset, int count)
         {
-            NeedReader();
-            // A count beyond the array works in legacy as long as the bytes that come fit. [HARD-607]
+            RequireReader();
+            // The legacy library accepts a count beyond the end of the array, as long as the bytes that it reads fit. [HARD-607]
             CheckRange(buffer, offset, Math.Min(count, 1));
             count = Math.Min(count, buffer.Length - offset);
             if (count == 0)
@@ -166,29 +169,30 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>The next byte; -1 at the end.</summary>
-        /// <exception cref="IOException">The checkpoint is damaged; HResult holds the Win32 number.</exception>
+        /// <summary>Reads the next byte. Returns -1 at the end of the state.</summary>
+        /// <exception cref="IOException">The checkpoint is damaged. HResult holds the Win32 error code.</exception>
         public override int ReadByte()
         {
-            NeedReader();
+            RequireReader();
             byte value;
             return ReadInto(&value, 1) == 0 ? -1 : value;
         }
 
         /// <summary>
-        /// Moves a reader, within its state. <see cref="SeekOrigin.End"/> counts backwards from the end, whatever the sign.
+        /// Sets the position of a reader, clamped to the bounds of the state. <see cref="SeekOrigin.End"/> counts backwards from
+        /// the end, whatever the sign of the offset.
         /// </summary>
         /// <returns>The new position.</returns>
-        /// <exception cref="IOException">The checkpoint is damaged there.</exception>
+        /// <exception cref="IOException">The checkpoint is damaged at that position.</exception>
         public override long Seek(long offset, SeekOrigin origin)
         {
-            NeedReader();
+            RequireReader();
             var length = Length;
             long target;
             switch (origin)
             {
                 case SeekOrigin.Current:
-                    // The position is not negative: only the upper end can be passed.
+                    // The position is never negative, so the sum can overflow only upwards.
                     target = offset > long.MaxValue - position ? long.MaxValue : position + offset;
                     break;
                 case SeekOrigin.End:
@@ -206,7 +210,7 @@ namespace ManagedRSLib
             var result = NativeMethods.rsl_reader_seek(reader, (ulong)target);
             if (result != Abi.RSL_WIN32_OK && !(result == Abi.RSL_WIN32_HANDLE_EOF && target == length))
             {
-                throw Status.Win32(result, "The checkpoint cannot be read there");
+                throw Status.ToIOException(result, "The checkpoint cannot be read there");
             }
             position = target;
             return position;
@@ -218,11 +222,11 @@ namespace ManagedRSLib
             throw new NotSupportedException();
         }
 
-        /// <summary>Appends to a writer.</summary>
-        /// <exception cref="IOException">The file cannot be written; the checkpoint will fail.</exception>
+        /// <summary>Appends bytes to the state.</summary>
+        /// <exception cref="IOException">The file cannot be written, so the checkpoint will fail.</exception>
         public override void Write(byte[] buffer, int offset, int count)
         {
-            NeedWriter();
+            RequireWriter();
             CheckRange(buffer, offset, count);
             if (count == 0)
             {
@@ -234,60 +238,63 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>Appends a byte to a writer.</summary>
-        /// <exception cref="IOException">The file cannot be written; the checkpoint will fail.</exception>
+        /// <summary>Appends one byte to the state.</summary>
+        /// <exception cref="IOException">The file cannot be written, so the checkpoint will fail.</exception>
         public override void WriteByte(byte value)
         {
-            NeedWriter();
+            RequireWriter();
             Append(&value, 1);
         }
 
-        /// <summary>Does nothing: what was written is made durable when the checkpoint is complete.</summary>
+        /// <summary>Does nothing. The data becomes durable when the checkpoint is complete.</summary>
         public override void Flush()
         {
         }
 
         /// <summary>
-        /// Ends the use of the stream. For a writer like another stream this completes the file; it fails, and the file goes,
-        /// when that stream was closed first.
+        /// Closes the stream. For a writer that copies the header of another stream, this completes the file. If that other stream
+        /// was closed first, Close fails and deletes the file.
         /// </summary>
-        /// <exception cref="ArgumentException">That stream was closed first.</exception>
-        /// <exception cref="IOException">The file cannot be completed; it is gone.</exception>
+        /// <exception cref="ArgumentException">The stream that supplies the header was closed first.</exception>
+        /// <exception cref="IOException">The file cannot be completed, and has been deleted.</exception>
         public override void Close()
         {
             base.Close();
         }
 
-        /// <summary>As <see cref="Close"/>; handles that nobody closed are released by their own finalizers.</summary>
+        /// <summary>
+        /// Does the work of <see cref="Close"/>. If the stream is never closed, its handles release themselves when they are
+        /// finalized.
+        /// </summary>
         protected override void Dispose(bool disposing)
         {
             try
             {
                 if (disposing)
                 {
-                    Finish();
+                    CompleteFile();
                 }
             }
             finally
             {
-                Release();
+                ReleaseHandles();
                 fileName = null;
                 size = null;
-                isExpired = false;
+                hasCallbackEnded = false;
                 base.Dispose(disposing);
             }
         }
 
-        /// <summary>Its callback has ended. What it knows without the native stream stays.</summary>
+        /// <summary>Drops the native handle when the callback has returned. FileName, Length and Position keep their values.</summary>
         internal void Detach()
         {
-            isExpired = reader != null || writer != null;
-            Release();
+            hasCallbackEnded = reader != null || writer != null;
+            ReleaseHandles();
         }
 
-        private void Release()
+        private void ReleaseHandles()
         {
-            // Releasing a borrowed handle has no effect on what it names.
+            // Disposing a borrowed handle does not close the native reader or writer.
             if (reader != null)
             {
                 reader.Dispose();
@@ -300,15 +307,15 @@ namespace ManagedRSLib
             }
         }
 
-        private void Finish()
+        private void CompleteFile()
         {
-            if (writer == null || source == null)
+            if (writer == null || headerSource == null)
             {
                 return;
             }
-            if (source.reader == null)
+            if (headerSource.reader == null)
             {
-                // Released without being finished, the file is deleted.
+                // The native writer deletes its file when it is released unfinished.
                 throw new ArgumentException("The stream that " + fileName + " is made like was closed first; the file is gone");
             }
             fixed (byte* path = Utf8.Bytes(fileName))
@@ -316,13 +323,13 @@ namespace ManagedRSLib
                 var result = NativeMethods.rsl_writer_finish(writer, path);
                 if (result != Abi.RSL_WIN32_OK)
                 {
-                    throw Status.Win32(result, "The checkpoint cannot be completed");
+                    throw Status.ToIOException(result, "The checkpoint cannot be completed");
                 }
             }
         }
 
         [MethodImpl(MethodImplOptions.NoInlining)]
-        private static uint Open(string fileName, out ReaderHandle opened)
+        private static uint OpenReader(string fileName, out ReaderHandle opened)
         {
             fixed (byte* path = Utf8.Bytes(fileName))
             {
@@ -331,9 +338,9 @@ namespace ManagedRSLib
         }
 
         [MethodImpl(MethodImplOptions.NoInlining)]
-        internal ulong Sequence()
+        internal ulong SequenceNumber()
         {
-            NeedReader();
+            RequireReader();
             return NativeMethods.rsl_reader_sequence(reader);
         }
 
@@ -344,18 +351,18 @@ namespace ManagedRSLib
 
         private int ReadInto(byte* bytes, int count)
         {
-            ulong got = 0;
-            var result = NativeMethods.rsl_reader_read(reader, (IntPtr)bytes, (ulong)count, &got);
+            ulong bytesRead = 0;
+            var result = NativeMethods.rsl_reader_read(reader, (IntPtr)bytes, (ulong)count, &bytesRead);
             if (result == Abi.RSL_WIN32_HANDLE_EOF)
             {
                 return 0;
             }
             if (result != Abi.RSL_WIN32_OK)
             {
-                throw Status.Win32(result, "The checkpoint cannot be read");
+                throw Status.ToIOException(result, "The checkpoint cannot be read");
             }
-            position += (long)got;
-            return (int)got;
+            position += (long)bytesRead;
+            return (int)bytesRead;
         }
 
         private void Append(byte* bytes, int count)
@@ -363,31 +370,31 @@ namespace ManagedRSLib
             var result = NativeMethods.rsl_writer_write(writer, bytes, (ulong)count);
             if (result != Abi.RSL_WIN32_OK)
             {
-                throw Status.Win32(result, "The checkpoint cannot be written");
+                throw Status.ToIOException(result, "The checkpoint cannot be written");
             }
             position += count;
         }
 
-        private void CheckNotExpired()
+        private void ThrowIfCallbackEnded()
         {
-            if (isExpired)
+            if (hasCallbackEnded)
             {
                 throw new ObjectDisposedException("ManagedRSLCheckpointStream", "The callback that got this stream has ended");
             }
         }
 
-        private void NeedReader()
+        private void RequireReader()
         {
-            CheckNotExpired();
+            ThrowIfCallbackEnded();
             if (reader == null)
             {
                 throw new NotSupportedException("The stream is no open reader");
             }
         }
 
-        private void NeedWriter()
+        private void RequireWriter()
         {
-            CheckNotExpired();
+            ThrowIfCallbackEnded();
             if (writer == null)
             {
                 throw new NotSupportedException("The stream is no open writer");

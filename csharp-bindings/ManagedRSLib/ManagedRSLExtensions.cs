@@ -1,4 +1,4 @@
-// What this library can do beyond the legacy managed API: switches of the process, and more of a machine.
+// The additions to the legacy managed API, which are process-wide switches and further methods of a machine.
 using System;
 using System.Diagnostics.CodeAnalysis;
 using System.IO;
@@ -12,42 +12,43 @@ namespace ManagedRSLib
     public static unsafe class ManagedRSLExtensions
     {
         /// <summary>
-        /// Makes listenOnAllIPs count in the forms of Init without subject names, which listen on all addresses otherwise. To
-        /// be set before Init.
+        /// Makes the overloads of Init without subject names obey listenOnAllIPs. Otherwise they listen on all addresses. Set it
+        /// before Init.
         /// </summary>
         public static bool HonorListenOnAllIPs { get; set; }
 
         /// <summary>
-        /// Asked before the library ends the process in an orderly way, with exit code 0: a replica has copied a checkpoint, or
-        /// relinquished, and has to be started again. False keeps the process: the machine restarts in place, as with
-        /// <see cref="ReloadInPlace"/>. Null = the process ends. Each AppDomain is asked about its own machines.
+        /// The library calls this before it ends the process with exit code 0, which it does when a replica has copied a checkpoint
+        /// or stepped down and needs a restart. If it returns false, the process continues and the machine restarts in place, as
+        /// with <see cref="ReloadInPlace"/>. If it is null, the process ends. Each AppDomain is asked about its own machines.
         /// </summary>
         [AllowNull, MaybeNull]
         public static Func<int, bool> EndingProcess { get; set; }
 
         /// <summary>
-        /// Machines that are initialised from now on go on in place after a copied checkpoint, or when they gave up being
-        /// primary, instead of ending the process for a restart: requests are aborted, NotifyStatus(false) if it was primary, no
-        /// ShutDown, then LoadState on a thread of the machine, which must replace the whole state. Nobody is asked.
+        /// Machines that are initialised from now on restart in place after they have copied a checkpoint or stepped down, and do
+        /// not end the process. Such a machine aborts its requests, and calls NotifyStatus(false) if it was the primary. It then
+        /// calls LoadState on one of its threads, which must replace the whole state. Neither ShutDown nor
+        /// <see cref="EndingProcess"/> is called.
         /// </summary>
         public static bool ReloadInPlace { get; set; }
 
         /// <summary>
-        /// Machines that are initialised from now on answer every message; AcceptMessageFromReplica is not called, which saves
-        /// two changes of threads per vote.
+        /// Machines that are initialised from now on answer every message without calling AcceptMessageFromReplica, which saves two
+        /// thread switches per vote.
         /// </summary>
         public static bool AcceptAllMessages { get; set; }
 
         /// <summary>
-        /// Machines that are initialised from now on write their log over zeroes, which is quicker to sync. Only for sets
-        /// without legacy members, which fail on the zeroes that a killed process leaves; after a power failure the machine has
-        /// to be started with the same setting.
+        /// Machines that are initialised from now on write their log over zeroes, which is quicker to sync. Use it only in sets
+        /// without legacy members, because the legacy library fails on the zeroes that a killed process leaves. After a power
+        /// failure, the machine must be started with the same setting.
         /// </summary>
         public static bool ZeroedLog { get; set; }
 
         /// <summary>
-        /// Machines that are initialised from now on start although their log is damaged: they keep what comes before the damage, and
-        /// vote only after all other members have answered and they have learned what those have.
+        /// Machines that are initialised from now on start although their log is damaged. They keep what comes before the damage,
+        /// and vote only after all other members have answered and they have learned what those have.
         /// </summary>
         public static bool RepairDamage { get; set; }
 
@@ -60,30 +61,30 @@ namespace ManagedRSLib
 
         /// <summary>
         /// Machines that are initialised from now on run their callbacks on native threads that they share, for processes with
-        /// hundreds of machines. Order and exclusion stay, and a callback that blocks delays no other machine. ThreadStatic state
-        /// does not work.
+        /// hundreds of machines. The callbacks keep their order and their mutual exclusion, and a callback that blocks delays no
+        /// other machine. ThreadStatic state does not work.
         /// </summary>
         public static bool SharedCallbacks { get; set; }
 
         /// <summary>
-        /// MiB per second that machines which are initialised from now on save or copy a checkpoint with at most, so that the
-        /// disk is left to the log; 0 = no limit.
+        /// The highest rate, in MiB per second, at which machines that are initialised from now on save or copy a checkpoint. It
+        /// leaves disk bandwidth for the log. 0 means no limit.
         /// </summary>
         public static uint CheckpointRateMB { get; set; }
 
         /// <summary>
-        /// A primary among the machines that are initialised from now on steps down when no majority has answered anything for so
-        /// many seconds, or when its log has hung for as long; 0 = the election delay.
+        /// A primary among the machines that are initialised from now on steps down when no majority has answered anything for this
+        /// many seconds, or when its log has hung for as long. 0 means the election delay.
         /// </summary>
         public static uint MajorityTimeoutSec { get; set; }
 
         /// <summary>
-        /// Machines that are initialised from now on end the process with 1 when a write to their log takes longer than so many
-        /// seconds; 0 = never.
+        /// Machines that are initialised from now on end the process with exit code 1 when a write to their log takes longer than
+        /// this many seconds. 0 means never.
         /// </summary>
         public static uint DiskHangLimitSec { get; set; }
 
-        /// <summary>The metrics of all machines of the process in the text format of Prometheus.</summary>
+        /// <summary>Returns the metrics of all machines of the process in the text format of Prometheus.</summary>
         public static string GetMetrics()
         {
             for (var buffer = new byte[65536]; ;)
@@ -101,10 +102,10 @@ namespace ManagedRSLib
         }
 
         /// <summary>
-        /// Serves the metrics, /healthz and /readyz over HTTP at an address such as 127.0.0.1:9464, until the next call; null ends
-        /// it. Port 0 chooses a free one. There is no authentication.
+        /// Serves the metrics, /healthz and /readyz over HTTP at an address such as 127.0.0.1:9464, until the next call. Null stops
+        /// the server, and port 0 chooses a free port. There is no authentication.
         /// </summary>
-        /// <returns>The port; 0 when it ends.</returns>
+        /// <returns>The port, or 0 if the call has stopped the server.</returns>
         /// <exception cref="InvalidOperationException">The address cannot be used.</exception>
         public static int ServeMetrics([AllowNull] string address)
         {
@@ -126,13 +127,13 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException(machine == null ? "machine" : name == null ? "name" : "value");
             }
-            machine.KeepSetting(name, value);
+            machine.StoreNamedSetting(name, value);
         }
 
         /// <summary>
-        /// With true, every log entry of the levels Warning, Error and Alert also goes to NotificationsCallback, with its fields as the
-        /// message; log files are written as before. The callback then runs on any thread of the library, which waits for it and for
-        /// the garbage collector. It must not call the library. This holds for the process, and may be set at any time.
+        /// With true, every log entry of the levels Warning, Error and Alert also goes to NotificationsCallback, with its fields as
+        /// the message. Log files are written as before. The callback then runs on any thread of the library, which waits for it
+        /// and for the garbage collector. It must not call the library. This holds for the process, and may be set at any time.
         /// </summary>
         public static void NotifyWarnings(bool yes)
         {
@@ -140,7 +141,9 @@ namespace ManagedRSLib
             NotifyWarningsLoaded(yes);
         }
 
-        /// <summary>Why the last Initialize or Replay of the machine has returned false; null after one that has returned true.</summary>
+        /// <summary>
+        /// Returns why the last Initialize or Replay of the machine has returned false, or null if that call has succeeded.
+        /// </summary>
         [return: MaybeNull]
         public static string GetRSLStartFailure(this ManagedRSLStateMachine machine)
         {
@@ -152,13 +155,17 @@ namespace ManagedRSLib
         }
 
         /// <summary>
-        /// As `rsl vouch`: lets a replica vote that waits because its directory is empty or has lost something. It may be running. That
-        /// is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have them, and those
-        /// members must not return with their directories. So call it on an operator's command, never at every start.
+        /// Like `rsl vouch`, allows a replica to vote although its directory is empty or has lost data. The replica may be running.
+        /// The call is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have
+        /// them, and those members must not return with their directories. So call it on an operator's command, never at every
+        /// start.
         /// </summary>
-        /// <param name="directory">Where its logs are: by default the subdirectory of WorkingDir that is named like the member id.</param>
-        /// <exception cref="InvalidOperationException">The directory does not wait.</exception>
-        /// <exception cref="IOException">It cannot be read or written.</exception>
+        /// <param name="directory">
+        /// The directory of the replica's logs. By default, that is the subdirectory of WorkingDir that is named after the member
+        /// id.
+        /// </param>
+        /// <exception cref="InvalidOperationException">The replica of that directory is not waiting for permission to vote.</exception>
+        /// <exception cref="IOException">The directory cannot be read or written.</exception>
         public static void Vouch(string directory)
         {
             if (directory == null)
@@ -169,16 +176,18 @@ namespace ManagedRSLib
             VouchLoaded(directory);
         }
 
-        /// <summary>Whether the machine is a primary or a secondary in touch with one. Waits for nothing.</summary>
+        /// <summary>
+        /// Returns whether the machine is the primary, or a secondary that is in contact with one. It does not block.
+        /// </summary>
         public static bool IsInStableState(this ManagedRSLStateMachine machine)
         {
-            return NativeMethods.rsl_machine_is_stable(Native(machine)) != 0;
+            return NativeMethods.rsl_machine_is_stable(HandleOf(machine)) != 0;
         }
 
-        /// <summary>As ReplicateRequest, but alone in its decree.</summary>
+        /// <summary>Like ReplicateRequest, but the request gets a decree of its own.</summary>
         public static RSLResponse ReplicateRequestExclusiveVote(this ManagedRSLStateMachine machine, byte[] request, [AllowNull] object cookie)
         {
-            Native(machine);
+            HandleOf(machine);
             if (request == null)
             {
                 throw new ArgumentNullException("request");
@@ -186,20 +195,22 @@ namespace ManagedRSLib
             return machine.Replicate(request, 0, request.Length, cookie, Abi.RSL_REQ_EXCLUSIVE);
         }
 
-        /// <summary>The state of the machine's consensus, for operators and tests; null when it has ended.</summary>
+        /// <summary>
+        /// Returns the state of the consensus engine, for operators and tests. Returns null if the machine has ended.
+        /// </summary>
         [return: MaybeNull]
         public static ManagedRSLEngineStatus GetEngineStatus(this ManagedRSLStateMachine machine)
         {
             var status = new rsl_engine_status { struct_size = (uint)sizeof(rsl_engine_status) };
-            var result = NativeMethods.rsl_machine_engine_status(Native(machine), &status);
+            var result = NativeMethods.rsl_machine_engine_status(HandleOf(machine), &status);
             return result == Abi.RSL_OK ? new ManagedRSLEngineStatus(&status) : null;
         }
 
-        /// <summary>The logs that a restart or a lagging member needs, oldest first.</summary>
+        /// <summary>Returns the log files that a restart or a lagging member needs, the oldest first.</summary>
         public static ManagedRSLLogFile[] GetLogFiles(this ManagedRSLStateMachine machine)
         {
-            var handle = Native(machine);
-            // Files may come between two calls, but not for ever.
+            var handle = HandleOf(machine);
+            // New files may appear between two calls, so the buffer doubles with each attempt.
             for (var attempt = 0; attempt < 10; attempt++)
             {
                 UIntPtr count;
@@ -221,7 +232,7 @@ namespace ManagedRSLib
             return new ManagedRSLLogFile[0];
         }
 
-        /// <summary>The switches of a machine that starts now.</summary>
+        /// <summary>The configuration flags that the switches above give to a machine that starts now.</summary>
         internal static uint ConfigFlags
         {
             get
@@ -260,32 +271,32 @@ namespace ManagedRSLib
             }
         }
 
-        private static MachineHandle Native(ManagedRSLStateMachine machine)
+        private static MachineHandle HandleOf(ManagedRSLStateMachine machine)
         {
             if (machine == null)
             {
                 throw new ArgumentNullException("machine");
             }
-            return machine.Native();
+            return machine.RequireNativeHandle();
         }
     }
 
-    /// <summary>What a machine does in consensus.</summary>
+    /// <summary>The role of a machine in the consensus protocol.</summary>
     public enum ManagedRSLRole
     {
-        /// <summary>No member of the configuration.</summary>
+        /// <summary>The machine is not a member of the configuration.</summary>
         Inactive = 0,
-        /// <summary>Primary.</summary>
+        /// <summary>The machine is the primary.</summary>
         Primary = 1,
-        /// <summary>Follows a primary, or waits for one.</summary>
+        /// <summary>The machine follows a primary, or waits for one.</summary>
         Secondary = 2,
-        /// <summary>Stands for election.</summary>
+        /// <summary>The machine is a candidate in an election.</summary>
         Preparing = 3,
-        /// <summary>Has just started.</summary>
+        /// <summary>The machine has just started, or is catching up with the other members.</summary>
         Initializing = 4
     }
 
-    /// <summary>A log file that is served.</summary>
+    /// <summary>A log file that the machine serves to other members.</summary>
     public sealed class ManagedRSLLogFile
     {
         internal ManagedRSLLogFile(rsl_log_file file)
@@ -295,13 +306,13 @@ namespace ManagedRSLib
             Length = file.len;
         }
 
-        /// <summary>Its first decree; 0 = it holds no vote.</summary>
+        /// <summary>The first decree in the file, or 0 if the file holds no vote.</summary>
         public ulong First { get; private set; }
 
-        /// <summary>Its last decree.</summary>
+        /// <summary>The last decree in the file.</summary>
         public ulong Last { get; private set; }
 
-        /// <summary>Bytes of its records.</summary>
+        /// <summary>The size of the file's records in bytes.</summary>
         public ulong Length { get; private set; }
     }
 
@@ -329,55 +340,55 @@ namespace ManagedRSLib
             CopyCheckpointAt = status->copy_checkpoint_at;
         }
 
-        /// <summary>What the machine does.</summary>
+        /// <summary>The role of the machine.</summary>
         public ManagedRSLRole Role { get; private set; }
 
-        /// <summary>The protocol version it speaks now.</summary>
+        /// <summary>The protocol version that the machine uses now.</summary>
         public int Version { get; private set; }
 
-        /// <summary>A checkpoint is being saved.</summary>
+        /// <summary>Whether a checkpoint is being saved.</summary>
         public bool IsSaving { get; private set; }
 
-        /// <summary>Number of the configuration that votes.</summary>
+        /// <summary>The number of the configuration that votes.</summary>
         public uint Configuration { get; private set; }
 
-        /// <summary>Number of the configuration in the executed state.</summary>
+        /// <summary>The number of the configuration in the executed state.</summary>
         public uint StateConfiguration { get; private set; }
 
-        /// <summary>Highest defunct configuration number.</summary>
+        /// <summary>The highest configuration number that is defunct.</summary>
         public uint Defunct { get; private set; }
 
-        /// <summary>Configuration number of the newest accepted vote.</summary>
+        /// <summary>The configuration number of the newest accepted vote.</summary>
         public uint AcceptedConfiguration { get; private set; }
 
-        /// <summary>Decree of the newest accepted vote.</summary>
+        /// <summary>The decree of the newest accepted vote.</summary>
         public ulong AcceptedDecree { get; private set; }
 
-        /// <summary>Number of its ballot.</summary>
+        /// <summary>The ballot number of the newest accepted vote.</summary>
         public uint AcceptedBallot { get; private set; }
 
-        /// <summary>Owner of its ballot.</summary>
+        /// <summary>The member that owns the ballot of the newest accepted vote.</summary>
         public string AcceptedMember { get; private set; }
 
-        /// <summary>Number of the highest ballot promised.</summary>
+        /// <summary>The number of the highest promised ballot.</summary>
         public uint PromisedBallot { get; private set; }
 
-        /// <summary>Owner of the highest ballot promised.</summary>
+        /// <summary>The member that owns the highest promised ballot.</summary>
         public string PromisedMember { get; private set; }
 
-        /// <summary>The member named in the newest accepted ballot; empty = unknown.</summary>
+        /// <summary>The member named in the newest accepted ballot. It is empty if that is unknown.</summary>
         public string CurrentPrimary { get; private set; }
 
-        /// <summary>Decree of the newest checkpoint; 0 = none.</summary>
+        /// <summary>The decree of the newest checkpoint, or 0 if there is none.</summary>
         public ulong CheckpointedDecree { get; private set; }
 
-        /// <summary>Size of its file.</summary>
+        /// <summary>The file size of the newest checkpoint.</summary>
         public ulong CheckpointSize { get; private set; }
 
-        /// <summary>A checkpoint is to be saved at this decree; 0 = none.</summary>
+        /// <summary>The decree at which a checkpoint will be saved, or 0 if none is planned.</summary>
         public ulong SaveCheckpointAt { get; private set; }
 
-        /// <summary>A checkpoint is to be copied at this decree; 0 = none.</summary>
+        /// <summary>The decree at which a checkpoint will be copied, or 0 if none is planned.</summary>
         public ulong CopyCheckpointAt { get; private set; }
     }
 }

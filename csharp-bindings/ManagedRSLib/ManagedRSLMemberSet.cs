@@ -6,24 +6,28 @@ using ManagedRSLib.ManagedRSLInterop;
 
 namespace ManagedRSLib
 {
-    /// <summary>Members and the opaque bytes that travel with them. Not for use by several threads at once.</summary>
+    /// <summary>
+    /// The members of a replica set, with a cookie of opaque bytes that is replicated with them. This class is not thread-safe.
+    /// </summary>
     public class ManagedRSLMemberSet : IDisposable
     {
         private ManagedRSLNode[] members = new ManagedRSLNode[0];
         private byte[] cookie;
         private bool disposed;
 
-        /// <summary>An empty set.</summary>
+        /// <summary>Creates an empty set.</summary>
         public ManagedRSLMemberSet()
         {
         }
 
         /// <summary>Copies members, and <paramref name="length"/> bytes of the cookie from <paramref name="offset"/> on.</summary>
         /// <param name="gc_members">The members.</param>
-        /// <param name="gc_cookie">Null or empty: no cookie; then the numbers are ignored.</param>
+        /// <param name="gc_cookie">
+        /// The array that holds the cookie. If it is null or empty, there is no cookie and the range is ignored.
+        /// </param>
         /// <param name="offset">Where the cookie begins in its array.</param>
-        /// <param name="length">Its length.</param>
-        /// <exception cref="ArgumentNullException">There are no members.</exception>
+        /// <param name="length">The length of the cookie.</param>
+        /// <exception cref="ArgumentNullException">The array of members is null.</exception>
         /// <exception cref="ArgumentException">A member is null, or the range is outside the array.</exception>
         public ManagedRSLMemberSet(ManagedRSLNode[] gc_members, [AllowNull] byte[] gc_cookie, int offset, int length)
         {
@@ -31,7 +35,7 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException("gc_members");
             }
-            members = Copies(gc_members, "gc_members");
+            members = CopyNodes(gc_members, "gc_members");
             if (gc_cookie == null || gc_cookie.Length == 0)
             {
                 return;
@@ -44,10 +48,10 @@ namespace ManagedRSLib
             {
                 throw new ArgumentException("The cookie's range is outside its array", "offset");
             }
-            cookie = length == 0 ? null : Part(gc_cookie, offset, length);
+            cookie = length == 0 ? null : CopyRange(gc_cookie, offset, length);
         }
 
-        /// <summary>Releases nothing: a set is managed memory.</summary>
+        /// <summary>Releases nothing, because a set has only managed memory.</summary>
         ~ManagedRSLMemberSet()
         {
             Dispose(false);
@@ -58,28 +62,28 @@ namespace ManagedRSLib
         {
             get
             {
-                Check();
-                return Copies(members, "MemberArray");
+                ThrowIfDisposed();
+                return CopyNodes(members, "MemberArray");
             }
         }
 
-        /// <summary>A copy of the cookie; null when there is none.</summary>
+        /// <summary>A copy of the cookie, or null if there is none.</summary>
         [MaybeNull]
         public byte[] ConfigurationCookie
         {
             get
             {
-                Check();
+                ThrowIfDisposed();
                 return cookie == null ? null : (byte[])cookie.Clone();
             }
         }
 
-        /// <summary>A copy of the member with this id, in this spelling; null when there is none.</summary>
+        /// <summary>Returns a copy of the member whose id is exactly this string, or null if there is none.</summary>
         /// <exception cref="ArgumentNullException">The id is null.</exception>
         [return: MaybeNull]
         public ManagedRSLNode GetMemberInfo(string gc_memberId)
         {
-            Check();
+            ThrowIfDisposed();
             if (gc_memberId == null)
             {
                 throw new ArgumentNullException("gc_memberId");
@@ -89,31 +93,31 @@ namespace ManagedRSLib
             return found == null ? null : new ManagedRSLNode(found);
         }
 
-        /// <summary>Ends the use of the set: its members throw <see cref="ObjectDisposedException"/> from now on.</summary>
+        /// <summary>Disposes the set. Its properties and methods then throw <see cref="ObjectDisposedException"/>.</summary>
         public void Dispose()
         {
             Dispose(true);
             GC.SuppressFinalize(this);
         }
 
-        /// <summary>As <see cref="Dispose()"/>.</summary>
+        /// <summary>Does the work of <see cref="Dispose()"/>.</summary>
         protected virtual void Dispose(bool disposing)
         {
             disposed = true;
         }
 
-        internal unsafe void Take(MemberSetHandle handle)
+        internal unsafe void CopyFromNative(MemberSetHandle handle)
         {
-            Check();
-            var taken = new ManagedRSLNode[(int)NativeMethods.rsl_member_set_count(handle)];
-            for (var index = 0; index < taken.Length; index++)
+            ThrowIfDisposed();
+            var nodes = new ManagedRSLNode[(int)NativeMethods.rsl_member_set_count(handle)];
+            for (var index = 0; index < nodes.Length; index++)
             {
-                taken[index] = new ManagedRSLNode();
-                taken[index].Take(NativeMethods.rsl_member_set_node(handle, (UIntPtr)(uint)index));
+                nodes[index] = new ManagedRSLNode();
+                nodes[index].CopyFromNative(NativeMethods.rsl_member_set_node(handle, (UIntPtr)(uint)index));
             }
             uint length;
             var bytes = NativeMethods.rsl_member_set_cookie(handle, &length);
-            members = taken;
+            members = nodes;
             cookie = null;
             if (length > 0)
             {
@@ -122,20 +126,20 @@ namespace ManagedRSLib
             }
         }
 
-        internal unsafe delegate int WithView(rsl_member_view* view);
+        internal unsafe delegate int ViewFunction(rsl_member_view* view);
 
-        /// <summary>Lends the set to a native call.</summary>
-        internal unsafe int Lend(WithView call)
+        /// <summary>Calls a function with a native view of the set, which is valid only during that call.</summary>
+        internal unsafe int WithNativeView(ViewFunction call)
         {
-            Check();
-            // At least one, so that there is something to pin.
+            ThrowIfDisposed();
+            // The array has at least one element, so that it can be pinned.
             var nodes = new rsl_node[Math.Max(1, members.Length)];
             fixed (rsl_node* first = nodes)
             fixed (byte* bytes = cookie)
             {
                 for (var index = 0; index < members.Length; index++)
                 {
-                    members[index].Fill(first + index);
+                    members[index].CopyToNative(first + index);
                 }
                 var view = new rsl_member_view
                 {
@@ -149,7 +153,7 @@ namespace ManagedRSLib
             }
         }
 
-        private void Check()
+        private void ThrowIfDisposed()
         {
             if (disposed)
             {
@@ -157,7 +161,7 @@ namespace ManagedRSLib
             }
         }
 
-        private static ManagedRSLNode[] Copies(ManagedRSLNode[] nodes, string name)
+        private static ManagedRSLNode[] CopyNodes(ManagedRSLNode[] nodes, string name)
         {
             var copies = new ManagedRSLNode[nodes.Length];
             for (var index = 0; index < nodes.Length; index++)
@@ -171,7 +175,7 @@ namespace ManagedRSLib
             return copies;
         }
 
-        private static byte[] Part(byte[] bytes, int offset, int length)
+        private static byte[] CopyRange(byte[] bytes, int offset, int length)
         {
             var part = new byte[length];
             Buffer.BlockCopy(bytes, offset, part, 0, length);

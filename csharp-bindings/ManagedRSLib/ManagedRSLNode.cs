@@ -7,12 +7,12 @@ using ManagedRSLib.ManagedRSLInterop;
 namespace ManagedRSLib
 {
     /// <summary>
-    /// A member: its id, where it listens. Copied whenever it is given to the library, so that changing it afterwards has
-    /// no effect. Not for use by several threads at once.
+    /// The id and the address of a member. The library copies each node that it gets, so later changes do not reach it. This class
+    /// is not thread-safe.
     /// </summary>
     public class ManagedRSLNode : IDisposable
     {
-        /// <summary>Most bytes of a member id in UTF-8.</summary>
+        /// <summary>The maximum length of a member id, in bytes of UTF-8.</summary>
         public static readonly ulong MaxMemberIdLength = Abi.RSL_MEMBER_ID_SIZE - 1;
 
         private string memberId = "";
@@ -20,20 +20,20 @@ namespace ManagedRSLib
         private byte[] ip = new byte[4];
         private ushort rslPort;
         private ushort rslLearnPort;
-        // This API does not show them, but they return to the library with a node that came from it.
+        // The API does not expose these two fields. They are kept so that a node from the library returns to it unchanged.
         private ushort appPort;
         private uint priority;
         private bool disposed;
 
-        /// <summary>An empty node.</summary>
+        /// <summary>Creates an empty node.</summary>
         public ManagedRSLNode()
         {
         }
 
-        /// <summary>The copy of another node.</summary>
+        /// <summary>Copies another node.</summary>
         internal ManagedRSLNode(ManagedRSLNode other)
         {
-            other.Check();
+            other.ThrowIfDisposed();
             memberId = other.memberId;
             hostName = other.hostName;
             ip = (byte[])other.ip.Clone();
@@ -43,39 +43,41 @@ namespace ManagedRSLib
             priority = other.priority;
         }
 
-        /// <summary>Releases nothing: a node is managed memory.</summary>
+        /// <summary>Releases nothing, because a node has only managed memory.</summary>
         ~ManagedRSLNode()
         {
             Dispose(false);
         }
 
         /// <summary>The member's id.</summary>
-        /// <exception cref="ArgumentNullException">It is null.</exception>
-        /// <exception cref="ArgumentException">It has 64 bytes or more in UTF-8; what fits is set.</exception>
+        /// <exception cref="ArgumentNullException">The value is null.</exception>
+        /// <exception cref="ArgumentException">The value has 64 bytes or more in UTF-8. The part that fits has been stored.</exception>
         public string MemberId
         {
-            get { return Checked(memberId); }
-            set { Utf8.Set(ref memberId, Checked(value), Abi.RSL_MEMBER_ID_SIZE, "MemberId"); }
+            get { return UnlessDisposed(memberId); }
+            set { Utf8.Set(ref memberId, UnlessDisposed(value), Abi.RSL_MEMBER_ID_SIZE, "MemberId"); }
         }
 
-        /// <summary>Its host name, looked up when there is no address.</summary>
-        /// <exception cref="ArgumentNullException">It is null.</exception>
-        /// <exception cref="ArgumentException">It has 256 bytes or more in UTF-8; what fits is set.</exception>
+        /// <summary>The member's host name, which is resolved if there is no address.</summary>
+        /// <exception cref="ArgumentNullException">The value is null.</exception>
+        /// <exception cref="ArgumentException">
+        /// The value has 256 bytes or more in UTF-8. The part that fits has been stored.
+        /// </exception>
         public string HostName
         {
-            get { return Checked(hostName); }
-            set { Utf8.Set(ref hostName, Checked(value), Abi.RSL_HOST_NAME_SIZE, "HostName"); }
+            get { return UnlessDisposed(hostName); }
+            set { Utf8.Set(ref hostName, UnlessDisposed(value), Abi.RSL_HOST_NAME_SIZE, "HostName"); }
         }
 
-        /// <summary>Its IPv4 address; 0.0.0.0 = by host name.</summary>
-        /// <exception cref="ArgumentNullException">It is null.</exception>
-        /// <exception cref="ArgumentException">It is no IPv4 address.</exception>
+        /// <summary>The member's IPv4 address. With 0.0.0.0, the host name is resolved instead.</summary>
+        /// <exception cref="ArgumentNullException">The value is null.</exception>
+        /// <exception cref="ArgumentException">The value is not an IPv4 address.</exception>
         public IPAddress Ip
         {
-            get { return new IPAddress(Checked(ip)); }
+            get { return new IPAddress(UnlessDisposed(ip)); }
             set
             {
-                Check();
+                ThrowIfDisposed();
                 if (value == null)
                 {
                     throw new ArgumentNullException("Ip");
@@ -88,42 +90,42 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>The port for packets.</summary>
+        /// <summary>The port for the messages of the protocol.</summary>
         public ushort RslPort
         {
-            get { return Checked(rslPort); }
+            get { return UnlessDisposed(rslPort); }
             set
             {
-                Check();
+                ThrowIfDisposed();
                 rslPort = value;
             }
         }
 
-        /// <summary>The port for learning; 0 = <see cref="RslPort"/> + 1.</summary>
+        /// <summary>The port from which other members fetch logs and checkpoints. 0 means <see cref="RslPort"/> + 1.</summary>
         public ushort RslLearnPort
         {
-            get { return Checked(rslLearnPort); }
+            get { return UnlessDisposed(rslLearnPort); }
             set
             {
-                Check();
+                ThrowIfDisposed();
                 rslLearnPort = value;
             }
         }
 
-        /// <summary>Ends the use of the node: its members throw <see cref="ObjectDisposedException"/> from now on.</summary>
+        /// <summary>Disposes the node. Its properties then throw <see cref="ObjectDisposedException"/>.</summary>
         public void Dispose()
         {
             Dispose(true);
             GC.SuppressFinalize(this);
         }
 
-        /// <summary>As <see cref="Dispose()"/>.</summary>
+        /// <summary>Does the work of <see cref="Dispose()"/>.</summary>
         protected virtual void Dispose(bool disposing)
         {
             disposed = true;
         }
 
-        internal void Check()
+        internal void ThrowIfDisposed()
         {
             if (disposed)
             {
@@ -131,9 +133,9 @@ namespace ManagedRSLib
             }
         }
 
-        internal unsafe void Fill(rsl_node* node)
+        internal unsafe void CopyToNative(rsl_node* node)
         {
-            Check();
+            ThrowIfDisposed();
             *node = default(rsl_node);
             Utf8.Put(memberId, node->member_id, Abi.RSL_MEMBER_ID_SIZE);
             Utf8.Put(hostName, node->host_name, Abi.RSL_HOST_NAME_SIZE);
@@ -144,9 +146,9 @@ namespace ManagedRSLib
             node->priority = priority;
         }
 
-        internal unsafe void Take(rsl_node* node)
+        internal unsafe void CopyFromNative(rsl_node* node)
         {
-            Check();
+            ThrowIfDisposed();
             memberId = Utf8.Get(node->member_id, Abi.RSL_MEMBER_ID_SIZE);
             hostName = Utf8.Get(node->host_name, Abi.RSL_HOST_NAME_SIZE);
             ip = BitConverter.GetBytes(node->ip);
@@ -156,9 +158,9 @@ namespace ManagedRSLib
             priority = node->priority;
         }
 
-        private T Checked<T>(T value)
+        private T UnlessDisposed<T>(T value)
         {
-            Check();
+            ThrowIfDisposed();
             return value;
         }
     }

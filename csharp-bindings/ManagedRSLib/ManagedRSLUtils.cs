@@ -5,10 +5,10 @@ using ManagedRSLib.ManagedRSLInterop;
 
 namespace ManagedRSLib
 {
-    /// <summary>Helpers.</summary>
+    /// <summary>Functions that need no machine.</summary>
     public unsafe class ManagedRSLUtils
     {
-        /// <summary>The 64-bit checksum of messages, log records and checkpoints.</summary>
+        /// <summary>Computes the 64-bit checksum that messages, log records and checkpoints use.</summary>
         /// <exception cref="ArgumentNullException">The array is null.</exception>
         public static ulong CalculateChecksum(byte[] blob)
         {

@@ -1,4 +1,4 @@
-// The life of a machine: created with Initialize, ended with UnloadThisOne, possibly more than once.
+// Starts and ends a machine. After UnloadThisOne, the same object can be initialized again.
 using System;
 using System.Collections.Generic;
 using System.Runtime.CompilerServices;
@@ -11,31 +11,31 @@ namespace ManagedRSLib
     {
         private const string NotInitialized = "Initialize must be called first";
 
-        // Held while the machine starts and while it ends.
-        private readonly object lifeGate = new object();
+        // This lock is held while the machine starts and while it ends.
+        private readonly object lifecycleLock = new object();
 
-        // That of the last Initialize or Replay; null before the first, and after Dispose.
-        private volatile Life life;
+        // The native machine of the last Initialize or Replay. It is null before the first one, and after Dispose.
+        private volatile NativeMachine nativeMachine;
 
-        // Names and values for the next Initialize, oldest first.
+        // The settings from SetRSLSetting for the next Initialize, the oldest first.
         private readonly List<KeyValuePair<string, string>> namedSettings = new List<KeyValuePair<string, string>>();
         private volatile bool isNewService, hasFastDefaults;
         private volatile string startFailure;
 
-        /// <summary>A machine that does nothing yet.</summary>
+        /// <summary>Creates a machine, which does nothing until Initialize or Replay.</summary>
         public ManagedRSLStateMachine()
         {
         }
 
-        /// <summary>Releases a machine that does not run; one that runs is never collected.</summary>
+        /// <summary>Finalizes a machine that is not running. A running machine is never collected.</summary>
         ~ManagedRSLStateMachine()
         {
             Dispose(false);
         }
 
         /// <summary>
-        /// Unloads the machine if it runs, as <see cref="UnloadThisOne"/> does, and waits also for an unload by another thread.
-        /// Initialize may follow.
+        /// Unloads a running machine like <see cref="UnloadThisOne"/>, but also waits for an unload that another thread has begun.
+        /// You may call Initialize again afterwards.
         /// </summary>
         public void Dispose()
         {
@@ -43,45 +43,45 @@ namespace ManagedRSLib
             GC.SuppressFinalize(this);
         }
 
-        /// <summary>As <see cref="Dispose()"/>.</summary>
+        /// <summary>Does the work of <see cref="Dispose()"/>.</summary>
         protected virtual void Dispose(bool disposing)
         {
-            var current = life;
+            var current = nativeMachine;
             if (!disposing || current == null)
             {
                 // The native machine has a finalizer of its own.
                 return;
             }
-            if (current.IsInsideCallback || !Life.Pass(lifeGate))
+            if (current.IsInsideCallback || !NativeMachine.TryEnter(lifecycleLock))
             {
-                // The callbacks that still come may call the machine.
+                // Callbacks can still arrive and call this object, so it keeps its native machine.
                 current.End();
                 return;
             }
             try
             {
-                if (life != null)
+                if (nativeMachine != null)
                 {
-                    life.End();
+                    nativeMachine.End();
                 }
             }
             finally
             {
-                if (life != null && life.HasEnded)
+                if (nativeMachine != null && nativeMachine.HasEnded)
                 {
-                    life = null;
+                    nativeMachine = null;
                 }
-                Monitor.Exit(lifeGate);
+                Monitor.Exit(lifecycleLock);
             }
         }
 
         /// <summary>
-        /// Starts the machine with a first member set: restores its state, listens, joins the set. Blocks for the whole restore,
-        /// whose callbacks run on this thread.
+        /// Starts the machine with an initial member set. It restores the state, opens the ports and joins the set. The call blocks
+        /// during the whole restore, whose callbacks run on this thread.
         /// </summary>
-        /// <returns>False when it cannot start; GetRSLStartFailure and the library's log say why.</returns>
+        /// <returns>False if the machine cannot start. GetRSLStartFailure and the library's log say why.</returns>
         /// <exception cref="ArgumentNullException">An argument is null.</exception>
-        /// <exception cref="Exception">What a callback threw on this thread.</exception>
+        /// <exception cref="Exception">A callback has thrown it on this thread.</exception>
         public bool Initialize(ManagedRSLConfigParam cfg, ManagedRSLNode[] nodes, ManagedRSLNode selfNode, ManagedRSLProtocolVersion version, bool serializeFastReadsWithReplicates)
         {
             if (nodes == null)
@@ -95,23 +95,25 @@ namespace ManagedRSLib
         }
 
         /// <summary>
-        /// Starts the machine; in a directory that knows no member set it waits to be bootstrapped. Version 4 or later.
+        /// Starts the machine. If its directory holds no member set, the machine waits to be bootstrapped. This form needs protocol
+        /// version 4 or later.
         /// </summary>
-        /// <returns>False when it cannot start; GetRSLStartFailure and the library's log say why.</returns>
+        /// <returns>False if the machine cannot start. GetRSLStartFailure and the library's log say why.</returns>
         /// <exception cref="ArgumentNullException">An argument is null.</exception>
-        /// <exception cref="Exception">What a callback threw on this thread.</exception>
+        /// <exception cref="Exception">A callback has thrown it on this thread.</exception>
         public bool Initialize(ManagedRSLConfigParam cfg, ManagedRSLNode selfNode, ManagedRSLProtocolVersion version, bool serializeFastReadsWithReplicates)
         {
             return Start(cfg, null, selfNode, version, serializeFastReadsWithReplicates);
         }
 
         /// <summary>
-        /// Executes the history in a directory up to decree <paramref name="maxSeqNo"/>, as far as its logs prove it: without
-        /// ports, threads or writing. Callbacks run on this thread; GetCurrentSequenceNumber says where it ended.
+        /// Executes the history in a directory up to decree <paramref name="maxSeqNo"/>, as far as the logs show that it was
+        /// chosen. It opens no ports, starts no threads and writes nothing. The callbacks run on this thread. Afterwards,
+        /// GetCurrentSequenceNumber returns the last executed decree.
         /// </summary>
-        /// <returns>False when the files do not allow it, or the machine runs.</returns>
+        /// <returns>False if the files cannot be replayed, or the machine is running.</returns>
         /// <exception cref="ArgumentException">The directory is null or empty.</exception>
-        /// <exception cref="Exception">What a callback threw on this thread.</exception>
+        /// <exception cref="Exception">A callback has thrown it on this thread.</exception>
         public bool Replay(string directory, ulong maxSeqNo)
         {
             if (string.IsNullOrEmpty(directory))
@@ -123,15 +125,16 @@ namespace ManagedRSLib
         }
 
         /// <summary>
-        /// Ends the machine: chosen decrees finish, what waits is aborted, ShutDown is called, threads end and ports close.
-        /// Waits for all that, except inside a callback of this machine, where it only begins. Without effect when the machine
-        /// does not run, or another thread unloads it. Initialize may follow.
+        /// Ends the machine. It executes the chosen decrees, aborts the waiting requests, calls ShutDown, ends its threads and
+        /// closes its ports. The call waits for all that, except inside a callback of this machine, where it only begins the
+        /// shutdown. It does nothing if the machine is not running, or another thread is unloading it. You may call Initialize
+        /// again afterwards.
         /// </summary>
-        /// <exception cref="ApplicationException">It was never initialised, or is disposed.</exception>
-        /// <exception cref="Exception">What a callback threw on this thread; the machine has ended all the same.</exception>
+        /// <exception cref="ApplicationException">The machine was never initialized, or is disposed.</exception>
+        /// <exception cref="Exception">A callback has thrown it on this thread. The machine has still ended.</exception>
         public void UnloadThisOne()
         {
-            var current = life;
+            var current = nativeMachine;
             if (current == null)
             {
                 throw new ApplicationException(NotInitialized);
@@ -139,10 +142,13 @@ namespace ManagedRSLib
             current.Unload();
         }
 
-        /// <summary>The native machine, from the start of Initialize or Replay, whatever their result, until an unload.</summary>
-        internal MachineHandle Native()
+        /// <summary>
+        /// Returns the native handle. It is valid from the beginning of Initialize or Replay, whatever their result, until an
+        /// unload. At other times, this throws.
+        /// </summary>
+        internal MachineHandle RequireNativeHandle()
         {
-            var current = life;
+            var current = nativeMachine;
             if (current == null || current.HasEnded)
             {
                 throw new ApplicationException(NotInitialized);
@@ -150,7 +156,7 @@ namespace ManagedRSLib
             return current.Handle;
         }
 
-        internal void KeepSetting(string name, string value)
+        internal void StoreNamedSetting(string name, string value)
         {
             lock (namedSettings)
             {
@@ -159,25 +165,25 @@ namespace ManagedRSLib
             }
         }
 
-        internal void KeepNewServiceDefaults()
+        internal void EnableNewServiceDefaults()
         {
             isNewService = true;
         }
 
-        internal void KeepFastDefaults()
+        internal void EnableFastDefaults()
         {
             hasFastDefaults = true;
         }
 
-        /// <summary>Why the last Initialize or Replay has returned false.</summary>
+        /// <summary>Returns why the last Initialize or Replay has returned false.</summary>
         internal string StartFailure()
         {
             return startFailure;
         }
 
-        internal void FailLife(string reason)
+        internal void FailNativeMachine(string reason)
         {
-            var current = life;
+            var current = nativeMachine;
             if (current == null)
             {
                 throw new ApplicationException(NotInitialized);
@@ -215,7 +221,7 @@ namespace ManagedRSLib
         [MethodImpl(MethodImplOptions.NoInlining)]
         private bool ReplayLoaded(string directory, ulong maxSeqNo)
         {
-            return Begin(false, machine =>
+            return StartNativeMachine(false, machine =>
             {
                 fixed (byte* path = Utf8.Bytes(directory))
                 {
@@ -230,20 +236,20 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException(cfg == null ? "cfg" : "selfNode");
             }
-            // A configuration exists, so the library is loaded.
+            // The constructor of the configuration has already loaded the native library.
             byte[] directory;
             var config = cfg.Copy(out directory);
             config.flags |= ManagedRSLExtensions.ConfigFlags;
             config.checkpoint_rate_mb = ManagedRSLExtensions.CheckpointRateMB;
             config.majority_timeout_sec = ManagedRSLExtensions.MajorityTimeoutSec;
             config.disk_hang_limit_sec = ManagedRSLExtensions.DiskHangLimitSec;
-            // An array, because a lambda cannot take the address of a variable that it shares.
+            // This is an array because C# does not allow taking the address of a variable that a lambda captures.
             var self = new rsl_node[1];
             fixed (rsl_node* node = self)
             {
-                selfNode.Fill(node);
+                selfNode.CopyToNative(node);
             }
-            return Begin(true, machine =>
+            return StartNativeMachine(true, machine =>
             {
                 ApplySettings(machine);
                 fixed (byte* path = directory)
@@ -255,54 +261,54 @@ namespace ManagedRSLib
                     rsl_config* c = &settings;
                     rsl_node* n = node;
                     rsl_spawn* t = &spawn;
-                    ManagedRSLMemberSet.WithView start = view =>
+                    ManagedRSLMemberSet.ViewFunction start = view =>
                         NativeMethods.rsl_machine_initialize(machine, c, view, n, (int)version, serialize ? 1 : 0, t, 1);
-                    return members == null ? start(null) : members.Lend(start);
+                    return members == null ? start(null) : members.WithNativeView(start);
                 }
             });
         }
 
-        /// <summary>Begins a new life, unless the last one still runs.</summary>
-        private bool Begin(bool keepsRunning, Func<MachineHandle, int> restore)
+        /// <summary>Creates a new native machine and restores its state, unless the previous one is still running.</summary>
+        private bool StartNativeMachine(bool keepsRunning, Func<MachineHandle, int> restore)
         {
-            var last = life;
-            if ((last != null && last.IsInsideCallback) || !Life.Pass(lifeGate))
+            var last = nativeMachine;
+            if ((last != null && last.IsInsideCallback) || !NativeMachine.TryEnter(lifecycleLock))
             {
-                return Refuse("a callback cannot start its own machine, or one that starts or ends meanwhile");
+                return RefuseStart("a callback cannot start its own machine, or one that starts or ends meanwhile");
             }
             try
             {
-                if (life != null)
+                if (nativeMachine != null)
                 {
-                    if (life.IsRunning)
+                    if (nativeMachine.IsRunning)
                     {
-                        return Refuse("the machine runs already");
+                        return RefuseStart("the machine runs already");
                     }
                     // An unload that a callback began may still hold the ports.
-                    life.End();
-                    if (!life.HasEnded)
+                    nativeMachine.End();
+                    if (!nativeMachine.HasEnded)
                     {
-                        return Refuse("the machine has not ended yet");
+                        return RefuseStart("the machine has not ended yet");
                     }
                 }
-                var next = life = new Life(this, lifeGate);
+                var next = nativeMachine = new NativeMachine(this, lifecycleLock);
                 startFailure = null;
-                return next.Restore(() => NoteFailure(restore(next.Handle)), keepsRunning);
+                return next.Restore(() => RecordStartFailure(restore(next.Handle)), keepsRunning);
             }
             finally
             {
-                Monitor.Exit(lifeGate);
+                Monitor.Exit(lifecycleLock);
             }
         }
 
-        private bool Refuse(string reason)
+        private bool RefuseStart(string reason)
         {
             startFailure = reason;
             return false;
         }
 
-        /// <summary>Keeps the native text before another call on this thread replaces it.</summary>
-        private int NoteFailure(int status)
+        /// <summary>Stores the native error message before another call on this thread replaces it.</summary>
+        private int RecordStartFailure(int status)
         {
             startFailure = status == Abi.RSL_OK ? null : Status.LastError();
             return status;

@@ -1,4 +1,4 @@
-// What a machine can be asked.
+// The methods that query a machine.
 using System;
 using System.IO;
 using ManagedRSLib.ManagedRSLInterop;
@@ -7,25 +7,30 @@ namespace ManagedRSLib
 {
     public abstract unsafe partial class ManagedRSLStateMachine
     {
-        /// <summary>The last executed decree; inside ExecuteReplicatedRequest the one being executed. Waits for nothing.</summary>
+        /// <summary>
+        /// Returns the last executed decree. Inside ExecuteReplicatedRequest, it returns the decree that is being executed. It does
+        /// not block.
+        /// </summary>
         public ulong GetCurrentSequenceNumber()
         {
-            return NativeMethods.rsl_machine_current_sequence(Native());
+            return NativeMethods.rsl_machine_current_sequence(RequireNativeHandle());
         }
 
-        /// <summary>The last decree known here to be chosen. Waits for nothing.</summary>
+        /// <summary>Returns the last decree that this machine knows to be chosen. It does not block.</summary>
         public ulong GetHighestPassedSequenceNumber()
         {
-            return NativeMethods.rsl_machine_highest_passed_sequence(Native());
+            return NativeMethods.rsl_machine_highest_passed_sequence(RequireNativeHandle());
         }
 
-        /// <summary>Whether a chosen decree waits for execution or is being executed. Waits for nothing.</summary>
+        /// <summary>Returns whether a chosen decree is waiting for execution or is being executed. It does not block.</summary>
         public bool IsAnyRequestPendingExecution()
         {
-            return NativeMethods.rsl_machine_has_pending_execution(Native()) != 0;
+            return NativeMethods.rsl_machine_has_pending_execution(RequireNativeHandle()) != 0;
         }
 
-        /// <summary>Fills in the node that is primary as far as known here; without an id when it is unknown.</summary>
+        /// <summary>
+        /// Fills in the primary, as far as this machine knows it. If the primary is unknown, the node gets an empty id.
+        /// </summary>
         /// <exception cref="ArgumentNullException">The node is null.</exception>
         public void GetCurrentPrimary(ManagedRSLNode node)
         {
@@ -34,11 +39,13 @@ namespace ManagedRSLib
                 throw new ArgumentNullException("node");
             }
             rsl_node primary;
-            Tell(NativeMethods.rsl_machine_current_primary(Native(), &primary));
-            node.Take(&primary);
+            CheckResult(NativeMethods.rsl_machine_current_primary(RequireNativeHandle(), &primary));
+            node.CopyFromNative(&primary);
         }
 
-        /// <summary>Fills in the executed configuration: an empty set and number 0 before bootstrap.</summary>
+        /// <summary>
+        /// Fills in the configuration of the executed state. Before the bootstrap, the set is empty and the number is 0.
+        /// </summary>
         /// <returns>False when the machine has ended.</returns>
         /// <exception cref="ArgumentNullException">The set is null.</exception>
         public bool GetConfiguration(ManagedRSLMemberSet gc_memberSet, ref uint gc_configNumber)
@@ -49,21 +56,21 @@ namespace ManagedRSLib
             }
             MemberSetHandle members;
             uint number;
-            var status = NativeMethods.rsl_machine_get_configuration(Native(), out members, &number);
+            var status = NativeMethods.rsl_machine_get_configuration(RequireNativeHandle(), out members, &number);
             using (members)
             {
-                Tell(status);
+                CheckResult(status);
                 if (status != Abi.RSL_OK)
                 {
                     return false;
                 }
-                gc_memberSet.Take(members);
+                gc_memberSet.CopyFromNative(members);
             }
             gc_configNumber = number;
             return true;
         }
 
-        /// <summary>What this primary knows of a member, itself included.</summary>
+        /// <summary>Returns what this primary knows about a member, which may be the primary itself.</summary>
         /// <exception cref="ArgumentNullException">The id is null.</exception>
         /// <exception cref="ArgumentException">The id has 64 bytes or more.</exception>
         /// <exception cref="InvalidDataException">This is not the primary, or it knows no such member.</exception>
@@ -80,7 +87,7 @@ namespace ManagedRSLib
             var health = new rsl_health { struct_size = (uint)sizeof(rsl_health) };
             fixed (byte* id = Utf8.Bytes(memberId))
             {
-                if (NativeMethods.rsl_machine_replica_health(Native(), id, &health) != Abi.RSL_OK)
+                if (NativeMethods.rsl_machine_replica_health(RequireNativeHandle(), id, &health) != Abi.RSL_OK)
                 {
                     throw new InvalidDataException("Legislator couldn't calculate the Health");
                 }
@@ -89,27 +96,27 @@ namespace ManagedRSLib
         }
 
         /// <summary>
-        /// One entry per member: on the primary peers first, itself last; elsewhere entries that say nothing. Empty before
-        /// bootstrap.
+        /// The health of each member. On the primary, the other members come first and the primary last. On other machines, the
+        /// entries hold no information. Before the bootstrap, the array is empty.
         /// </summary>
         /// <exception cref="InvalidDataException">The configuration cannot be read.</exception>
         public ManagedReplicaHealth[] MemberSetHealth
         {
             get
             {
-                var machine = Native();
-                // Up to more than a set can have.
+                var machine = RequireNativeHandle();
+                // The last attempt has room for more members than a set can have.
                 for (var attempt = 0; attempt < 12; attempt++)
                 {
                     UIntPtr count;
-                    var known = new rsl_health[32 << attempt];
-                    known[0].struct_size = (uint)sizeof(rsl_health);
-                    fixed (rsl_health* first = known)
+                    var entries = new rsl_health[32 << attempt];
+                    entries[0].struct_size = (uint)sizeof(rsl_health);
+                    fixed (rsl_health* first = entries)
                     {
-                        var status = NativeMethods.rsl_machine_replicas_health(machine, first, (UIntPtr)(uint)known.Length, &count);
+                        var status = NativeMethods.rsl_machine_replicas_health(machine, first, (UIntPtr)(uint)entries.Length, &count);
                         if (status == Abi.RSL_OK)
                         {
-                            return Known(first, (int)count);
+                            return ToHealthArray(first, (int)count);
                         }
                         if (status != Abi.RSL_E_BUFFER_TOO_SMALL)
                         {
@@ -121,15 +128,15 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>The increments since the previous snapshot.</summary>
+        /// <summary>Returns the statistics for the period since the previous snapshot.</summary>
         public ManagedRSLStats GetStatisticsSnapshot()
         {
             var stats = new rsl_stats { struct_size = (uint)sizeof(rsl_stats) };
-            Tell(NativeMethods.rsl_machine_stats(Native(), &stats));
+            CheckResult(NativeMethods.rsl_machine_stats(RequireNativeHandle(), &stats));
             return ManagedRSLStats.Of(&stats);
         }
 
-        private ManagedReplicaHealth[] Known(rsl_health* first, int count)
+        private ManagedReplicaHealth[] ToHealthArray(rsl_health* first, int count)
         {
             if (count > 0)
             {

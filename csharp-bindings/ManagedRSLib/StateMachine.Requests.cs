@@ -1,4 +1,4 @@
-// What a machine is asked to do.
+// The methods that submit requests to a machine, or control it.
 using System;
 using System.Diagnostics.CodeAnalysis;
 using ManagedRSLib.ManagedRSLInterop;
@@ -8,8 +8,8 @@ namespace ManagedRSLib
     public abstract unsafe partial class ManagedRSLStateMachine
     {
         /// <summary>
-        /// Adopts a first member set, sends it to the members and waits for the first primary. After a timeout, in seconds,
-        /// the set stays adopted; a negative one never ends.
+        /// Adopts an initial member set, sends it to the members, and waits for the first primary. The timeout is in seconds, and a
+        /// negative one never expires. After a timeout, the set remains adopted.
         /// </summary>
         public RSLResponse Bootstrap(ManagedRSLMemberSet gc_memberSet, int timeout)
         {
@@ -17,13 +17,13 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException("gc_memberSet");
             }
-            var machine = Native();
-            return Response(gc_memberSet.Lend(view => NativeMethods.rsl_machine_bootstrap(machine, view, unchecked((uint)timeout))));
+            var machine = RequireNativeHandle();
+            return Response(gc_memberSet.WithNativeView(view => NativeMethods.rsl_machine_bootstrap(machine, view, unchecked((uint)timeout))));
         }
 
         /// <summary>
-        /// Submits a request; never waits for its execution. The bytes are copied. After RSLSuccess the cookie comes back in
-        /// exactly one ExecuteReplicatedRequest or AbortRequest; otherwise in none.
+        /// Submits a copy of the request, and does not wait for its execution. After RSLSuccess, exactly one call of
+        /// ExecuteReplicatedRequest or AbortRequest gets the cookie. After any other result, no callback gets it.
         /// </summary>
         /// <exception cref="ArgumentNullException">The request is null.</exception>
         public RSLResponse ReplicateRequest(byte[] gc_request, [AllowNull] object gc_cookie)
@@ -31,15 +31,17 @@ namespace ManagedRSLib
             return Replicate(gc_request, 0, LengthOf(gc_request), gc_cookie, 0);
         }
 
-        /// <summary>As the form without <paramref name="isLastRequest"/>; true = alone in its decree, and the last request
-        /// that the machine takes.</summary>
+        /// <summary>
+        /// Submits a request. If <paramref name="isLastRequest"/> is true, the request gets a decree of its own, and the machine
+        /// accepts no further request.
+        /// </summary>
         public RSLResponse ReplicateRequest(byte[] gc_request, [AllowNull] object gc_cookie, bool isLastRequest)
         {
             var flags = isLastRequest ? Abi.RSL_REQ_EXCLUSIVE | Abi.RSL_REQ_LAST : 0;
             return Replicate(gc_request, 0, LengthOf(gc_request), gc_cookie, (uint)flags);
         }
 
-        /// <summary>As the form for a whole array.</summary>
+        /// <summary>Like the overload for a whole array, but submits only the given range.</summary>
         /// <exception cref="ArgumentException">The range is outside the array.</exception>
         public RSLResponse ReplicateRequest(byte[] gc_request, int offset, int count, [AllowNull] object gc_cookie)
         {
@@ -47,9 +49,9 @@ namespace ManagedRSLib
         }
 
         /// <summary>
-        /// Submits a read that needs the state of decree <paramref name="maxSeenSeqNo"/> or later, and is refused rather than
-        /// made to wait. The bytes are copied. After RSLSuccess the cookie comes back in exactly one ExecuteFastReadRequest or
-        /// AbortRequest.
+        /// Submits a copy of a read that needs the state of decree <paramref name="maxSeenSeqNo"/> or later. The read is refused if
+        /// it would have to wait for that state. After RSLSuccess, exactly one call of ExecuteFastReadRequest or AbortRequest gets
+        /// the cookie.
         /// </summary>
         /// <exception cref="ArgumentNullException">The request is null.</exception>
         public RSLResponse FastReadRequest(ulong maxSeenSeqNo, byte[] gc_request, [AllowNull] object gc_cookie)
@@ -57,24 +59,27 @@ namespace ManagedRSLib
             return FastReadRequest(maxSeenSeqNo, gc_request, 0, LengthOf(gc_request), gc_cookie, 0);
         }
 
-        /// <summary>As the form for a whole array.</summary>
+        /// <summary>Like the overload for a whole array, but submits only the given range.</summary>
         /// <exception cref="ArgumentException">The range is outside the array.</exception>
         public RSLResponse FastReadRequest(ulong maxSeenSeqNo, byte[] gc_request, int offset, int count, [AllowNull] object gc_cookie)
         {
             return FastReadRequest(maxSeenSeqNo, gc_request, offset, count, gc_cookie, 0);
         }
 
-        /// <summary>As the form for a whole array, but made to wait for <paramref name="timeout"/> milliseconds.</summary>
+        /// <summary>
+        /// Submits the given range as a read, which waits up to <paramref name="timeout"/> milliseconds for the state that it
+        /// needs.
+        /// </summary>
         /// <exception cref="ArgumentException">The range is outside the array.</exception>
         public RSLResponse FastReadRequest(ulong maxSeenSeqNo, byte[] gc_request, int offset, int count, [AllowNull] object gc_cookie, uint timeout)
         {
             CheckRange(gc_request, offset, count);
-            var machine = Native();
+            var machine = RequireNativeHandle();
             if (count == 0)
             {
                 return RSLResponse.RSLInvalidParameter;
             }
-            var cookie = Cookie.Give(gc_cookie);
+            var cookie = Cookie.Register(gc_cookie);
             var status = Abi.RSL_E_ARGUMENT;
             try
             {
@@ -85,33 +90,33 @@ namespace ManagedRSLib
             }
             finally
             {
-                DropUnlessAccepted(status, cookie);
+                ReleaseUnlessAccepted(status, cookie);
             }
             return Response(status);
         }
 
-        /// <summary>A read that needs everything that was answered before.</summary>
+        /// <summary>Submits a read that sees every request that was answered before this call.</summary>
         internal RSLResponse ConsistentRead(object call, uint timeout)
         {
-            var machine = Native();
-            var cookie = Cookie.Give(call);
+            var machine = RequireNativeHandle();
+            var cookie = Cookie.Register(call);
             var status = Abi.RSL_E_ARGUMENT;
             try
             {
-                // The call says what to read; the request only has to be there.
+                // The cookie holds the function that reads. The request is a placeholder.
                 byte request = 0;
                 status = NativeMethods.rsl_machine_consistent_read(machine, &request, (UIntPtr)1u, cookie, timeout);
             }
             finally
             {
-                DropUnlessAccepted(status, cookie);
+                ReleaseUnlessAccepted(status, cookie);
             }
             return Response(status);
         }
 
         /// <summary>
-        /// Proposes another member set; never waits. After RSLSuccess the cookie comes back in exactly one
-        /// NotifyConfigurationChanged or AbortChangeConfiguration of this machine.
+        /// Proposes another member set, and does not wait. After RSLSuccess, exactly one call of NotifyConfigurationChanged or
+        /// AbortChangeConfiguration on this machine gets the cookie.
         /// </summary>
         /// <exception cref="ArgumentNullException">The set is null.</exception>
         public RSLResponse ChangeConfiguration(ManagedRSLMemberSet gc_memberSet, [AllowNull] object gc_cookie)
@@ -120,27 +125,28 @@ namespace ManagedRSLib
             {
                 throw new ArgumentNullException("gc_memberSet");
             }
-            var machine = Native();
-            var cookie = Cookie.Give(gc_cookie);
+            var machine = RequireNativeHandle();
+            var cookie = Cookie.Register(gc_cookie);
             var status = Abi.RSL_E_ARGUMENT;
             try
             {
-                status = gc_memberSet.Lend(view => NativeMethods.rsl_machine_change_configuration(machine, view, cookie));
+                status = gc_memberSet.WithNativeView(view => NativeMethods.rsl_machine_change_configuration(machine, view, cookie));
             }
             finally
             {
-                DropUnlessAccepted(status, cookie);
+                ReleaseUnlessAccepted(status, cookie);
             }
             return ProposalResponse(status);
         }
 
         /// <summary>
-        /// Copies a checkpoint from a peer; never waits. After RSLSuccess there is exactly one StateCopied with the cookie.
+        /// Starts to copy a checkpoint from another member, and does not wait. After RSLSuccess, exactly one call of StateCopied
+        /// gets the cookie.
         /// </summary>
         public RSLResponse CopyStateFromReplica([AllowNull] object gc_cookie)
         {
-            var machine = Native();
-            var cookie = Cookie.Give(gc_cookie);
+            var machine = RequireNativeHandle();
+            var cookie = Cookie.Register(gc_cookie);
             var status = Abi.RSL_E_ARGUMENT;
             try
             {
@@ -148,121 +154,133 @@ namespace ManagedRSLib
             }
             finally
             {
-                DropUnlessAccepted(status, cookie);
+                ReleaseUnlessAccepted(status, cookie);
             }
             return Response(status);
         }
 
-        /// <summary>Another election delay from the next deadline on, in seconds.</summary>
+        /// <summary>Sets the election delay in seconds. It applies from the next election deadline on.</summary>
         public void ChangeElectionDelay(uint delayInSecs)
         {
-            Tell(NativeMethods.rsl_machine_change_election_delay(Native(), delayInSecs));
+            CheckResult(NativeMethods.rsl_machine_change_election_delay(RequireNativeHandle(), delayInSecs));
         }
 
-        /// <summary>Suspends or allows saving checkpoints. Not kept over a restart.</summary>
+        /// <summary>Suspends or allows saving checkpoints. A restart resets this choice.</summary>
         public void AllowSaveState(bool yes)
         {
-            Tell(NativeMethods.rsl_machine_allow_save_state(Native(), yes ? 1 : 0));
+            CheckResult(NativeMethods.rsl_machine_allow_save_state(RequireNativeHandle(), yes ? 1 : 0));
         }
 
-        /// <summary>The payload of this machine's vote answers, from the next one on.</summary>
+        /// <summary>Sets the payload that this machine sends with its later answers to votes.</summary>
         public void SetVotePayload(ulong payload)
         {
-            Tell(NativeMethods.rsl_machine_set_vote_payload(Native(), payload));
+            CheckResult(NativeMethods.rsl_machine_set_vote_payload(RequireNativeHandle(), payload));
         }
 
-        /// <summary>Whether messages are answered, where UseGlobalAcceptMessagesFlag says that this decides.</summary>
+        /// <summary>Sets whether this machine answers messages. It applies only with UseGlobalAcceptMessagesFlag.</summary>
         public void SetAcceptMessages(bool acceptMessages)
         {
-            Tell(NativeMethods.rsl_machine_set_accept_messages(Native(), acceptMessages ? 1 : 0));
-        }
-
-        /// <summary>Asks for one candidacy; where load or execution is in its way, it is tried for up to an election delay.</summary>
-        public virtual void AttemptPromotion()
-        {
-            Tell(NativeMethods.rsl_machine_attempt_promotion(Native()));
+            CheckResult(NativeMethods.rsl_machine_set_accept_messages(RequireNativeHandle(), acceptMessages ? 1 : 0));
         }
 
         /// <summary>
-        /// Gives up being primary. Once a quorum has accepted, the machine shuts down and the process ends with code 0, unless
+        /// Asks this machine to start one election. If a checkpoint or the execution of chosen decrees prevents that, it keeps
+        /// trying for up to one election delay.
+        /// </summary>
+        public virtual void AttemptPromotion()
+        {
+            CheckResult(NativeMethods.rsl_machine_attempt_promotion(RequireNativeHandle()));
+        }
+
+        /// <summary>
+        /// Steps down as primary. Once a majority has accepted, the machine shuts down and the process ends with code 0, unless
         /// <see cref="ManagedRSLExtensions.EndingProcess"/> says otherwise.
         /// </summary>
         public virtual void RelinquishPrimaryStatus()
         {
-            Tell(NativeMethods.rsl_machine_relinquish_primary(Native()));
+            CheckResult(NativeMethods.rsl_machine_relinquish_primary(RequireNativeHandle()));
         }
 
-        /// <summary>Waits until the machine handles no more messages and timers. For tests.</summary>
+        /// <summary>Makes the machine stop handling messages and timers, and waits until it has. This is meant for tests.</summary>
         public void Pause()
         {
-            Tell(NativeMethods.rsl_machine_pause(Native()));
+            CheckResult(NativeMethods.rsl_machine_pause(RequireNativeHandle()));
         }
 
         /// <summary>Ends a pause.</summary>
         public void Resume()
         {
-            Tell(NativeMethods.rsl_machine_resume(Native()));
+            CheckResult(NativeMethods.rsl_machine_resume(RequireNativeHandle()));
         }
 
-        /// <summary>With a timeout, the request is forwarded to the primary.</summary>
+        /// <summary>Submits a request. If there is a timeout, the request is forwarded to the primary.</summary>
         internal RSLResponse Replicate(byte[] request, int offset, int count, object cookie, uint flags, uint? timeout = null)
         {
             CheckRange(request, offset, count);
-            var machine = Native();
+            var machine = RequireNativeHandle();
             if (count == 0)
             {
                 return RSLResponse.RSLInvalidParameter;
             }
-            var given = Cookie.Give(cookie);
+            var cookieHandle = Cookie.Register(cookie);
             var status = Abi.RSL_E_ARGUMENT;
             try
             {
                 fixed (byte* bytes = request)
                 {
                     status = timeout.HasValue
-                        ? NativeMethods.rsl_machine_forward(machine, bytes + offset, (UIntPtr)(uint)count, given, timeout.Value)
-                        : NativeMethods.rsl_machine_replicate(machine, bytes + offset, (UIntPtr)(uint)count, given, flags);
+                        ? NativeMethods.rsl_machine_forward(machine, bytes + offset, (UIntPtr)(uint)count, cookieHandle, timeout.Value)
+                        : NativeMethods.rsl_machine_replicate(machine, bytes + offset, (UIntPtr)(uint)count, cookieHandle, flags);
                 }
             }
             finally
             {
-                DropUnlessAccepted(status, given);
+                ReleaseUnlessAccepted(status, cookieHandle);
             }
             return timeout.HasValue ? Response(status) : ProposalResponse(status);
         }
 
-        private static void DropUnlessAccepted(int status, IntPtr cookie)
+        private static void ReleaseUnlessAccepted(int status, IntPtr cookie)
         {
             if (status != Abi.RSL_OK)
             {
-                Cookie.Drop(cookie);
+                Cookie.Release(cookie);
             }
         }
 
-        /// <summary>A machine that was unloaded meanwhile is not initialised; one that ended by itself shuts down.</summary>
+        /// <summary>
+        /// Converts a result to a response. It throws if the machine was unloaded meanwhile, and returns RSLShuttingDown if the
+        /// machine has ended by itself.
+        /// </summary>
         private RSLResponse Response(int status)
         {
             if (status == Abi.RSL_E_STATE)
             {
-                Native();
+                RequireNativeHandle();
             }
             return Status.Response(status);
         }
 
-        /// <summary>A machine that was replayed, or could not start, does not shut down: it is just no primary.</summary>
+        /// <summary>
+        /// Like <see cref="Response"/>, but returns RSLNotPrimary after Replay or a failed start, because such a machine is not
+        /// shutting down.
+        /// </summary>
         private RSLResponse ProposalResponse(int status)
         {
             var response = Response(status);
-            var current = life;
+            var current = nativeMachine;
             return response == RSLResponse.RSLShuttingDown && current != null && !current.HasStarted ? RSLResponse.RSLNotPrimary : response;
         }
 
-        /// <summary>A result without a response: a machine that has ended by itself is told nothing.</summary>
-        private void Tell(int status)
+        /// <summary>
+        /// Checks the result of a call that has no response. It throws for an error or an unloaded machine, but ignores that a
+        /// machine has ended by itself.
+        /// </summary>
+        private void CheckResult(int status)
         {
             if (status == Abi.RSL_E_STATE)
             {
-                Native();
+                RequireNativeHandle();
                 return;
             }
             Status.Check(status);

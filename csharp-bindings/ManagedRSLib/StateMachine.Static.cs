@@ -1,4 +1,4 @@
-// The process-wide part of the state machine: starting and ending the library, TLS, notifications.
+// The static methods of the state machine, which start and stop the library and configure TLS and notifications.
 using System;
 using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
@@ -7,21 +7,23 @@ using ManagedRSLib.ManagedRSLInterop;
 namespace ManagedRSLib
 {
     /// <summary>
-    /// A replicated state machine: the application derives from it and implements the callbacks. Callbacks run on managed
-    /// threads, or on the thread that calls Initialize, Replay or an unload. An exception that leaves a callback there reaches
-    /// that caller; on any other thread it is unhandled and ends the process. One that leaves SaveState or TrySaveState after
-    /// a write to its stream has failed only fails that save.
-    /// Unless said otherwise, members may be called from any thread.
+    /// The base class of a replicated state machine. The application derives from it and implements the callbacks. These run on
+    /// managed threads of the machine, or on the thread that calls Initialize, Replay or an unload. If a callback throws on such a
+    /// caller's thread, the caller gets the exception. On any other thread, the exception is unhandled and ends the process. But if
+    /// SaveState or TrySaveState throws after a write to its stream has failed, only that save fails. Any thread may call the
+    /// methods of this class, unless their comments say otherwise.
     /// </summary>
     public abstract unsafe partial class ManagedRSLStateMachine : IDisposable, IManagedRSLCheckpointCreator
     {
-        /// <summary>Gets what operators must see, on the thread concerned.</summary>
+        /// <summary>Receives a notification for operators, on the thread that has raised it.</summary>
         public delegate void NotificationsCallbackDelegate(NotificationLevel level, NotificationLogID logID, string title, string message);
 
-        private static readonly object ProcessGate = new object();
+        private static readonly object InitLock = new object();
         private static volatile NotificationsCallbackDelegate notifications;
 
-        /// <summary>Who gets the notifications of this AppDomain; null = nobody. May be set at any time.</summary>
+        /// <summary>
+        /// The function that receives the notifications of this AppDomain, or null for none. It may be set at any time.
+        /// </summary>
         [AllowNull, MaybeNull]
         public static NotificationsCallbackDelegate NotificationsCallback
         {
@@ -29,30 +31,31 @@ namespace ManagedRSLib
             set { notifications = value; }
         }
 
-        /// <summary>Starts the library without TLS, with dumps, listening on all addresses.</summary>
-        /// <param name="logPath">Where log files go; null or empty = none.</param>
-        /// <exception cref="InvalidOperationException">It was started before, here or in another AppDomain.</exception>
+        /// <summary>Starts the library without TLS and with minidumps. Machines listen on all addresses.</summary>
+        /// <param name="logPath">The directory for the log files. If it is null or empty, none are written.</param>
+        /// <exception cref="InvalidOperationException">The library has already been started, in this or another AppDomain.</exception>
         public static void Init([AllowNull] string logPath)
         {
             Init(logPath, true);
         }
 
-        /// <summary>As <see cref="Init(string)"/>.</summary>
+        /// <summary>Like <see cref="Init(string)"/>, but lets you turn minidumps off.</summary>
         public static void Init([AllowNull] string logPath, bool minidumpEnabled)
         {
             Start(logPath, null, null, null, null, null, null, false, true, true, true, minidumpEnabled);
         }
 
         /// <summary>
-        /// Starts the library with TLS by thumbprints, with dumps. It listens on all addresses whatever is asked for, as
-        /// legacy does, unless <see cref="ManagedRSLExtensions.HonorListenOnAllIPs"/> is set.
+        /// Starts the library with minidumps, and with TLS that identifies peers by thumbprints. As in the legacy library, machines
+        /// listen on all addresses whatever the argument says, unless <see cref="ManagedRSLExtensions.HonorListenOnAllIPs"/> is
+        /// set.
         /// </summary>
         public static void Init([AllowNull] string logPath, [AllowNull] string thumbPrintA, [AllowNull] string thumbPrintB, bool listenOnAllIPs, bool validateCAChain, bool checkCertificateRevocation)
         {
             Init(logPath, thumbPrintA, thumbPrintB, listenOnAllIPs, validateCAChain, checkCertificateRevocation, true);
         }
 
-        /// <summary>As the form without <paramref name="minidumpEnabled"/>.</summary>
+        /// <summary>Like the overload without <paramref name="minidumpEnabled"/>, but lets you turn minidumps off.</summary>
         public static void Init([AllowNull] string logPath, [AllowNull] string thumbPrintA, [AllowNull] string thumbPrintB, bool listenOnAllIPs, bool validateCAChain, bool checkCertificateRevocation, bool minidumpEnabled)
         {
             var listen = listenOnAllIPs || !ManagedRSLExtensions.HonorListenOnAllIPs;
@@ -63,22 +66,29 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>Starts the library with TLS by thumbprints and subject names, with dumps.</summary>
+        /// <summary>Starts the library with minidumps, and with TLS that identifies peers by thumbprints and subject names.</summary>
         public static void Init([AllowNull] string logPath, [AllowNull] string thumbPrintA, [AllowNull] string thumbPrintB, [AllowNull] string subjectA, [AllowNull] string thumbPrintsParentA, [AllowNull] string subjectB, [AllowNull] string thumbPrintsParentB, bool considerIdentitiesWhitelist, bool listenOnAllIPs, bool validateCAChain, bool checkCertificateRevocation)
         {
             Init(logPath, thumbPrintA, thumbPrintB, subjectA, thumbPrintsParentA, subjectB, thumbPrintsParentB, considerIdentitiesWhitelist, listenOnAllIPs, validateCAChain, checkCertificateRevocation, true);
         }
 
-        /// <summary>Starts the library with TLS by thumbprints and subject names; absent ones are null.</summary>
-        /// <exception cref="InvalidOperationException">It was started before, or TLS cannot be had: then no machine starts, so
-        /// that who asked for TLS never gets plaintext.</exception>
+        /// <summary>
+        /// Starts the library with TLS that identifies peers by thumbprints and subject names. Pass null for those that you do not
+        /// use.
+        /// </summary>
+        /// <exception cref="InvalidOperationException">
+        /// The library has already been started, or TLS cannot be set up. In the second case no machine starts, so a service that
+        /// has asked for TLS never sends plaintext.
+        /// </exception>
         public static void Init([AllowNull] string logPath, [AllowNull] string thumbPrintA, [AllowNull] string thumbPrintB, [AllowNull] string subjectA, [AllowNull] string thumbPrintsParentA, [AllowNull] string subjectB, [AllowNull] string thumbPrintsParentB, bool considerIdentitiesWhitelist, bool listenOnAllIPs, bool validateCAChain, bool checkCertificateRevocation, bool minidumpEnabled)
         {
             Start(logPath, thumbPrintA, thumbPrintB, subjectA, thumbPrintsParentA, subjectB, thumbPrintsParentB, considerIdentitiesWhitelist, listenOnAllIPs, validateCAChain, checkCertificateRevocation, minidumpEnabled);
         }
 
-        /// <summary>Replaces the thumbprints; null, null clears them.</summary>
-        /// <exception cref="InvalidOperationException">They cannot be used; earlier valid settings stay.</exception>
+        /// <summary>Replaces the thumbprints. Two null thumbprints clear them.</summary>
+        /// <exception cref="InvalidOperationException">
+        /// The new values cannot be used. Earlier valid settings remain in force.
+        /// </exception>
         public static void ReplaceThumbprints([AllowNull] string thumbPrintA, [AllowNull] string thumbPrintB, bool validateCAChain, bool checkCertificateRevocation)
         {
             NativeLibrary.Load();
@@ -98,8 +108,13 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>Replaces the subject names and the switch. Two null subjects change nothing; two empty ones clear them.</summary>
-        /// <exception cref="InvalidOperationException">They cannot be used; earlier valid settings stay.</exception>
+        /// <summary>
+        /// Replaces the subject names and <paramref name="considerIdentitiesWhitelist"/>. Two null subjects change nothing, and two
+        /// empty ones clear the names.
+        /// </summary>
+        /// <exception cref="InvalidOperationException">
+        /// The new values cannot be used. Earlier valid settings remain in force.
+        /// </exception>
         public static void ReplaceSubjects([AllowNull] string subjectA, [AllowNull] string thumbPrintsParentA, [AllowNull] string subjectB, [AllowNull] string thumbPrintsParentB, bool considerIdentitiesWhitelist)
         {
             if (subjectA != null || subjectB != null)
@@ -122,24 +137,30 @@ namespace ManagedRSLib
             }
         }
 
-        /// <summary>Replaces the thumbprints, then the subject names. Without any of either it turns TLS off.</summary>
-        /// <exception cref="InvalidOperationException">They cannot be used; earlier valid settings stay.</exception>
+        /// <summary>
+        /// Replaces the thumbprints, and then the subject names. If there are neither thumbprints nor names, it turns TLS off.
+        /// </summary>
+        /// <exception cref="InvalidOperationException">
+        /// The new values cannot be used. Earlier valid settings remain in force.
+        /// </exception>
         public static void ReplaceThumbprintsAndSubjects([AllowNull] string thumbPrintA, [AllowNull] string thumbPrintB, [AllowNull] string subjectA, [AllowNull] string thumbPrintsParentA, [AllowNull] string subjectB, [AllowNull] string thumbPrintsParentB, bool considerIdentitiesWhitelist, bool validateCAChain, bool checkCertificateRevocation)
         {
             ReplaceThumbprints(thumbPrintA, thumbPrintB, validateCAChain, checkCertificateRevocation);
             if (!AsksForTls(thumbPrintA, thumbPrintB, subjectA, subjectB))
             {
-                // Earlier subjects would keep it on.
+                // Earlier subject names would keep TLS on.
                 SetSubjects(null, null, null, null, true);
             }
             ReplaceSubjects(subjectA, thumbPrintsParentA, subjectB, thumbPrintsParentB, considerIdentitiesWhitelist);
         }
 
         /// <summary>
-        /// Unloads every machine of the process and stops the library; Init may follow, also in another AppDomain. Waits until
-        /// no thread of a machine runs managed code any more; inside a callback, not for that callback's machine.
+        /// Unloads every machine of the process and stops the library. Any AppDomain may then call Init again. The call waits until
+        /// no thread of a machine runs managed code. Inside a callback, it does not wait for that callback's machine.
         /// </summary>
-        /// <exception cref="Exception">What a callback threw on this thread. Its machine has ended; another call ends the rest.</exception>
+        /// <exception cref="Exception">
+        /// A callback has thrown it on this thread. That callback's machine has ended. Call Unload again to end the others.
+        /// </exception>
         public static void Unload()
         {
             NativeLibrary.Load();
@@ -149,16 +170,16 @@ namespace ManagedRSLib
         [MethodImpl(MethodImplOptions.NoInlining)]
         private static void UnloadAll()
         {
-            foreach (var running in Life.Running())
+            foreach (var running in NativeMachine.CopyRooted())
             {
                 running.Unload();
             }
-            // Those of other AppDomains.
+            // This unloads the machines of other AppDomains.
             NativeMethods.rsl_unload_all();
             NativeMethods.rsl_shutdown();
-            lock (ProcessGate)
+            lock (InitLock)
             {
-                Claim.Release();
+                InitClaim.Release();
             }
         }
 
@@ -171,11 +192,12 @@ namespace ManagedRSLib
         [MethodImpl(MethodImplOptions.NoInlining)]
         private static void StartLoaded(string logPath, string thumbPrintA, string thumbPrintB, string subjectA, string parentsA, string subjectB, string parentsB, bool whitelist, bool listenOnAllIPs, bool validate, bool revocation, bool minidump)
         {
-            lock (ProcessGate)
+            lock (InitLock)
             {
-                if (!Claim.Take())
+                if (!InitClaim.TryAcquire())
                 {
-                    // Legacy sets TLS before it refuses, so a second Init can rotate certificates. It never turns TLS off here. [HARD-616]
+                    // The legacy library applies the TLS settings before it refuses, so a second Init can rotate certificates.
+                    // Here, a refused Init never turns TLS off. [HARD-616]
                     if (AsksForTls(thumbPrintA, thumbPrintB, subjectA, subjectB))
                     {
                         ReplaceThumbprintsAndSubjects(thumbPrintA, thumbPrintB, subjectA, parentsA, subjectB, parentsB, whitelist, validate, revocation);
@@ -196,7 +218,7 @@ namespace ManagedRSLib
                         {
                             struct_size = (uint)sizeof(rsl_init_params),
                             log_path = (IntPtr)path,
-                            notify = Domain.Notify
+                            notify = AppDomainHooks.Notify
                         };
                         if (NativeMethods.rsl_init(&parameters) != Abi.RSL_OK)
                         {
@@ -206,7 +228,7 @@ namespace ManagedRSLib
                 }
                 catch
                 {
-                    Claim.Release();
+                    InitClaim.Release();
                     throw;
                 }
             }

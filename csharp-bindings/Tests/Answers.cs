@@ -130,8 +130,8 @@ namespace ManagedRSLib.Tests
         {
             var native = new rsl_node { app_port = 8000, priority = 5 };
             var node = new ManagedRSLNode();
-            node.Take(&native);
-            Ring.Set(null, node).MemberArray[0].Fill(&native);
+            node.CopyFromNative(&native);
+            Ring.Set(null, node).MemberArray[0].CopyToNative(&native);
             Expect.Same("8000 5", native.app_port + " " + native.priority, "application port and priority");
         }
 

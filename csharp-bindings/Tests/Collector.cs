@@ -21,7 +21,7 @@ namespace ManagedRSLib.Tests
 
         private static Link heap;
         // Keeps the machine that was started through the C ABI.
-        private static Life life;
+        private static NativeMachine nativeMachine;
 
         private static void Fill(int count)
         {
@@ -144,7 +144,7 @@ namespace ManagedRSLib.Tests
             NativeLibrary.Load();
             using (var machine = new TestMachine())
             {
-                var replaying = new Life(machine, new object());
+                var replaying = new NativeMachine(machine, new object());
                 var wasOpen = false;
                 machine.OnLoad = reader =>
                 {
@@ -213,21 +213,21 @@ namespace ManagedRSLib.Tests
 
         private static unsafe void StartWithoutSpawn(TestMachine machine, out MachineHandle native)
         {
-            life = new Life(machine, new object());
-            native = life.Handle;
+            nativeMachine = new NativeMachine(machine, new object());
+            native = nativeMachine.Handle;
             byte[] directory;
             var config = TestMachine.Config(machine.Dir).Copy(out directory);
             var handle = native;
             using (var members = new ManagedRSLMemberSet(new[] { machine.Node }, null, 0, 0))
             {
                 rsl_node self;
-                machine.Node.Fill(&self);
+                machine.Node.CopyToNative(&self);
                 var node = &self;
                 var settings = &config;
                 fixed (byte* path = directory)
                 {
                     config.working_dir = (IntPtr)path;
-                    var started = members.Lend(view => NativeMethods.rsl_machine_initialize(handle, settings, view, node, 6, 0, null, 1));
+                    var started = members.WithNativeView(view => NativeMethods.rsl_machine_initialize(handle, settings, view, node, 6, 0, null, 1));
                     Expect.Same(Abi.RSL_OK, started, "start: " + Status.LastError());
                 }
             }

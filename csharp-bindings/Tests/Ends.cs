@@ -377,12 +377,12 @@ RgzKAiEAhLoeie5dP/n9VddcIKDXq47q+49huI/essx1AV8kz6M=
                 byte[] directory;
                 var config = new ManagedRSLConfigParam { MaxLogs = 0, WorkingDir = "unused" }.Copy(out directory);
                 ManagedRSLInterop.rsl_node self;
-                TestMachine.NewNode().Fill(&self);
+                TestMachine.NewNode().CopyToNative(&self);
                 fixed (byte* path = directory)
                 {
                     config.working_dir = (IntPtr)path;
-                    var life = new ManagedRSLInterop.Life(new Ring(), new object());
-                    return ManagedRSLInterop.NativeMethods.rsl_machine_initialize(life.Handle, &config, null, &self, 6, 0, null, 1);
+                    var nativeMachine = new ManagedRSLInterop.NativeMachine(new Ring(), new object());
+                    return ManagedRSLInterop.NativeMethods.rsl_machine_initialize(nativeMachine.Handle, &config, null, &self, 6, 0, null, 1);
                 }
             }
 

@@ -125,7 +125,7 @@ namespace ManagedRSLib.Tests
         [SideBySide]
         public static void UnknownCookiesAreFatal()
         {
-            var handle = ManagedRSLInterop.Cookie.Give(new object());
+            var handle = ManagedRSLInterop.Cookie.Register(new object());
             new ManagedRSLInterop.Cookie(handle).Dispose();
             var error = false;
             try
@@ -219,8 +219,8 @@ namespace ManagedRSLib.Tests
             Expect.Same(7, Run(program, "library", out printed), "no library: " + printed);
             Expect.True(printed.Contains("native library"), printed);
 
-            Expect.Throws<DllNotFoundException>(() => ManagedRSLInterop.NativeLibrary.Compare(0), "interface 0.0");
-            ManagedRSLInterop.NativeLibrary.Compare((uint)ManagedRSLInterop.Abi.RSL_ABI_MAJOR << 16 | 99);
+            Expect.Throws<DllNotFoundException>(() => ManagedRSLInterop.NativeLibrary.CheckVersion(0), "interface 0.0");
+            ManagedRSLInterop.NativeLibrary.CheckVersion((uint)ManagedRSLInterop.Abi.RSL_ABI_MAJOR << 16 | 99);
         }
 
         // [NET-1] Mono can map the names of libraries, and so imitate a system that has neither glibc nor libdl.so.2.

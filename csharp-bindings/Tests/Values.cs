@@ -24,10 +24,10 @@ namespace ManagedRSLib.Tests
 
             node.MemberId = "r\u00e9plique";
             rsl_node native;
-            node.Fill(&native);
+            node.CopyToNative(&native);
             Expect.Same(0xc3, native.member_id[1], "first byte of a letter in UTF-8");
             var back = new ManagedRSLNode();
-            back.Take(&native);
+            back.CopyFromNative(&native);
             Expect.Same("r\u00e9plique", back.MemberId, "the id, there and back");
 
             node.MemberId = new string('a', 63);
@@ -45,7 +45,7 @@ namespace ManagedRSLib.Tests
             node.Ip = new IPAddress(0x0100007F);
             Expect.Throws<ArgumentException>(() => node.Ip = IPAddress.IPv6Loopback, "IPv6");
             Expect.Throws<ArgumentNullException>(() => node.Ip = null, "no address");
-            node.Fill(&native);
+            node.CopyToNative(&native);
             Expect.Same("127.0.0.1", node.Ip.ToString(), "the address after refusals");
             Expect.Same(0x0100007Fu, native.ip, "network order");
 

@@ -1,14 +1,14 @@
-// Attributes that compilers and the trimmer know by name, wherever they are declared: .NET Framework 4.0 and .NET Standard 2.0
-// do not have them.
+// .NET Framework 4.0 and .NET Standard 2.0 lack these attributes. Compilers and the trimmer recognize them by name, so this
+// assembly can declare its own.
 namespace System.Diagnostics.CodeAnalysis
 {
-    /// <summary>Null may be given, although the type says otherwise.</summary>
+    /// <summary>The input may be null, although its type is not nullable.</summary>
     [AttributeUsage(AttributeTargets.Parameter | AttributeTargets.Property)]
     internal sealed class AllowNullAttribute : Attribute
     {
     }
 
-    /// <summary>Null may come back, although the type says otherwise.</summary>
+    /// <summary>The output may be null, although its type is not nullable.</summary>
     [AttributeUsage(AttributeTargets.Property | AttributeTargets.ReturnValue)]
     internal sealed class MaybeNullAttribute : Attribute
     {

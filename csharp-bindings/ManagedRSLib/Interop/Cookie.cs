@@ -1,55 +1,56 @@
-// A cookie on its way through native code: an object, rooted from an accepted call until its callback has returned.
+// Passes a cookie through native code. The object stays rooted from the accepted call until its callback has returned.
 using System;
 using System.Collections.Generic;
 using System.Runtime.InteropServices;
 
 namespace ManagedRSLib.ManagedRSLInterop
 {
-    /// <summary>The cookie that a callback got: rooted until this is disposed.</summary>
+    /// <summary>The cookie that a callback has received. It stays rooted until this struct is disposed.</summary>
     internal struct Cookie : IDisposable
     {
-        // The handles that native code has. Looking a wrong one up would read whatever memory is there.
-        private static readonly HashSet<IntPtr> UnderWay = new HashSet<IntPtr>();
+        // The handles that native code holds. Each returned handle is checked against them, because resolving an invalid GCHandle
+        // would read arbitrary memory.
+        private static readonly HashSet<IntPtr> Outstanding = new HashSet<IntPtr>();
 
         private readonly IntPtr native;
 
-        /// <summary>Takes a cookie back.</summary>
-        /// <exception cref="InvalidOperationException">It is none, or it came back before.</exception>
+        /// <summary>Resolves a handle that native code has returned.</summary>
+        /// <exception cref="InvalidOperationException">The handle is unknown, or has already been returned.</exception>
         internal Cookie(IntPtr native)
         {
             this.native = native;
             Value = null;
             if (native != IntPtr.Zero)
             {
-                Forget(native);
+                Unregister(native);
                 Value = GCHandle.FromIntPtr(native).Target;
             }
         }
 
-        /// <summary>The object; null where none was given.</summary>
+        /// <summary>The application's object, or null if it has passed none.</summary>
         internal object Value { get; private set; }
 
-        /// <summary>Roots an object for native code; null needs none.</summary>
-        internal static IntPtr Give(object cookie)
+        /// <summary>Roots an object, and returns a handle for native code. The handle for null is zero.</summary>
+        internal static IntPtr Register(object cookie)
         {
             if (cookie == null)
             {
                 return IntPtr.Zero;
             }
             var native = GCHandle.ToIntPtr(GCHandle.Alloc(cookie));
-            lock (UnderWay)
+            lock (Outstanding)
             {
-                UnderWay.Add(native);
+                Outstanding.Add(native);
             }
             return native;
         }
 
-        /// <summary>Takes an object back that was not accepted.</summary>
-        internal static void Drop(IntPtr native)
+        /// <summary>Frees the handle of a call that native code has not accepted.</summary>
+        internal static void Release(IntPtr native)
         {
             if (native != IntPtr.Zero)
             {
-                Forget(native);
+                Unregister(native);
                 GCHandle.FromIntPtr(native).Free();
             }
         }
@@ -62,11 +63,11 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        private static void Forget(IntPtr native)
+        private static void Unregister(IntPtr native)
         {
-            lock (UnderWay)
+            lock (Outstanding)
             {
-                if (!UnderWay.Remove(native))
+                if (!Outstanding.Remove(native))
                 {
                     throw new InvalidOperationException("A cookie came back that is not under way");
                 }

@@ -1,4 +1,4 @@
-// Native handles. Each is released exactly once, at the latest by its finalizer; borrowed ones never.
+// Native handles. An owned handle is released exactly once, at the latest by its finalizer. A borrowed one is never released.
 using System;
 using System.Runtime.InteropServices;
 
@@ -23,10 +23,10 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
 
         /// <summary>
-        /// Whether the process, or this AppDomain, goes away: native memory goes with the process, and callbacks could not
-        /// run any more.
+        /// Whether the process or this AppDomain is ending. Callbacks can then no longer run, and the exit of the process frees the
+        /// native memory.
         /// </summary>
-        protected static bool IsGoingDown
+        protected static bool IsShuttingDown
         {
             get { return Environment.HasShutdownStarted || AppDomain.CurrentDomain.IsFinalizingForUnload(); }
         }
@@ -65,18 +65,18 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
     }
 
-    /// <summary>A machine, and the handle by which its callbacks find the managed object.</summary>
+    /// <summary>The handle of a native machine, with the GCHandle by which its callbacks find the managed object.</summary>
     internal sealed class MachineHandle : NativeHandle
     {
         private GCHandle context;
 
-        /// <summary>Hands over the context that was given to the native machine; freed after it.</summary>
-        internal void Own(GCHandle given)
+        /// <summary>Takes ownership of the context, which is freed after the native machine has been destroyed.</summary>
+        internal void OwnContext(GCHandle ownedContext)
         {
-            context = given;
+            context = ownedContext;
         }
 
-        /// <summary>What the native machine gives back to its callbacks.</summary>
+        /// <summary>The context pointer that the native machine passes to its callbacks.</summary>
         internal IntPtr Context
         {
             get { return GCHandle.ToIntPtr(context); }
@@ -84,7 +84,7 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         protected override bool ReleaseHandle()
         {
-            if (!IsGoingDown)
+            if (!IsShuttingDown)
             {
                 NativeMethods.rsl_machine_destroy(handle);
                 if (context.IsAllocated)
@@ -96,7 +96,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
     }
 
-    /// <summary>A checkpoint that is read.</summary>
+    /// <summary>The handle of a checkpoint reader.</summary>
     internal sealed class ReaderHandle : NativeHandle
     {
         public ReaderHandle()
@@ -115,7 +115,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
     }
 
-    /// <summary>A checkpoint that is written.</summary>
+    /// <summary>The handle of a checkpoint writer.</summary>
     internal sealed class WriterHandle : NativeHandle
     {
         public WriterHandle()
@@ -134,7 +134,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
     }
 
-    /// <summary>A member set that the library handed out.</summary>
+    /// <summary>The handle of a member set that the library has returned.</summary>
     internal sealed class MemberSetHandle : NativeHandle
     {
         protected override bool ReleaseHandle()

@@ -1,4 +1,4 @@
-// Finds librsl and refuses one that is not the one this assembly was generated for.
+// Finds and loads the native library, and refuses one whose ABI does not fit this assembly.
 using System;
 using System.Collections.Generic;
 using System.Diagnostics.CodeAnalysis;
@@ -16,21 +16,21 @@ namespace ManagedRSLib.ManagedRSLInterop
             + "macOS or musl. Build it for this system (cargo build --release -p rsl-ffi), and put librsl.dylib or librsl.so beside "
             + "ManagedRSLib.dll or name it in the project's property RslNativeLibrary. No such library could be loaded: ";
 
-        private static readonly object Gate = new object();
+        private static readonly object LoadLock = new object();
         private static volatile bool loaded;
 
         /// <summary>
-        /// Loads the library once per AppDomain and compares versions and layouts. Who calls this must not call native
-        /// functions in the same method: mono looks them up when it compiles the method, before this has run.
+        /// Loads the library once per AppDomain and compares versions and layouts. The caller must not call native functions in the
+        /// same method: mono looks them up when it compiles the method, before this has run.
         /// </summary>
-        /// <exception cref="DllNotFoundException">It is not there, or it is another version.</exception>
+        /// <exception cref="DllNotFoundException">The library is missing, or has an incompatible version.</exception>
         internal static void Load()
         {
             if (loaded)
             {
                 return;
             }
-            lock (Gate)
+            lock (LoadLock)
             {
                 if (!loaded)
                 {
@@ -43,16 +43,16 @@ namespace ManagedRSLib.ManagedRSLInterop
                     {
                         Preload(windows, foreign);
                     }
-                    Compare(isPackaged ? Missing : NotPackaged, foreign);
+                    CheckAbi(isPackaged ? Missing : NotPackaged, foreign);
                     loaded = true;
                 }
             }
         }
 
         /// <summary>
-        /// Loads the library from where packages and copies keep it: beside the assembly, or by system and architecture. Where
-        /// there is none the runtime looks in its usual places, and has the words for what is wrong. Other libraries of
-        /// the same name, such as the legacy RSL.dll, are passed over and added to <paramref name="foreign"/>.
+        /// Loads the library from the directory of the assembly, or from runtimes/ below it. If it is not there, the runtime later
+        /// searches its usual places and reports the error. Other libraries of the same name, such as the legacy RSL.dll, are
+        /// skipped and added to <paramref name="foreign"/>.
         /// </summary>
         private static void Preload(bool windows, List<string> foreign)
         {
@@ -62,7 +62,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             foreach (var directory in Directories())
             {
                 var packaged = systems.Select(system => Path.Combine(Path.Combine(Path.Combine(directory, "runtimes"), system), "native"));
-                if (new[] { directory }.Concat(packaged).Any(place => IsLoaded(Path.Combine(place, name), windows, foreign)))
+                if (new[] { directory }.Concat(packaged).Any(place => TryLoad(Path.Combine(place, name), windows, foreign)))
                 {
                     return;
                 }
@@ -77,12 +77,12 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
             catch (TypeLoadException)
             {
-                // The base of both DllNotFoundException and EntryPointNotFoundException.
+                // This is the base class of both DllNotFoundException and EntryPointNotFoundException.
                 return false;
             }
         }
 
-        private static bool IsLoaded(string file, bool windows, List<string> foreign)
+        private static bool TryLoad(string file, bool windows, List<string> foreign)
         {
             if (!File.Exists(file))
             {
@@ -93,7 +93,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             {
                 return false;
             }
-            if ((windows ? GetProcAddress(library, OurFunction) : dlsym(library, OurFunction)) != IntPtr.Zero)
+            if ((windows ? GetProcAddress(library, VersionFunction) : dlsym(library, VersionFunction)) != IntPtr.Zero)
             {
                 return true;
             }
@@ -111,8 +111,9 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
 
         /// <summary>
-        /// The directory of the assembly, then those that it may have come from: a host that makes shadow copies (ASP.NET, test
-        /// runners) copies assemblies only; an application in a single file has no directory of the assembly.
+        /// Returns the directory of the assembly, and then those that it may have been copied from. A host that makes shadow
+        /// copies, such as ASP.NET or a test runner, copies only assemblies. In a single-file application, the assembly has no
+        /// directory.
         /// </summary>
         [UnconditionalSuppressMessage("SingleFile", "IL3000", Justification = "An empty location is left out.")]
         private static IEnumerable<string> Directories()
@@ -130,7 +131,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             return directories;
         }
 
-        private static void Compare(string whenMissing, List<string> foreign)
+        private static void CheckAbi(string whenMissing, List<string> foreign)
         {
             uint version;
             try
@@ -153,21 +154,21 @@ namespace ManagedRSLib.ManagedRSLInterop
             {
                 throw new DllNotFoundException("The native library of RSL is for another architecture: " + other.Message, other);
             }
-            Compare(version);
-            Compare(0, sizeof(rsl_node), true);
-            Compare(1, sizeof(rsl_member_view), false);
-            Compare(2, sizeof(rsl_config), false);
-            Compare(3, sizeof(rsl_health), false);
-            Compare(4, sizeof(rsl_stats), false);
-            Compare(5, sizeof(rsl_callbacks), false);
-            Compare(6, sizeof(rsl_spawn), false);
-            Compare(8, sizeof(rsl_init_params), false);
-            Compare(9, sizeof(rsl_exit_policy), false);
-            Compare(10, sizeof(rsl_engine_status), false);
+            CheckVersion(version);
+            CheckStructSize(0, sizeof(rsl_node), true);
+            CheckStructSize(1, sizeof(rsl_member_view), false);
+            CheckStructSize(2, sizeof(rsl_config), false);
+            CheckStructSize(3, sizeof(rsl_health), false);
+            CheckStructSize(4, sizeof(rsl_stats), false);
+            CheckStructSize(5, sizeof(rsl_callbacks), false);
+            CheckStructSize(6, sizeof(rsl_spawn), false);
+            CheckStructSize(8, sizeof(rsl_init_params), false);
+            CheckStructSize(9, sizeof(rsl_exit_policy), false);
+            CheckStructSize(10, sizeof(rsl_engine_status), false);
         }
 
-        /// <summary>The major version has to be ours, the minor one at least.</summary>
-        internal static void Compare(uint version)
+        /// <summary>Throws unless the major version equals ours and the minor version is at least ours.</summary>
+        internal static void CheckVersion(uint version)
         {
             if (version >> 16 != Abi.RSL_ABI_MAJOR || (version & 0xffff) < Abi.RSL_ABI_MINOR)
             {
@@ -177,18 +178,18 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        private static void Compare(int which, int size, bool exact)
+        private static void CheckStructSize(int which, int size, bool exact)
         {
-            var theirs = NativeMethods.rsl_struct_size(which);
-            if (exact ? theirs != (ulong)size : theirs < (ulong)size)
+            var nativeSize = NativeMethods.rsl_struct_size(which);
+            if (exact ? nativeSize != (ulong)size : nativeSize < (ulong)size)
             {
                 throw new DllNotFoundException(string.Format(
-                    "The native library of RSL lays struct {0} out in {1} bytes, this assembly in {2}", which, theirs, size));
+                    "The native library of RSL lays struct {0} out in {1} bytes, this assembly in {2}", which, nativeSize, size));
             }
         }
 
         private const int NowAndGlobal = 0x102;
-        private const string OurFunction = "rsl_abi_version";
+        private const string VersionFunction = "rsl_abi_version";
 
         [DllImport("kernel32", CharSet = CharSet.Unicode, ExactSpelling = true)]
         private static extern IntPtr LoadLibraryW(string path);
@@ -202,7 +203,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         [DllImport("libc", ExactSpelling = true)]
         private static extern IntPtr gnu_get_libc_version();
 
-        // Called only where there is glibc, whose versions before 2.34 have it nowhere else.
+        // This is called only with glibc. Before version 2.34, glibc has dlopen only in libdl.
         [DllImport("libdl.so.2", ExactSpelling = true)]
         private static extern IntPtr dlopen([MarshalAs(UnmanagedType.LPStr)] string path, int flags);
 

@@ -1,4 +1,4 @@
-// Results of native calls as results and exceptions of the managed API.
+// Converts the results of native calls to the results and exceptions of the managed API.
 using System;
 using System.IO;
 using System.Text;
@@ -7,7 +7,7 @@ namespace ManagedRSLib.ManagedRSLInterop
 {
     internal static unsafe class Status
     {
-        /// <summary>The text for the last negative result or RSL_INVALID_PARAMETER on this thread.</summary>
+        /// <summary>Returns the message for the last negative result or RSL_INVALID_PARAMETER on this thread.</summary>
         internal static string LastError()
         {
             for (var buffer = new byte[1024]; ;)
@@ -24,7 +24,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>Throws for a result that none of our own arguments can cause.</summary>
+        /// <summary>Throws an InvalidOperationException with the native message if the result is negative.</summary>
         internal static void Check(int status)
         {
             if (status < 0)
@@ -33,7 +33,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>The response for a result; a machine that has ended by itself is shutting down.</summary>
+        /// <summary>Converts a result to a response. A machine that has ended by itself answers RSLShuttingDown.</summary>
         internal static RSLResponse Response(int status)
         {
             if (status >= 0)
@@ -43,8 +43,8 @@ namespace ManagedRSLib.ManagedRSLInterop
             return status == Abi.RSL_E_STATE ? RSLResponse.RSLShuttingDown : RSLResponse.RSLInvalidParameter;
         }
 
-        /// <summary>The exception for a Win32 number.</summary>
-        internal static IOException Win32(uint code, string what)
+        /// <summary>Creates an IOException whose HResult holds a Win32 error code.</summary>
+        internal static IOException ToIOException(uint code, string what)
         {
             return new IOException(
                 string.Format("{0} (Win32 error {1}): {2}", what, code, LastError()),

@@ -1,4 +1,5 @@
-// What native code calls: one static delegate per callback, rooted for the life of the AppDomain. No exception leaves here.
+// The functions that native code calls. Each has a static delegate, which stays rooted as long as the AppDomain exists. No
+// exception leaves these functions.
 using System;
 using System.Runtime.InteropServices;
 using System.Threading;
@@ -7,7 +8,7 @@ namespace ManagedRSLib.ManagedRSLInterop
 {
     internal static unsafe class Thunks
     {
-        // The delegates behind the pointers that native code holds.
+        // Native code holds function pointers to these delegates.
         private static readonly rsl_callbacks_load_state LoadStateThunk = LoadState;
         private static readonly rsl_callbacks_execute_replicated ExecuteThunk = Execute;
         private static readonly rsl_callbacks_after_execute CommitThunk = Commit;
@@ -28,9 +29,9 @@ namespace ManagedRSLib.ManagedRSLInterop
         private static readonly rsl_notify_fn NotifyThunk = Notify;
         private static readonly rsl_exit_policy_on_exit ExitThunk = Exit;
 
-        // What a callback threw, on its way through the library's fatal path.
+        // The exception of a callback, while the library's fatal error path runs on this thread.
         [ThreadStatic]
-        private static Exception fatal;
+        private static Exception fatalException;
 
         internal static IntPtr NotifyPointer
         {
@@ -86,40 +87,42 @@ namespace ManagedRSLib.ManagedRSLInterop
             };
         }
 
-        /// <summary>An exception has left a callback: it goes to the caller on this thread, or ends the process. [NET-34]</summary>
-        private static void Failed(Life life, string callback, Exception exception)
+        /// <summary>
+        /// Passes the exception of a callback to the caller on this thread. Without such a caller, it ends the process. [NET-34]
+        /// </summary>
+        private static void HandleException(NativeMachine native, string callback, Exception exception)
         {
-            if (!life.KeepForCaller(exception))
+            if (!native.TryStoreForCaller(exception))
             {
                 Fatal(callback, exception);
             }
         }
 
-        /// <summary>Reports an exception - log entry at level Assert, notification - and ends the process.</summary>
+        /// <summary>Logs an exception at the level Assert, sends a notification, and ends the process.</summary>
         private static void Fatal(string callback, Exception exception)
         {
             var text = "Exception in " + callback + ": " + exception;
-            fatal = exception;
-            // Only now, because the policy of the process would outlive this AppDomain.
+            fatalException = exception;
+            // The policy of the process is set only now, because it would otherwise outlive this AppDomain.
             var policy = ExitPolicy(IntPtr.Zero);
             NativeMethods.rsl_set_exit_policy(&policy);
             fixed (byte* what = Utf8.Bytes(text.Replace('\0', ' ')))
             {
                 NativeMethods.rsl_fatal(what);
             }
-            // Not reached: the exit policy below ends the process.
+            // This is not reached, because the exit policy ends the process in Exit.
             Environment.FailFast(text, exception);
         }
 
         /// <summary>
-        /// Makes it an unhandled exception, as in legacy, so that AppDomain.UnhandledException is raised. That takes a thread
-        /// without native frames.
+        /// Ends the process with an unhandled exception, so that AppDomain.UnhandledException is raised as in the legacy library.
+        /// The exception must be thrown on a thread without native frames.
         /// </summary>
-        private static void EndWith(Exception exception)
+        private static void EndProcessWith(Exception exception)
         {
             try
             {
-                var thread = new Thread(() => Call.Rethrow(exception)) { IsBackground = true };
+                var thread = new Thread(() => NativeCall.Rethrow(exception)) { IsBackground = true };
                 thread.Start();
                 thread.Join();
             }
@@ -130,11 +133,11 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>What native code calls to run a delegate, which has to stay rooted.</summary>
+        /// <summary>Returns a function pointer for a delegate. The caller must keep the delegate rooted.</summary>
         internal static IntPtr Pointer<T>(T thunk) where T : class
         {
 #if NETSTANDARD2_0
-            // The type tells a compiler ahead of time what to prepare.
+            // The generic overload tells an ahead-of-time compiler which stub to generate.
             return Marshal.GetFunctionPointerForDelegate(thunk);
 #else
             return Marshal.GetFunctionPointerForDelegate((Delegate)(object)thunk);
@@ -144,48 +147,48 @@ namespace ManagedRSLib.ManagedRSLInterop
         /// <summary>Runs a callback's body, unless the application gets no more callbacks.</summary>
         private static int Run(IntPtr context, string callback, Func<ManagedRSLStateMachine, int> body)
         {
-            var life = Life.Enter(context);
+            var native = NativeMachine.EnterCallback(context);
             try
             {
-                return life.IsMuted ? 0 : body(life.Machine);
+                return native.IsMuted ? 0 : body(native.Owner);
             }
             catch (Exception exception)
             {
-                Failed(life, callback, exception);
+                HandleException(native, callback, exception);
                 return 0;
             }
             finally
             {
-                Life.Leave();
+                NativeMachine.LeaveCallback();
             }
         }
 
-        /// <summary>As <see cref="Run"/>, for a callback that returns a cookie: that is released in any case.</summary>
-        private static void Return(IntPtr context, string callback, IntPtr cookie, int why, Action<ManagedRSLStateMachine, object> body)
+        /// <summary>Like <see cref="Run"/>, for a callback that receives a cookie. The cookie is always released.</summary>
+        private static void RunWithCookie(IntPtr context, string callback, IntPtr cookie, int why, Action<ManagedRSLStateMachine, object> body)
         {
-            var life = Life.Enter(context);
+            var native = NativeMachine.EnterCallback(context);
             try
             {
-                using (var given = new Cookie(cookie))
+                using (var returned = new Cookie(cookie))
                 {
-                    var call = given.Value as IAwaitedCall;
+                    var call = returned.Value as IAwaitedCall;
                     if (call != null)
                     {
                         call.Aborted((RSLResponse)why);
                     }
-                    else if (!life.IsMuted)
+                    else if (!native.IsMuted)
                     {
-                        body(life.Machine, given.Value);
+                        body(native.Owner, returned.Value);
                     }
                 }
             }
             catch (Exception exception)
             {
-                Failed(life, callback, exception);
+                HandleException(native, callback, exception);
             }
             finally
             {
-                Life.Leave();
+                NativeMachine.LeaveCallback();
             }
         }
 
@@ -208,27 +211,27 @@ namespace ManagedRSLib.ManagedRSLInterop
             });
         }
 
-        // Without a lambda, whose closure would be garbage after every request; so below.
+        // Execute and Read do not use Run, because its lambda would allocate a closure for every request.
         private static void Execute(IntPtr context, void* request, UIntPtr length, IntPtr cookie, int* saveState)
         {
             var save = false;
-            var life = Life.Enter(context);
+            var native = NativeMachine.EnterCallback(context);
             try
             {
-                using (var given = new Cookie(cookie))
+                using (var returned = new Cookie(cookie))
                 {
-                    var call = given.Value as IAwaitedCall;
-                    if (!life.IsMuted)
+                    var call = returned.Value as IAwaitedCall;
+                    if (!native.IsMuted)
                     {
-                        life.Machine.ExecuteReplicatedRequest(Copy(request, (ulong)length), given.Value, ref save);
-                        if (call != null && life.HasFailed)
+                        native.Owner.ExecuteReplicatedRequest(Copy(request, (ulong)length), returned.Value, ref save);
+                        if (call != null && native.HasFailed)
                         {
-                            // Its result may be missing.
+                            // The machine has failed, so the service may have set no result.
                             call.Aborted(RSLResponse.RSLShuttingDown);
                         }
                         else if (call != null)
                         {
-                            life.AnswerAfterCommit(call);
+                            native.AnswerAfterCommit(call);
                         }
                     }
                     else if (call != null)
@@ -239,11 +242,11 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
             catch (Exception exception)
             {
-                Failed(life, "ExecuteReplicatedRequest", exception);
+                HandleException(native, "ExecuteReplicatedRequest", exception);
             }
             finally
             {
-                Life.Leave();
+                NativeMachine.LeaveCallback();
             }
             *saveState = save ? 1 : 0;
         }
@@ -256,8 +259,8 @@ namespace ManagedRSLib.ManagedRSLInterop
                 ((IManagedRSLStateOnDisk)machine).CommitDecree(machine.GetCurrentSequenceNumber());
                 return 1;
             });
-            var life = Life.Of(context);
-            life.EndUncommitted(hasReturned != 0 && !life.HasFailed);
+            var native = NativeMachine.FromContext(context);
+            native.EndUncommitted(hasReturned != 0 && !native.HasFailed);
         }
 
         private static ulong MakeDurable(IntPtr context, byte* setId)
@@ -272,8 +275,8 @@ namespace ManagedRSLib.ManagedRSLInterop
             });
             if (hasAnswered == 0)
             {
-                // 0 would pass for an empty state.
-                Life.Of(context).Fail("MakeDurable has not answered");
+                // The library would take the result 0 for an empty state.
+                NativeMachine.FromContext(context).Fail("MakeDurable has not answered");
             }
             else if (stored != null)
             {
@@ -295,13 +298,13 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         private static void Read(IntPtr context, void* request, UIntPtr length, IntPtr cookie)
         {
-            var life = Life.Enter(context);
+            var native = NativeMachine.EnterCallback(context);
             try
             {
-                using (var given = new Cookie(cookie))
+                using (var returned = new Cookie(cookie))
                 {
-                    var call = given.Value as IAwaitedCall;
-                    if (life.IsMuted)
+                    var call = returned.Value as IAwaitedCall;
+                    if (native.IsMuted)
                     {
                         if (call != null)
                         {
@@ -314,23 +317,23 @@ namespace ManagedRSLib.ManagedRSLInterop
                     }
                     else
                     {
-                        life.Machine.ExecuteFastReadRequest(Copy(request, (ulong)length), given.Value);
+                        native.Owner.ExecuteFastReadRequest(Copy(request, (ulong)length), returned.Value);
                     }
                 }
             }
             catch (Exception exception)
             {
-                Failed(life, "ExecuteFastReadRequest", exception);
+                HandleException(native, "ExecuteFastReadRequest", exception);
             }
             finally
             {
-                Life.Leave();
+                NativeMachine.LeaveCallback();
             }
         }
 
         private static void Abort(IntPtr context, int why, IntPtr cookie)
         {
-            Return(context, "AbortRequest", cookie, why, (machine, given) => machine.AbortRequest((RSLResponse)why, given));
+            RunWithCookie(context, "AbortRequest", cookie, why, (machine, returned) => machine.AbortRequest((RSLResponse)why, returned));
         }
 
         private static int Save(IntPtr context, IntPtr writer)
@@ -344,12 +347,13 @@ namespace ManagedRSLib.ManagedRSLInterop
                 }
                 catch (Exception exception)
                 {
-                    // The service may have closed its stream, so the native writer is asked.
+                    // The service may have closed its stream, so only the native writer knows whether a write has failed.
                     if (NativeMethods.rsl_writer_close(new WriterHandle(writer)) == Abi.RSL_WIN32_OK)
                     {
                         throw;
                     }
-                    // A full disk or a receiver that went away is no fault of the service. 0 would suspend checkpoints. [CABI-53]
+                    // A full disk or a disconnected receiver is not the service's fault. Returning 0 would suspend checkpoints.
+                    // [CABI-53]
                     ManagedRSLStateMachine.LogWarning(exception.GetType() + " in TrySaveState after its stream had failed: only this save fails");
                     return 1;
                 }
@@ -373,7 +377,7 @@ namespace ManagedRSLib.ManagedRSLInterop
         private static void Copied(IntPtr context, ulong seq, byte* file, IntPtr cookie)
         {
             var name = Utf8.Get(file) ?? "";
-            Return(context, "StateCopied", cookie, Abi.RSL_OK, (machine, given) => machine.StateCopied(seq, name, given));
+            RunWithCookie(context, "StateCopied", cookie, Abi.RSL_OK, (machine, returned) => machine.StateCopied(seq, name, returned));
         }
 
         private static void StatusChanged(IntPtr context, int isPrimary)
@@ -396,12 +400,12 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         private static void Changed(IntPtr context, IntPtr cookie)
         {
-            Return(context, "NotifyConfigurationChanged", cookie, Abi.RSL_OK, (machine, given) => machine.NotifyConfigurationChanged(given));
+            RunWithCookie(context, "NotifyConfigurationChanged", cookie, Abi.RSL_OK, (machine, returned) => machine.NotifyConfigurationChanged(returned));
         }
 
         private static void AbortChange(IntPtr context, int why, IntPtr cookie)
         {
-            Return(context, "AbortChangeConfiguration", cookie, why, (machine, given) => machine.AbortChangeConfiguration((RSLResponse)why, given));
+            RunWithCookie(context, "AbortChangeConfiguration", cookie, why, (machine, returned) => machine.AbortChangeConfiguration((RSLResponse)why, returned));
         }
 
         private static int CanBecome(IntPtr context, IntPtr sink)
@@ -428,27 +432,27 @@ namespace ManagedRSLib.ManagedRSLInterop
         {
             var bytes = data == null ? null : Copy(data, length);
             var node = new ManagedRSLNode();
-            node.Take(from);
+            node.CopyFromNative(from);
             return Run(context, "AcceptMessageFromReplica", machine => machine.AcceptMessageFromReplica(node, bytes) ? 1 : 0);
         }
 
         private static void ShutDown(IntPtr context, int why)
         {
-            // A decree in which the machine has failed gets no commit.
-            Life.Of(context).EndUncommitted(false);
+            // If the machine has failed during a decree, that decree is never committed.
+            NativeMachine.FromContext(context).EndUncommitted(false);
             Run(context, "ShutDown", machine =>
             {
                 machine.ShutDown((RSLResponse)why);
                 return 0;
             });
-            Life.Of(context).Unroot();
+            NativeMachine.FromContext(context).Unroot();
         }
 
         private static int SpawnThread(IntPtr context, IntPtr start, int priority, IntPtr argument)
         {
             try
             {
-                return Life.Of(context).Spawn(start, priority, argument) ? 0 : 1;
+                return NativeMachine.FromContext(context).Spawn(start, priority, argument) ? 0 : 1;
             }
             catch (Exception exception)
             {
@@ -470,12 +474,12 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
             catch (Exception exception)
             {
-                if (fatal != null)
+                if (fatalException != null)
                 {
-                    // This was the report of another exception, which ends the process.
+                    // This notification reports an earlier exception, which is already ending the process.
                     return;
                 }
-                var call = Call.Innermost;
+                var call = NativeCall.Innermost;
                 if (call == null)
                 {
                     Fatal("NotificationsCallback", exception);
@@ -489,9 +493,9 @@ namespace ManagedRSLib.ManagedRSLInterop
 
         private static int Exit(IntPtr context, IntPtr machine, int reason, int code)
         {
-            if (reason == Abi.RSL_EXIT_REASON_FATAL && fatal != null)
+            if (reason == Abi.RSL_EXIT_REASON_FATAL && fatalException != null)
             {
-                EndWith(fatal);
+                EndProcessWith(fatalException);
             }
             if (reason == Abi.RSL_EXIT_REASON_FATAL || context == IntPtr.Zero)
             {
@@ -500,7 +504,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             return Run(context, "EndingProcess", ending => ManagedRSLExtensions.MayEndProcess(code) ? 0 : 1);
         }
 
-        /// <summary>A fresh array, which the application may keep.</summary>
+        /// <summary>Copies the bytes into a new array, which the application may keep.</summary>
         private static byte[] Copy(void* data, ulong length)
         {
             var bytes = new byte[length];

@@ -1,4 +1,4 @@
-// Strings on their way across the boundary: UTF-8, NUL-terminated.
+// Converts strings to and from the NUL-terminated UTF-8 of the C ABI.
 using System;
 using System.Runtime.InteropServices;
 using System.Text;
@@ -7,13 +7,13 @@ namespace ManagedRSLib.ManagedRSLInterop
 {
     internal static unsafe class Utf8
     {
-        /// <summary>Bytes of a string without its NUL.</summary>
+        /// <summary>Returns the length of a string in UTF-8, without a terminating NUL.</summary>
         internal static int Length(string text)
         {
             return Encoding.UTF8.GetByteCount(text);
         }
 
-        /// <summary>What native code would see of a string.</summary>
+        /// <summary>Returns the part of a string before its first NUL, which is all that native code would see.</summary>
         internal static string UpToNul(string text)
         {
             var end = text.IndexOf('\0');
@@ -21,10 +21,11 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
 
         /// <summary>
-        /// Sets a text as legacy does in a field of <paramref name="size"/> bytes: up to its first NUL, and as much as fits.
+        /// Stores a string that must fit a native field of <paramref name="size"/> bytes. Like the legacy library, it cuts the
+        /// string at its first NUL, and stores as much as fits.
         /// </summary>
-        /// <exception cref="ArgumentNullException">It is null; nothing is set.</exception>
-        /// <exception cref="ArgumentException">Only its beginning fits, and is set.</exception>
+        /// <exception cref="ArgumentNullException">The value is null. The field is unchanged.</exception>
+        /// <exception cref="ArgumentException">The value is too long. The part that fits has been stored.</exception>
         internal static void Set(ref string field, string value, int size, string name)
         {
             if (value == null)
@@ -44,7 +45,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>A string as NUL-terminated bytes, to be pinned for a call; null stays null.</summary>
+        /// <summary>Returns a string as NUL-terminated bytes, which the caller pins. Returns null for null.</summary>
         internal static byte[] Bytes(string text)
         {
             if (text == null)
@@ -56,7 +57,9 @@ namespace ManagedRSLib.ManagedRSLInterop
             return bytes;
         }
 
-        /// <summary>Writes a string and its NUL into a field of <paramref name="size"/> bytes; it was checked to fit.</summary>
+        /// <summary>
+        /// Writes a string and its NUL into a field of <paramref name="size"/> bytes. The caller has checked that it fits.
+        /// </summary>
         internal static void Put(string text, byte* field, int size)
         {
             var bytes = Encoding.UTF8.GetBytes(text);
@@ -66,7 +69,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>The string in a field of <paramref name="size"/> bytes.</summary>
+        /// <summary>Reads the string in a field of <paramref name="size"/> bytes.</summary>
         internal static string Get(byte* field, int size)
         {
             var length = 0;
@@ -77,7 +80,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             return Get((IntPtr)field, length);
         }
 
-        /// <summary>A NUL-terminated string; null for NULL.</summary>
+        /// <summary>Reads a NUL-terminated string. Returns null for a null pointer.</summary>
         internal static string Get(byte* text)
         {
             if (text == null)

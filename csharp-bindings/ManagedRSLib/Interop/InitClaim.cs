@@ -1,32 +1,32 @@
-// Whether the library is initialized: once in a process, whichever AppDomain did it, and any of them may release it.
+// Records for the whole process that Init has been called. Any AppDomain may acquire the claim, and any may release it.
 using System;
 using System.Diagnostics;
 using System.Threading;
 
 namespace ManagedRSLib.ManagedRSLInterop
 {
-    /// <summary>Callers exclude each other within their AppDomain.</summary>
-    internal static class Claim
+    /// <summary>The callers within one AppDomain must hold a common lock.</summary>
+    internal static class InitClaim
     {
         private const string Name = "ManagedRSLib-";
 
-        // Keeps the semaphore in existence while this AppDomain has the claim.
-        private static Semaphore held;
+        // This reference keeps the named semaphore alive while this AppDomain has the claim.
+        private static Semaphore heldSemaphore;
 
-        /// <summary>.NET Framework and mono; .NET Core and later have one AppDomain.</summary>
+        /// <summary>True on .NET Framework and mono. .NET Core and later have only one AppDomain.</summary>
         private static bool HasManyDomains
         {
             get { return typeof(object).Assembly.GetName().Name == "mscorlib"; }
         }
 
-        /// <summary>False when it is taken.</summary>
-        internal static bool Take()
+        /// <summary>Acquires the claim. Returns false if it is already held.</summary>
+        internal static bool TryAcquire()
         {
             if (!HasManyDomains)
             {
                 return SwapSlot(true) == null;
             }
-            var semaphore = Open();
+            var semaphore = OpenSemaphore();
             if (!semaphore.WaitOne(0))
             {
                 semaphore.Close();
@@ -36,7 +36,7 @@ namespace ManagedRSLib.ManagedRSLInterop
             return true;
         }
 
-        /// <summary>Without effect when nobody has it.</summary>
+        /// <summary>Releases the claim, if it is held.</summary>
         internal static void Release()
         {
             if (!HasManyDomains)
@@ -44,7 +44,7 @@ namespace ManagedRSLib.ManagedRSLInterop
                 SwapSlot(null);
                 return;
             }
-            using (var semaphore = Open())
+            using (var semaphore = OpenSemaphore())
             {
                 try
                 {
@@ -52,15 +52,16 @@ namespace ManagedRSLib.ManagedRSLInterop
                 }
                 catch (SemaphoreFullException)
                 {
-                    // Nobody had it.
+                    // The claim was not held.
                 }
             }
             Hold(null);
         }
 
         /// <summary>
-        /// Every copy of this assembly in the process sees the same slot. A named object would be a file below /tmp there, which
-        /// may be read-only, or be that of another container where a process has the same number.
+        /// Swaps the value in a data slot of the AppDomain, which all copies of this assembly in the process share. On .NET Core a
+        /// named object would be a file below /tmp. That directory may be read-only, or be shared with another container that has
+        /// the same process id.
         /// </summary>
         private static object SwapSlot(object value)
         {
@@ -73,19 +74,19 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>Named after the process: every AppDomain sees the same one.</summary>
-        private static Semaphore Open()
+        /// <summary>Opens the semaphore. Its name contains the process id, so all AppDomains of the process share it.</summary>
+        private static Semaphore OpenSemaphore()
         {
             return new Semaphore(1, 1, Name + Process.GetCurrentProcess().Id);
         }
 
         private static void Hold(Semaphore semaphore)
         {
-            if (held != null)
+            if (heldSemaphore != null)
             {
-                held.Close();
+                heldSemaphore.Close();
             }
-            held = semaphore;
+            heldSemaphore = semaphore;
         }
     }
 }

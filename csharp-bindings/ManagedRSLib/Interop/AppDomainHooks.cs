@@ -1,4 +1,4 @@
-// What native code knows of this AppDomain, and what becomes of it when the AppDomain or the process ends.
+// Registers the functions of this AppDomain with native code, and cleans up when the AppDomain or the process ends.
 using System;
 using System.IO;
 using System.Reflection;
@@ -8,35 +8,36 @@ using System.Threading;
 namespace ManagedRSLib.ManagedRSLInterop
 {
     /// <summary>
-    /// The functions that native code gets from an AppDomain die with it. So each serves only the machines and threads of its own
-    /// AppDomain, or is taken back in time. [NET-38]
+    /// A function pointer becomes invalid when its AppDomain is unloaded. So each one either serves only the machines and threads
+    /// of its own AppDomain, or is unregistered before the unload. [NET-38]
     /// </summary>
-    internal static unsafe class Domain
+    internal static unsafe class AppDomainHooks
     {
         private const BindingFlags Private = BindingFlags.Instance | BindingFlags.NonPublic;
 
-        /// <summary>For callbacks that run; one of them may wait for the thread that ends the process.</summary>
-        private static readonly TimeSpan Patience = TimeSpan.FromSeconds(2);
+        /// <summary>How long the exit waits for running callbacks. One of them may be waiting for the exiting thread.</summary>
+        private static readonly TimeSpan ExitTimeout = TimeSpan.FromSeconds(2);
 
-        // Runs before native code gets a function of this AppDomain.
-        static Domain()
+        // This runs before native code gets any function of this AppDomain.
+        static AppDomainHooks()
         {
             AppDomain.CurrentDomain.DomainUnload += OnUnload;
             if (IsMono)
             {
-                // Mono calls the handlers of all AppDomains in the default one, with its static fields: ours brings what it needs.
-                var home = AppDomain.CurrentDomain;
-                var lives = Life.Rooted;
+                // Mono runs the handlers of all AppDomains in the default one, where static fields have other values. So this
+                // handler captures what it needs.
+                var ownDomain = AppDomain.CurrentDomain;
+                var machines = NativeMachine.Rooted;
                 EventHandler atExit = null;
-                home.ProcessExit += atExit = (sender, arguments) =>
+                ownDomain.ProcessExit += atExit = (sender, arguments) =>
                 {
                     try
                     {
-                        RunLaterHandlers(home, typeof(AppDomain).GetField("ProcessExit", Private), atExit, arguments);
+                        RunLaterHandlers(ownDomain, typeof(AppDomain).GetField("ProcessExit", Private), atExit, arguments);
                     }
                     finally
                     {
-                        if (home == AppDomain.CurrentDomain ? !EndBeforeExit() : lives.Count > 0)
+                        if (ownDomain == AppDomain.CurrentDomain ? !EndBeforeExit() : machines.Count > 0)
                         {
                             exit(Environment.ExitCode);
                         }
@@ -46,38 +47,41 @@ namespace ManagedRSLib.ManagedRSLInterop
         }
 
         /// <summary>
-        /// Mono ends neither a process nor an AppDomain in which a managed thread is in native code, where the threads of a machine
-        /// wait for work. Other runtimes leave such threads behind, or refuse to unload the AppDomain.
+        /// Mono cannot end a process or an AppDomain while a managed thread is in native code, which is where the threads of a
+        /// machine wait for work. Other runtimes abandon such threads, or refuse to unload the AppDomain.
         /// </summary>
         private static bool IsMono
         {
             get { return Path.DirectorySeparatorChar == '/' && Type.GetType("Mono.Runtime") != null; }
         }
 
-        /// <summary>What native code calls to notify this AppDomain.</summary>
+        /// <summary>The function pointer through which native code notifies this AppDomain.</summary>
         internal static IntPtr Notify
         {
             get { return Thunks.NotifyPointer; }
         }
 
-        /// <summary>This AppDomain is asked before the library ends the process for this machine.</summary>
-        internal static void Adopt(MachineHandle machine)
+        /// <summary>Makes the library ask this AppDomain before it ends the process for this machine.</summary>
+        internal static void SetExitPolicy(MachineHandle machine)
         {
             var policy = Thunks.ExitPolicy(machine.Context);
             Status.Check(NativeMethods.rsl_machine_set_exit_policy(machine, &policy));
         }
 
-        /// <summary>Notifications that this thread raises come to this AppDomain, until they are returned. [NET-22]</summary>
-        internal static IntPtr TakeNotifications()
+        /// <summary>
+        /// Sends the notifications of this thread to this AppDomain. Returns the previous function, which the caller later passes
+        /// to <see cref="RestoreNotifications"/>. [NET-22]
+        /// </summary>
+        internal static IntPtr RedirectNotifications()
         {
             var notify = Notify;
             NativeMethods.rsl_swap_thread_notify(&notify);
             return notify;
         }
 
-        internal static void ReturnNotifications(IntPtr taken)
+        internal static void RestoreNotifications(IntPtr previousNotify)
         {
-            NativeMethods.rsl_swap_thread_notify(&taken);
+            NativeMethods.rsl_swap_thread_notify(&previousNotify);
         }
 
         private static void OnUnload(object sender, EventArgs arguments)
@@ -99,11 +103,11 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>False when mono would still wait for a thread.</summary>
+        /// <summary>Ends the machines and the library. Returns false if mono would still wait for a thread.</summary>
         private static bool EndBeforeExit()
         {
             // A callback that ends the process cannot wait for its own end.
-            if (Life.IsInsideAnyCallback)
+            if (NativeMachine.IsInsideAnyCallback)
             {
                 return false;
             }
@@ -114,12 +118,12 @@ namespace ManagedRSLib.ManagedRSLInterop
                 NativeMethods.rsl_shutdown();
             }) { IsBackground = true };
             unload.Start();
-            return unload.Join(Patience);
+            return unload.Join(ExitTimeout);
         }
 
         /// <summary>
-        /// The handlers of the service may still use its machines, so ours has to be the last. Mono has no public way to say so:
-        /// this calls the later ones now, and takes them out of the list that mono is going through.
+        /// Makes our handler the last one, because those of the service may still use its machines. Mono has no public way to order
+        /// handlers. So this calls the later ones now, and blanks them in the list that mono is iterating.
         /// </summary>
         private static void RunLaterHandlers(AppDomain sender, FieldInfo theEvent, EventHandler ours, EventArgs arguments)
         {
@@ -135,12 +139,12 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>An end without an unload: as on other runtimes, the application gets no callback for it.</summary>
+        /// <summary>Ends all machines without calling the application, which gets no callback on other runtimes either.</summary>
         private static void EndSilently()
         {
-            var lives = Life.Running();
-            Array.ForEach(lives, life => life.Mute());
-            Array.ForEach(lives, life => life.End());
+            var machines = NativeMachine.CopyRooted();
+            Array.ForEach(machines, native => native.Mute());
+            Array.ForEach(machines, native => native.End());
         }
 
         [DllImport("libc", ExactSpelling = true)]

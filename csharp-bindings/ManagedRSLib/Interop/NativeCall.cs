@@ -1,28 +1,30 @@
-// A native call whose callbacks run on the caller's thread, and the exception that one of them has for the caller.
+// A native call whose callbacks run on the caller's thread.
 using System;
 using System.Threading;
 
 namespace ManagedRSLib.ManagedRSLInterop
 {
-    /// <summary>No exception may cross native frames, so it waits here until the call has returned. [NET-34]</summary>
-    internal sealed class Call
+    /// <summary>
+    /// Holds the exception of a callback until the native call has returned, because no exception may cross native frames. [NET-34]
+    /// </summary>
+    internal sealed class NativeCall
     {
         [ThreadStatic]
-        private static Call innermost;
+        private static NativeCall innermost;
 
         private readonly Thread thread = Thread.CurrentThread;
-        private readonly Call outer = innermost;
-        private readonly IntPtr notified = Domain.TakeNotifications();
+        private readonly NativeCall outer = innermost;
+        private readonly IntPtr previousNotify = AppDomainHooks.RedirectNotifications();
         private readonly bool isRestore;
         private Exception failure;
 
-        private Call(bool isRestore)
+        private NativeCall(bool isRestore)
         {
             this.isRestore = isRestore;
         }
 
-        /// <summary>The call that this thread is in; null when there is none.</summary>
-        internal static Call Innermost
+        /// <summary>The innermost call on this thread, or null if there is none.</summary>
+        internal static NativeCall Innermost
         {
             get { return innermost; }
         }
@@ -37,13 +39,15 @@ namespace ManagedRSLib.ManagedRSLInterop
             get { return failure != null; }
         }
 
-        /// <summary><see cref="End"/> has to follow.</summary>
-        internal static Call Begin(bool isRestore)
+        /// <summary>Begins a call on this thread. The caller must call <see cref="End"/> later.</summary>
+        internal static NativeCall Begin(bool isRestore)
         {
-            return innermost = new Call(isRestore);
+            return innermost = new NativeCall(isRestore);
         }
 
-        /// <summary>Keeps the first exception, and ends a restore. Only inside the catch block that caught it.</summary>
+        /// <summary>
+        /// Stores the first exception, and cancels a restore. Call it only inside the catch block that has caught the exception.
+        /// </summary>
         internal void Fail(Exception exception)
         {
             if (exception is ThreadAbortException)
@@ -52,18 +56,18 @@ namespace ManagedRSLib.ManagedRSLInterop
                 Thread.ResetAbort();
             }
             failure = failure ?? exception;
-            // An unload continues, muted, so that the cookies of its aborts are released.
+            // An unload continues with its callbacks suppressed, so that the cookies of its aborted requests are released.
             if (isRestore)
             {
                 NativeMethods.rsl_cancel_call(IntPtr.Zero);
             }
         }
 
-        /// <summary>Throws what was kept.</summary>
+        /// <summary>Ends the call, and throws the stored exception if there is one.</summary>
         internal void End()
         {
             innermost = outer;
-            Domain.ReturnNotifications(notified);
+            AppDomainHooks.RestoreNotifications(previousNotify);
             if (failure is ThreadAbortException)
             {
                 thread.Abort();
@@ -74,13 +78,13 @@ namespace ManagedRSLib.ManagedRSLInterop
             }
         }
 
-        /// <summary>Throws an exception again without losing where it came from.</summary>
+        /// <summary>Rethrows an exception with its original stack trace.</summary>
         internal static void Rethrow(Exception exception)
         {
 #if NETSTANDARD2_0
             System.Runtime.ExceptionServices.ExceptionDispatchInfo.Capture(exception).Throw();
 #else
-            // .NET Framework has it from 4.5 on.
+            // This type exists only in .NET Framework 4.5 and later.
             var type = Type.GetType("System.Runtime.ExceptionServices.ExceptionDispatchInfo");
             if (type != null)
             {
