@@ -1,4 +1,4 @@
-// Joins the types of a state to the bytes of the C ABI.
+// Converts the typed commands and answers of a state to and from the bytes of the C ABI.
 
 using System.Buffers;
 using Rsl.Interop;
@@ -23,10 +23,10 @@ internal abstract class Binding(Versions? versions)
         [0xFF, 0x9C, 0x52, 0x53, 0x4C, 0xE1, 0x07, 0xB4, 0x6D, 0xD8, 0x31, 0xFA, 0x85, 0x2E, 0xC3, 0x70];
 
     /// <summary>Looks for defaults that the codec ignores, and returns warnings the first time [V7-60].</summary>
-    /// <remarks>Unless it only warns, a command that lacks such a field is unreadable from then on.</remarks>
+    /// <remarks>Unless onlyWarns is set, a command that lacks such a field is unreadable from then on.</remarks>
     internal abstract List<string> CheckDefaults(bool onlyWarns);
 
-    /// <summary>Applies a command and writes its answer. Returns why that has no encoded form, if it has none.</summary>
+    /// <summary>Applies a command and writes its answer. Returns the exception if the answer cannot be encoded, and otherwise null.</summary>
     /// <remarks>
     /// The seal of a trusted command is ignored. If there is an onDropped, it first gets the name of each value without a field, and
     /// may throw.
@@ -44,7 +44,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
     private readonly Func<TCommand, uint>? required;
 
     /// <summary>The members of a test set share this object, and none may apply a command before the check has ended.</summary>
-    private readonly Lock checking = new();
+    private readonly Lock checkLock = new();
 
     private Codec<TCommand> commands;
     private bool isChecked;
@@ -68,7 +68,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
 
     internal override List<string> CheckDefaults(bool onlyWarns)
     {
-        lock (checking)
+        lock (checkLock)
         {
             if (isChecked || commands.Contract is not { } contract)
             {
@@ -96,7 +96,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
     internal override Exception? Apply(
         object state, ReadOnlySpan<byte> command, ArrayBufferWriter<byte> answer, bool isTrusted, Action<string>? onDropped)
     {
-        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(ReadLogged(command, isTrusted, onDropped));
+        TAnswer value = ((IReplicatedState<TCommand, TAnswer>)state).Apply(DecodeLoggedCommand(command, isTrusted, onDropped));
         try
         {
             answers.Encode(value, answer);
@@ -120,7 +120,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
     {
         try
         {
-            // The test of the type keeps code that is not optimised yet from boxing a number.
+            // The type test keeps unoptimised code from boxing a value type.
             if (!typeof(TCommand).IsValueType && command is null)
             {
                 throw new ArgumentNullException(nameof(command));
@@ -168,7 +168,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    private TCommand ReadLogged(ReadOnlySpan<byte> bytes, bool isTrusted, Action<string>? onDropped)
+    private TCommand DecodeLoggedCommand(ReadOnlySpan<byte> bytes, bool isTrusted, Action<string>? onDropped)
     {
         try
         {
@@ -186,9 +186,9 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
     }
 }
 
-/// <summary>Tells an exception of the codec from one of Apply, because only another build cures it.</summary>
+/// <summary>Distinguishes an exception of the codec from one of Apply, because only another build can fix it.</summary>
 internal sealed class UnreadableCommandException(Exception cause) : Exception(null, cause)
 {
-    /// <summary>The native library knows these words, and adds the position and the cure.</summary>
+    /// <summary>The native library recognizes this text, and adds the position and the remedy.</summary>
     internal const string Words = "a command that another version of the service has written cannot be read";
 }

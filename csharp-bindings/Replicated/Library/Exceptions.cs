@@ -46,7 +46,7 @@ public enum Failure
     /// <summary>Any other failure. The message gives the reason.</summary>
     Failed = 13,
 
-    /// <summary>The number or the key was used for another request, whose command stands.</summary>
+    /// <summary>The number or the key was used for another request, whose command remains in effect.</summary>
     OtherCommand = 14,
 
     /// <summary>The set has no room for another idempotency key until earlier ones end. See the setting KeyMemory.</summary>
@@ -89,16 +89,16 @@ public sealed class ReplicatedException : Exception
         : Failure is Failure.NotLeader or Failure.NotTaken or Failure.Busy or Failure.TooEarly or Failure.TimedOut or Failure.KeysFull or Failure.Stale ? Advice.Retry
         : Advice.Refused;
 
-    /// <summary>After a failed write: the id of the member that leads, if one is known.</summary>
+    /// <summary>After a failed write, this is the id of the member that leads, if one is known.</summary>
     public string? Leader { get; internal init; }
 
     /// <summary>Where clients reach that member, if it has the setting ClientAddress.</summary>
     public string? LeaderAddress { get; internal init; }
 
-    /// <summary>With <see cref="Failure.Forgotten"/>: the next request of the client needs a higher number than this.</summary>
+    /// <summary>With <see cref="Failure.Forgotten"/>, the next request of the client needs a higher number than this.</summary>
     public ulong ForgottenUpTo { get; internal init; }
 
-    /// <summary>With <see cref="Failure.FellBehind"/>: the first position that the member has.</summary>
+    /// <summary>With <see cref="Failure.FellBehind"/>, this is the first position that the member has.</summary>
     public Position Oldest { get; internal init; }
 }
 

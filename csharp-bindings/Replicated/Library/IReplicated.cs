@@ -10,7 +10,7 @@ namespace Rsl;
 /// </remarks>
 public interface IReplicated : IAsyncDisposable, IDisposable
 {
-    /// <summary>What this member does.</summary>
+    /// <summary>The role and the progress of this member.</summary>
     MemberProgress Progress { get; }
 
     /// <summary>The members of the set, as far as this one knows.</summary>
@@ -18,14 +18,16 @@ public interface IReplicated : IAsyncDisposable, IDisposable
 
     internal Replica Replica { get; }
 
-    /// <summary>Returns whether the set can count on this member. It blocks for a second at most.</summary>
+    /// <summary>Returns whether this member is ready, is waiting or has failed. It blocks for a second at most.</summary>
     MemberHealth CheckHealth();
 
     /// <summary>Waits until the set works and this member is up to date.</summary>
     Task ReadyAsync(CancellationToken cancellationToken = default);
 
     /// <summary>Waits until this member has ended.</summary>
-    /// <exception cref="ReplicatedException">It has ended by itself. The inner exception is that of the state, if there was one.</exception>
+    /// <exception cref="ReplicatedException">
+    /// It has ended by itself. If the state has thrown an exception, that is the inner exception.
+    /// </exception>
     Task EndedAsync(CancellationToken cancellationToken = default);
 
     /// <summary>Waits until this member knows of another leader than the one with this id. Null means that there is an election.</summary>
@@ -43,8 +45,8 @@ public interface IReplicated : IAsyncDisposable, IDisposable
     Task SetMembersAsync(IEnumerable<string> members, CancellationToken cancellationToken = default) => throw new NotSupportedException();
 
     /// <summary>
-    /// Adds a member that was started with the setting Address, and waits until it is up to date. Another
-    /// call continues where one has ended.
+    /// Adds a member that was started with the setting Address, and waits until it is up to date. If a call ends early, another one resumes
+    /// its work.
     /// </summary>
     Task AddMemberAsync(string id, string address, bool isVoting = true, CancellationToken cancellationToken = default);
 

@@ -14,7 +14,7 @@ internal sealed class Meters : IDisposable
     private readonly KeyValuePair<string, object?> state;
     private readonly KeyValuePair<string, object?> member;
 
-    /// <summary>It is null after the stop, because the meter of a factory keeps its instruments.</summary>
+    /// <summary>Dispose clears this reference, because the meter of a factory keeps its instruments alive.</summary>
     private volatile Replica? replica;
 
     internal Meters(Replica replica, ReplicatedSettings settings)
@@ -24,12 +24,12 @@ internal sealed class Meters : IDisposable
         meter = settings.MeterFactory?.Create(Replicated.MeterName) ?? new(Replicated.MeterName);
         writes = meter.CreateHistogram<double>(
             "rsl.write.duration", "s", "The time from a write to its outcome.", null, new() { HistogramBucketBoundaries = Buckets });
-        Gauge("rsl.running", "1 until the member ends.", static own => own.Progress.HasEnded ? 0 : 1);
-        Gauge("rsl.ready", "1 while the set can count on the member.", static own => own.CheckHealth().Readiness == Readiness.Ready ? 1 : 0);
-        Gauge("rsl.leader", "1 while the member leads.", static own => own.Progress.IsLeader ? 1 : 0);
-        Gauge("rsl.applied_decree", "The last decree that the member has applied.", static own => (long)own.Progress.AppliedDecree);
-        Gauge("rsl.set_version", "The version of the set.", static own => own.Progress.SetVersion);
-        Gauge("rsl.members", "The number of members of the set.", static own => own.Members.Count);
+        Gauge("rsl.running", "1 until the member ends.", static current => current.Progress.HasEnded ? 0 : 1);
+        Gauge("rsl.ready", "1 while the set can count on the member.", static current => current.CheckHealth().Readiness == Readiness.Ready ? 1 : 0);
+        Gauge("rsl.leader", "1 while the member leads.", static current => current.Progress.IsLeader ? 1 : 0);
+        Gauge("rsl.applied_decree", "The last decree that the member has applied.", static current => (long)current.Progress.AppliedDecree);
+        Gauge("rsl.set_version", "The version of the set.", static current => current.Progress.SetVersion);
+        Gauge("rsl.members", "The number of members of the set.", static current => current.Members.Count);
     }
 
     internal bool TimesWrites => writes.Enabled;
@@ -45,20 +45,20 @@ internal sealed class Meters : IDisposable
     }
 
     /// <summary>It never throws, because it runs in a callback.</summary>
-    internal void CountWrite(long began, Exception? failure)
+    internal void CountWrite(long startTimestamp, Exception? failure)
     {
-        if (began == 0)
+        if (startTimestamp == 0)
         {
             return;
         }
         string outcome = failure is null ? "Ok" : (failure as ReplicatedException)?.Failure.ToString() ?? failure.GetType().Name;
         try
         {
-            writes.Record(Stopwatch.GetElapsedTime(began).TotalSeconds, state, member, new("rsl.outcome", outcome));
+            writes.Record(Stopwatch.GetElapsedTime(startTimestamp).TotalSeconds, state, member, new("rsl.outcome", outcome));
         }
         catch (Exception)
         {
-            // A broken listener must not take its answer from a write.
+            // An exception of a listener must not cost a write its answer.
         }
     }
 
@@ -73,7 +73,7 @@ internal sealed class Meters : IDisposable
         }
         catch (Exception error) when (error is ObjectDisposedException or ReplicatedException)
         {
-            // It was stopped meanwhile.
+            // The member was stopped meanwhile.
             return [];
         }
     }

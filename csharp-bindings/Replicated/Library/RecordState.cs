@@ -1,4 +1,4 @@
-// A state of plain data, which a checkpoint gives back exactly [V7-60].
+// A state of plain data, which a checkpoint restores exactly [V7-60].
 
 using System.Text.Json;
 using Rsl.Records;
@@ -8,9 +8,9 @@ namespace Rsl;
 
 /// <summary>The base class that gives a state Save, Load and a digest. Commands have enums by name.</summary>
 /// <remarks>
-/// The data is a value, a collection of values, or a class with values and get-only collections of values.
-/// Values are numbers, texts, times, enums, immutable records and <see cref="ValueList{T}"/>. A
-/// member refuses to start with anything else, and names the field and the cure. docs/SERVICES.md has the list.
+/// The data is a value, a collection of values, or a class with values and get-only collections of values. Values are numbers, texts,
+/// times, enums, immutable records and <see cref="ValueList{T}"/>. A member refuses to start with anything else, and names the field and
+/// the remedy. docs/SERVICES.md has the list.
 /// </remarks>
 /// <typeparam name="TData">All that the commands change.</typeparam>
 public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IStateHelper, ISavesData
@@ -67,7 +67,7 @@ public abstract class RecordState<TData> : IDigestState, IHasEnumsByName, IState
     }
 
     /// <inheritdoc/>
-    /// <remarks>It is that of <see cref="JsonState{TData}"/>, so members check a move from there.</remarks>
+    /// <remarks>The digest equals that of <see cref="JsonState{TData}"/>, so members can verify a migration from that class.</remarks>
     public ulong Digest() => Digester.Of(Data, Shape.Of(typeof(TData)));
 
     IEnumerable<string> IStateHelper.Check()
@@ -132,9 +132,9 @@ internal interface ISavesData
 /// <summary>A <see cref="RecordState{TData}"/> or a <see cref="JsonState{TData}"/>.</summary>
 internal interface IStateHelper
 {
-    /// <summary>The check never throws, so only the first state of a member needs it.</summary>
+    /// <summary>Whether the check only warns and never throws. If so, only the first state of a member needs it.</summary>
     bool OnlyWarns { get; }
 
-    /// <summary>Checks a new state. Throws a refusal, or returns warnings.</summary>
+    /// <summary>Checks a new state. It throws if the state is refused, and otherwise returns warnings.</summary>
     IEnumerable<string> Check();
 }

@@ -13,24 +13,24 @@ internal abstract partial class Replica
         get
         {
             Native.Progress now = new() { Size = (uint)sizeof(Native.Progress) };
-            Errors.Check(Use(handle => Native.rsl_replica_get_progress(handle, ref now)));
+            Errors.Check(WithHandle(handle => Native.rsl_replica_get_progress(handle, ref now)));
             return ProgressOf(now);
         }
     }
 
-    /// <summary>The most bytes that the commands of one call may count.</summary>
+    /// <summary>The limit for the total size of the commands in one call, in bytes.</summary>
     internal ulong WriteLimit
     {
         get
         {
             ulong bytes = 0;
-            Errors.Check(Use(handle => Native.rsl_replica_get_write_limit(handle, out bytes)));
+            Errors.Check(WithHandle(handle => Native.rsl_replica_get_write_limit(handle, out bytes)));
             return bytes;
         }
     }
 
     public unsafe IReadOnlyList<Member> Members =>
-        Collect(new List<Member>(), static (handle, context) => Native.rsl_replica_get_members(handle, &TakeMember, context));
+        CallAndCollect(new List<Member>(), static (handle, context) => Native.rsl_replica_get_members(handle, &OnMember, context));
 
     public unsafe MemberHealth CheckHealth()
     {
@@ -40,8 +40,8 @@ internal abstract partial class Replica
         }
         try
         {
-            MemberHealth health = Collect(
-                new MemberHealth[1], static (handle, context) => Native.rsl_replica_get_health(handle, &TakeHealth, context))[0];
+            MemberHealth health = CallAndCollect(
+                new MemberHealth[1], static (handle, context) => Native.rsl_replica_get_health(handle, &OnHealth, context))[0];
             return Fault is ReplicatedException fault ? new(Readiness.Fails, fault.Message) : health;
         }
         catch (ReplicatedException error) when (error.Failure == Failure.Stopped)
@@ -55,7 +55,7 @@ internal abstract partial class Replica
 
     public unsafe Task<SetLeader?> LeaderChangedAsync(string? known, CancellationToken cancellationToken = default) =>
         Ask<SetLeader?>(
-            (handle, context) => Native.rsl_replica_leader_changed(handle, Whole(known ?? ""), Call.DoneCallback, context),
+            (handle, context) => Native.rsl_replica_leader_changed(handle, CheckNoNul(known ?? ""), Call.DoneCallback, context),
             static (in outcome) => *outcome.Leader == 0 ? null : new(Text(outcome.Leader), Text(outcome.LeaderAddress)),
             cancellationToken);
 
@@ -77,26 +77,26 @@ internal abstract partial class Replica
 
     public Task SetMembersAsync(IEnumerable<string> members, CancellationToken cancellationToken = default) =>
         Ask(
-            (handle, context) => Native.rsl_replica_set_members(handle, Whole(string.Join(',', members)), Call.DoneCallback, context),
+            (handle, context) => Native.rsl_replica_set_members(handle, CheckNoNul(string.Join(',', members)), Call.DoneCallback, context),
             cancellationToken);
 
     public Task AddMemberAsync(string id, string address, bool isVoting = true, CancellationToken cancellationToken = default) =>
         Ask(
-            (handle, context) => Native.rsl_replica_add_member(handle, Whole(id), Whole(address), isVoting ? 1 : 0, Call.DoneCallback, context),
+            (handle, context) => Native.rsl_replica_add_member(handle, CheckNoNul(id), CheckNoNul(address), isVoting ? 1 : 0, Call.DoneCallback, context),
             cancellationToken);
 
     public Task PromoteMemberAsync(string id, CancellationToken cancellationToken = default) =>
-        Ask((handle, context) => Native.rsl_replica_promote_member(handle, Whole(id), Call.DoneCallback, context), cancellationToken);
+        Ask((handle, context) => Native.rsl_replica_promote_member(handle, CheckNoNul(id), Call.DoneCallback, context), cancellationToken);
 
     public Task RemoveMemberAsync(string id, CancellationToken cancellationToken = default) =>
-        Ask((handle, context) => Native.rsl_replica_remove_member(handle, Whole(id), Call.DoneCallback, context), cancellationToken);
+        Ask((handle, context) => Native.rsl_replica_remove_member(handle, CheckNoNul(id), Call.DoneCallback, context), cancellationToken);
 
     public Task CancelMemberChangeAsync(CancellationToken cancellationToken = default) =>
         Ask((handle, context) => Native.rsl_replica_cancel_member_change(handle, Call.DoneCallback, context), cancellationToken);
 
     public Task TransferLeadershipAsync(string? id = null, CancellationToken cancellationToken = default) =>
         Ask(
-            (handle, context) => Native.rsl_replica_transfer_leadership(handle, id is null ? null : Whole(id), Call.DoneCallback, context),
+            (handle, context) => Native.rsl_replica_transfer_leadership(handle, id is null ? null : CheckNoNul(id), Call.DoneCallback, context),
             cancellationToken);
 
     public unsafe Task<string> CheckpointAsync(CancellationToken cancellationToken = default) =>
@@ -106,7 +106,7 @@ internal abstract partial class Replica
             cancellationToken);
 
     public Task BackupAsync(string file, CancellationToken cancellationToken = default) =>
-        Ask((handle, context) => Native.rsl_replica_backup(handle, Whole(file), Call.DoneCallback, context), cancellationToken);
+        Ask((handle, context) => Native.rsl_replica_backup(handle, CheckNoNul(file), Call.DoneCallback, context), cancellationToken);
 
     internal Task<T> Ask<T>(Func<ReplicaHandle, nint, int> begin, Result<T> result, CancellationToken token) =>
         Begin(new Call<T>(Application, result), begin, token);
@@ -118,7 +118,7 @@ internal abstract partial class Replica
             await start.WaitAsync(token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
             return await Now().ConfigureAwait(false);
         }
-        Task<T> Now() => call.Start(context => Use(handle => begin(handle, context)), token);
+        Task<T> Now() => call.Start(context => WithHandle(handle => begin(handle, context)), token);
         return Starting is Task start ? After(start) : Now();
     }
 
@@ -129,13 +129,13 @@ internal abstract partial class Replica
             token);
 
     /// <summary>Makes a call whose callbacks fill an object before it returns.</summary>
-    private protected T Collect<T>(T target, Func<ReplicaHandle, nint, int> call)
+    private protected T CallAndCollect<T>(T target, Func<ReplicaHandle, nint, int> call)
         where T : class
     {
-        nint context = Keep(target);
+        nint context = AllocContext(target);
         try
         {
-            Errors.Check(Use(handle => call(handle, context)), Application);
+            Errors.Check(WithHandle(handle => call(handle, context)), Application);
             return target;
         }
         finally
@@ -147,16 +147,16 @@ internal abstract partial class Replica
     private static MemberProgress ProgressOf(Native.Progress now) => new(now.IsLeader != 0, now.HasEnded != 0, now.Applied, now.Version, now.Run);
 
     [UnmanagedCallersOnly]
-    private static unsafe void TakeMember(nint context, Native.Member* member) =>
+    private static unsafe void OnMember(nint context, Native.Member* member) =>
         Target<List<Member>>(context).Add(new(Text(member->Id), Text(member->ClientAddress), member->IsVoting != 0, member->IsLeader != 0));
 
     [UnmanagedCallersOnly]
-    private static unsafe void TakeHealth(nint context, int health, byte* why) =>
+    private static unsafe void OnHealth(nint context, int health, byte* why) =>
         Target<MemberHealth[]>(context)[0] = new((Readiness)health, Text(why));
 
     private Task<bool> Ask(Func<ReplicaHandle, nint, int> begin, CancellationToken token) => Ask(begin, static (in _) => true, token);
 
-    private int Use(Func<ReplicaHandle, int> call)
+    private int WithHandle(Func<ReplicaHandle, int> call)
     {
         try
         {
@@ -191,11 +191,11 @@ internal sealed class Replica<TState>(Application application, object? owner = n
     {
         ArgumentOutOfRangeException.ThrowIfLessThan(maxAge, TimeSpan.Zero);
         uint age = (uint)Math.Min(maxAge.TotalMilliseconds, uint.MaxValue);
-        return Collect(ReaderOf(read), (handle, context) => Native.rsl_replica_read_recent(handle, age, Call.ReadCallback, context)).Take();
+        return CallAndCollect(ReaderOf(read), (handle, context) => Native.rsl_replica_read_recent(handle, age, Call.ReadCallback, context)).Take();
     }
 
     public T ReadLocal<T>(Func<TState, T> read) =>
-        Collect(ReaderOf(read), static (handle, context) => Native.rsl_replica_read_local(handle, Call.ReadCallback, context)).Take();
+        CallAndCollect(ReaderOf(read), static (handle, context) => Native.rsl_replica_read_local(handle, Call.ReadCallback, context)).Take();
 
     private static Reader<TState, T> ReaderOf<T>(Func<TState, T> read) => new(read ?? throw new ArgumentNullException(nameof(read)));
 }

@@ -1,4 +1,4 @@
-// The life of a member: its start, its end, and the handle that calls use in between.
+// Starts and stops a member, and holds the handle that its calls use in between.
 
 using Microsoft.Extensions.Logging;
 using Rsl.Interop;
@@ -7,20 +7,20 @@ namespace Rsl;
 
 internal abstract partial class Replica(Application application) : IReplicated
 {
-    private readonly Lock gate = new();
+    private readonly Lock lifecycleLock = new();
 
-    /// <summary>It is null before the start, and from the beginning of the stop on.</summary>
+    /// <summary>The native handle. It is null before the start, and as soon as the stop begins.</summary>
     private volatile ReplicaHandle? handle;
     private volatile bool isDisposed;
     private bool isStopped;
     private bool isOfTestSet;
 
-    /// <summary>Completes when the native replica is gone that was stopped.</summary>
+    /// <summary>Completes when the stopped native replica has been freed.</summary>
     private Task freed = Task.CompletedTask;
 
     private volatile Task? starting;
 
-    /// <summary>How the member has ended, unless it belongs to a test set, where it may start again.</summary>
+    /// <summary>Completes when the member ends. It is null in a test set, where a member may start again.</summary>
     private Task? ended;
 
     Replica IReplicated.Replica => this;
@@ -32,22 +32,27 @@ internal abstract partial class Replica(Application application) : IReplicated
     /// <summary>Why the member has ended by itself.</summary>
     internal ReplicatedException? Fault => ended?.Exception?.InnerException as ReplicatedException;
 
-    /// <summary>Cancelled when the host begins to stop. Its web server would wait for the requests that stream a subscription.</summary>
+    /// <summary>
+    /// Cancelled when the host begins to stop. Otherwise its web server would wait for the requests that stream a subscription.
+    /// </summary>
     internal CancellationToken HostStopping { get; init; }
 
-    /// <summary>The start, while it is under way. A host runs beside a long one, and its calls wait for that.</summary>
+    /// <summary>
+    /// The task of the start while that is under way, and otherwise null. During a long start, a host already runs its services, whose
+    /// calls wait for this task.
+    /// </summary>
     internal Task? Starting => handle is null && starting is { IsCompleted: false } start && !isDisposed ? start : null;
 
     internal ReplicaHandle Handle
     {
         get
         {
-            // The start waits for a callback.
+            // A callback must not wait for the start, because the start waits for the callback.
             if (Starting is Task start && !Threads.IsInCallback)
             {
                 start.ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing).GetAwaiter().GetResult();
             }
-            return handle ?? throw Absence();
+            return handle ?? throw NotRunningError();
         }
     }
 
@@ -65,14 +70,14 @@ internal abstract partial class Replica(Application application) : IReplicated
             return default;
         }
         Task stopped = Close();
-        // The stop waits for this callback.
+        // A callback must not wait for the stop, because the stop waits for the callback.
         return Threads.IsInCallback ? default : new(stopped);
     }
 
     internal Binding<TCommand, TAnswer> Typed<TCommand, TAnswer>() => (Binding<TCommand, TAnswer>)application.Binding;
 
-    /// <summary>A call that has met the disposal of the handle fails like one that came after it.</summary>
-    internal Exception Translate(Exception error) => error is ObjectDisposedException && handle is null ? Absence() : error;
+    /// <summary>Gives a call that has raced with the disposal of the handle the same exception as a later call.</summary>
+    internal Exception Translate(Exception error) => error is ObjectDisposedException && handle is null ? NotRunningError() : error;
 
     internal void JoinTestSet(ReplicaHandle member) => (handle, isOfTestSet) = (member, true);
 
@@ -96,7 +101,7 @@ internal abstract partial class Replica(Application application) : IReplicated
 
     internal Task StopAsync()
     {
-        lock (gate)
+        lock (lifecycleLock)
         {
             isStopped = true;
             if (handle is ReplicaHandle running)
@@ -115,14 +120,14 @@ internal abstract partial class Replica(Application application) : IReplicated
         return StopAsync();
     }
 
-    private Exception Absence() => isDisposed ? new ObjectDisposedException($"IReplicated<{application.State.Name}>") : Errors.Stopped();
+    private Exception NotRunningError() => isDisposed ? new ObjectDisposedException($"IReplicated<{application.State.Name}>") : Errors.Stopped();
 
     private bool Start(ReplicatedSettings settings, string[] pairs)
     {
         Errors.CheckLibrary();
         int status = Native.rsl_replica_start(StateCallbacks.Table(application), pairs, (nuint)pairs.Length / 2, out ReplicaHandle started);
         Errors.Check(status, application, settings);
-        lock (gate)
+        lock (lifecycleLock)
         {
             if (isStopped)
             {
@@ -136,7 +141,9 @@ internal abstract partial class Replica(Application application) : IReplicated
         }
     }
 
-    /// <summary>The call in flight refers to this object, so the garbage collector never stops a member.</summary>
+    /// <summary>
+    /// Waits for the end of the member. The pending call refers to this object, so the garbage collector never stops a member.
+    /// </summary>
     private async Task WatchAsync()
     {
         try

@@ -33,7 +33,7 @@ public static class Replicated
 
     /// <summary>Makes the directory of a member of a new set from a backup. Every member is made from the same one.</summary>
     /// <param name="backup">The file that BackupAsync has written.</param>
-    /// <param name="settings">Those with which the member then starts.</param>
+    /// <param name="settings">The settings with which the member will start.</param>
     /// <param name="options">A token for the new set, or logs to restore after the backup.</param>
     /// <returns>With logs, the first position that is left out. It has to be the same for all members.</returns>
     public static Task<Position?> RestoreAsync(string backup, ReplicatedSettings settings, RestoreOptions? options = null)
@@ -65,7 +65,7 @@ public static class Replicated
 
     private static unsafe Position? Restore(string backup, ReplicatedSettings settings, RestoreOptions options)
     {
-        static byte[]? Utf8(string? text) => text is null ? null : Encoding.UTF8.GetBytes(Marshalling.Whole(text) + '\0');
+        static byte[]? Utf8(string? text) => text is null ? null : Encoding.UTF8.GetBytes(Marshalling.CheckNoNul(text) + '\0');
         Errors.CheckLibrary();
         (string[] pairs, Position cut) = (settings.Pairs(), default);
         fixed (byte* file = Utf8(backup), token = Utf8(options.Token), logs = Utf8(options.Logs))

@@ -90,7 +90,8 @@ public static class ReplicatedExtensions
     {
         Binding<TCommand, TAnswer> binding = member.Replica.Typed<TCommand, TAnswer>();
         (ArrayBufferWriter<byte> all, ArrayBufferWriter<byte> one, List<int> lengths, uint version) = (new(), new(), [], 0);
-        // The caller may reuse its list as soon as it has the task, so the commands are encoded even before a start has told the limit.
+        // The caller may reuse its list as soon as it has the task, so the commands are encoded even while the member is starting and the
+        // limit is unknown.
         ulong limit = member.Replica.Starting is null ? member.Replica.WriteLimit : ulong.MaxValue;
         foreach (TCommand command in commands)
         {
@@ -98,7 +99,7 @@ public static class ReplicatedExtensions
             version = Math.Max(version, binding.Encode(command, one));
             all.Write(one.WrittenSpan);
             lengths.Add(one.WrittenCount);
-            // The library refuses these commands, so the later ones need no memory.
+            // The library will refuse the call anyway, so the remaining commands are not encoded.
             if ((ulong)all.WrittenCount + ((ulong)lengths.Count * CommandOverhead) > limit)
             {
                 break;
@@ -128,26 +129,26 @@ public static class ReplicatedExtensions
     {
         ArgumentNullException.ThrowIfNull(read);
         (Replica replica, Binding<TCommand, TAnswer> binding) = (member.Replica, member.Replica.Typed<TCommand, TAnswer>());
-        using var either = CancellationTokenSource.CreateLinkedTokenSource(cancellationToken, replica.HostStopping);
+        using var linked = CancellationTokenSource.CreateLinkedTokenSource(cancellationToken, replica.HostStopping);
         while (true)
         {
             Reader<TState, T> reader = new(read);
             ReadCall<((Applied<byte[]>[], Position), byte[]?[], Position[])> call = new(
-                replica.Application, reader, static (in outcome) => (Portion(in outcome), Answers(in outcome), NextPositions(in outcome)));
+                replica.Application, reader, static (in outcome) => (CopyCommands(in outcome), Answers(in outcome), NextPositions(in outcome)));
             Task<((Applied<byte[]>[], Position), byte[]?[], Position[])> outcome =
-                replica.Begin(call, (handle, context) => Subscribe(handle, from, context), either.Token);
+                replica.Begin(call, (handle, context) => Subscribe(handle, from, context), linked.Token);
             await ((Task)outcome).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
             cancellationToken.ThrowIfCancellationRequested();
             if (replica.HostStopping.IsCancellationRequested)
             {
                 yield break;
             }
-            ((Applied<byte[]>[] portion, Position next), byte[]?[] answers, Position[] positions) = await outcome.ConfigureAwait(false);
+            ((Applied<byte[]>[] batch, Position next), byte[]?[] answers, Position[] positions) = await outcome.ConfigureAwait(false);
             if (reader.HasRead)
             {
                 yield return new(next, HasState: true, reader.Take(), default, HasAnswer: false, default);
             }
-            foreach (((Position at, DateTimeOffset time, bool hasCommand, byte[]? bytes), byte[]? encoded, Position after) in portion.Zip(answers, positions))
+            foreach (((Position at, DateTimeOffset time, bool hasCommand, byte[]? bytes), byte[]? encoded, Position after) in batch.Zip(answers, positions))
             {
                 cancellationToken.ThrowIfCancellationRequested();
                 Applied<TCommand> applied = new(at, time, hasCommand, hasCommand ? binding.DecodeCommand(bytes) : default);
@@ -170,11 +171,11 @@ public static class ReplicatedExtensions
         Replica replica = member.Replica;
         while (true)
         {
-            (Applied<byte[]>[] portion, from) = await replica.Ask(
+            (Applied<byte[]>[] batch, from) = await replica.Ask(
                 (handle, context) => Native.rsl_replica_next(handle, in from, PollMilliseconds, Call.DoneCallback, context),
-                Portion,
+                CopyCommands,
                 cancellationToken).ConfigureAwait(false);
-            foreach ((Position position, DateTimeOffset time, bool hasCommand, byte[]? bytes) in portion)
+            foreach ((Position position, DateTimeOffset time, bool hasCommand, byte[]? bytes) in batch)
             {
                 cancellationToken.ThrowIfCancellationRequested();
                 yield return new(position, time, hasCommand, hasCommand ? replica.Typed<TCommand, TAnswer>().DecodeCommand(bytes) : default);
@@ -219,16 +220,16 @@ public static class ReplicatedExtensions
     private static unsafe Position[] NextPositions(in Native.Outcome outcome) =>
         new ReadOnlySpan<Position>(outcome.NextPositions, (int)outcome.CommandCount).ToArray();
 
-    /// <summary>It only copies the commands, because all answers of the member wait for this thread.</summary>
-    private static unsafe (Applied<byte[]>[], Position) Portion(in Native.Outcome outcome)
+    /// <summary>Copies the commands without decoding them, because all answers of the member wait for this thread.</summary>
+    private static unsafe (Applied<byte[]>[], Position) CopyCommands(in Native.Outcome outcome)
     {
-        var portion = new Applied<byte[]>[outcome.CommandCount];
-        for (int place = 0; place < portion.Length; place++)
+        var batch = new Applied<byte[]>[outcome.CommandCount];
+        for (int place = 0; place < batch.Length; place++)
         {
             Native.Command command = outcome.Commands[place];
             byte[] bytes = Marshalling.Bytes(command.Bytes, command.Length).ToArray();
-            portion[place] = new(command.Position, Marshalling.Time(command.Time), command.Bytes is not null, bytes);
+            batch[place] = new(command.Position, Marshalling.Time(command.Time), command.Bytes is not null, bytes);
         }
-        return (portion, outcome.Position);
+        return (batch, outcome.Position);
     }
 }

@@ -10,7 +10,9 @@ namespace Rsl;
 /// <summary>The settings of a member. The library checks them at the start, and variables such as RSL_ELECTION_DELAY override them.</summary>
 public sealed partial class ReplicatedSettings
 {
-    /// <summary>The key has the letters of a name. The library gets Name, and errors have Written.</summary>
+    /// <summary>
+    /// The settings by their normalized names. Name is passed to the library, and Written is the user's spelling for error messages.
+    /// </summary>
     private readonly OrderedDictionary<string, (string Name, string Written, string Value)> entries = [];
     private string? section;
     private IConfigurationProvider[] sources = [];
@@ -30,7 +32,7 @@ public sealed partial class ReplicatedSettings
     /// <summary>Where clients reach this member. The others name it while this one leads.</summary>
     public string? ClientAddress { get => this[nameof(ClientAddress)]; set => this[nameof(ClientAddress)] = value; }
 
-    /// <summary>Takes the log, in the category "Rsl". Without it, warnings go to standard error.</summary>
+    /// <summary>Receives the diagnostic log, in the category "Rsl". Without it, warnings go to standard error.</summary>
     public ILoggerFactory? LoggerFactory { get; set; }
 
     /// <summary>Makes the meter. Without it, the member has one of its own.</summary>
@@ -39,7 +41,7 @@ public sealed partial class ReplicatedSettings
     /// <summary>Any setting, such as ["ElectionDelay"] = "3 s". Letter case, - and _ in the name do not count. Null removes it.</summary>
     public string? this[string name]
     {
-        get => entries.TryGetValue(Letters(name), out var entry) ? entry.Value : null;
+        get => entries.TryGetValue(Normalize(name), out var entry) ? entry.Value : null;
         set => Set(name, name, value);
     }
 
@@ -61,10 +63,10 @@ public sealed partial class ReplicatedSettings
         return settings;
     }
 
-    /// <summary>Returns names and values in turn.</summary>
+    /// <summary>Returns the settings as an array of alternating names and values.</summary>
     internal string[] Pairs() =>
         [.. entries.Values.SelectMany(entry => $"{entry.Name}{entry.Value}".Contains('\0')
-            ? throw Wrong(entry.Written, "it has a NUL character")
+            ? throw SettingError(entry.Written, "it has a NUL character")
             : new[] { entry.Name, entry.Value })];
 
     /// <summary>Puts the names that the user wrote into an error of the library.</summary>
@@ -74,7 +76,7 @@ public sealed partial class ReplicatedSettings
         string text = Words().Replace(why, word =>
         {
             // The library has its own names in errors about two settings. Words such as "id" are also plain English.
-            bool isName = entries.TryGetValue(Letters(word.Value), out var entry)
+            bool isName = entries.TryGetValue(Normalize(word.Value), out var entry)
                 && (word.Value.Contains('_') || (!isNamed && word.Value == entry.Name));
             isNamed |= isName;
             return isName ? entry.Written : word.Value;
@@ -86,40 +88,43 @@ public sealed partial class ReplicatedSettings
     [GeneratedRegex("""(?<=setting ")[^"]+(?=")|[\w-]+""")]
     private static partial Regex Words();
 
-    private static string Letters(string name) => string.Concat(name.Trim().Where(letter => letter is not ('-' or '_'))).ToLowerInvariant();
+    private static string Normalize(string name) => string.Concat(name.Trim().Where(letter => letter is not ('-' or '_'))).ToLowerInvariant();
 
-    private static ReplicatedException Wrong(string name, string why) => new(Failure.WrongSetting, isNotExecuted: true, $"{name}: {why}");
+    private static ReplicatedException SettingError(string name, string why) => new(Failure.WrongSetting, isNotExecuted: true, $"{name}: {why}");
 
     private static IConfigurationSection[] Children(IConfigurationSection key)
     {
         IConfigurationSection[] children = [.. key.GetChildren()];
         // A section does not tell which of its sources is the later one.
         return children.Length > 0 && !string.IsNullOrEmpty(key.Value)
-            ? throw Wrong(key.Path, $"it has a value, and also entries such as {children[0].Path}; use one form in all sources")
+            ? throw SettingError(key.Path, $"it has a value, and also entries such as {children[0].Path}; use one form in all sources")
             : children;
     }
 
     private static string? ListEntry(IConfigurationSection item) =>
-        Children(item).Length == 0 ? item.Value : throw Wrong(item.Path, "an entry of this list must be a single value");
+        Children(item).Length == 0 ? item.Value : throw SettingError(item.Path, "an entry of this list must be a single value");
 
     private static string? Founder(IConfigurationSection item, bool isArray)
     {
         IConfigurationSection[] parts = Children(item);
         if (parts.Length == 0)
         {
-            // The places of an array are no ids: they begin at 0, and the user has not written them.
+            // The indexes of an array are not ids. They begin at 0, and the user has not written them.
             return isArray || string.IsNullOrEmpty(item.Value) || item.Value.Contains('@') ? item.Value : $"{item.Key}@{item.Value}";
         }
-        if (parts.FirstOrDefault(part => Letters(part.Key) is not ("id" or "address")) is IConfigurationSection other)
+        if (parts.FirstOrDefault(part => Normalize(part.Key) is not ("id" or "address")) is IConfigurationSection other)
         {
-            throw Wrong(other.Path, "a member has only an Id and an Address");
+            throw SettingError(other.Path, "a member has only an Id and an Address");
         }
         return (item["Id"] ?? (isArray ? null : item.Key), item["Address"]) is (string id, string address)
             ? $"{id}@{address}"
-            : throw Wrong(item.Path, "a member needs an Id and an Address");
+            : throw SettingError(item.Path, "a member needs an Id and an Address");
     }
 
-    /// <summary>An array begins anew in the last source that has its whole first entry. Otherwise old members or subjects would stay.</summary>
+    /// <summary>
+    /// Returns the items from the last source that has the whole first entry, and from later sources. Otherwise the members or subjects of
+    /// an earlier source would remain.
+    /// </summary>
     private IEnumerable<IConfigurationSection> NewestArray(IConfigurationSection[] items)
     {
         static IEnumerable<bool> Parts(IConfigurationProvider source, IConfigurationSection item) =>
@@ -133,15 +138,15 @@ public sealed partial class ReplicatedSettings
         foreach (IConfigurationSection key in parent.GetChildren())
         {
             (string name, IConfigurationSection[] items) = (prefix + key.Key, Children(key));
-            bool isList = items.All(item => item.Key.All(char.IsAsciiDigit)), isMembers = Letters(name) == "members";
+            bool isList = items.All(item => item.Key.All(char.IsAsciiDigit)), isMembers = Normalize(name) == "members";
             if (!isList && !isMembers)
             {
                 Read(key, name + "_");
                 continue;
             }
-            if (entries.TryGetValue(Letters(name), out var earlier))
+            if (entries.TryGetValue(Normalize(name), out var earlier))
             {
-                throw Wrong(key.Path, $"{earlier.Written} is the same setting; use one spelling in all sources");
+                throw SettingError(key.Path, $"{earlier.Written} is the same setting; use one spelling in all sources");
             }
             bool isArray = isList && items.Any(item => item.Key == "0");
             IEnumerable<string?> values = (isArray ? NewestArray(items) : items).Select(item => isMembers ? Founder(item, isArray) : ListEntry(item));
@@ -151,10 +156,10 @@ public sealed partial class ReplicatedSettings
 
     private void Set(string name, string written, string? value)
     {
-        entries.Remove(Letters(name));
+        entries.Remove(Normalize(name));
         if (value is not null)
         {
-            entries.Add(Letters(name), (name, written, value));
+            entries.Add(Normalize(name), (name, written, value));
         }
     }
 }

@@ -13,17 +13,17 @@ using Rsl.Interop;
 internal static class StartupHook
 #pragma warning restore CA1050
 {
-    public static void Initialize() => Rsl.SecondProcess.Answer();
+    public static void Initialize() => Rsl.SecondProcess.RunJobAndExit();
 }
 
 namespace Rsl
 {
     internal static class SecondProcess
     {
-        private const string Variable = "DOTNET_RSL_SECOND_PROCESS";
-        private static readonly TimeSpan Limit = TimeSpan.FromMinutes(1);
+        private const string JobVariable = "DOTNET_RSL_SECOND_PROCESS";
+        private static readonly TimeSpan TimeLimit = TimeSpan.FromMinutes(1);
 
-        /// <summary>Throws if another process makes something else of this state and these commands.</summary>
+        /// <summary>Throws if a second process gets other answers or digests from this state and these commands.</summary>
         internal static void Compare(Application application, byte[] saved, List<byte[]> commands)
         {
             string assemblies = AppContext.GetData("TRUSTED_PLATFORM_ASSEMBLIES") as string ?? "";
@@ -53,10 +53,10 @@ namespace Rsl
             }
         }
 
-        /// <summary>Does the work of the second process, and ends that.</summary>
-        internal static void Answer()
+        /// <summary>Does the work of the second process, and then exits.</summary>
+        internal static void RunJobAndExit()
         {
-            string file = Environment.GetEnvironmentVariable(Variable)!;
+            string file = Environment.GetEnvironmentVariable(JobVariable)!;
             Job job = JsonSerializer.Deserialize<Job>(File.ReadAllBytes(file))!;
             AssemblyLoadContext.Default.Resolving += (context, name) =>
                 job.Assemblies.FirstOrDefault(path => Path.GetFileNameWithoutExtension(path) == name.Name) is string path
@@ -66,7 +66,7 @@ namespace Rsl
             Environment.Exit(0);
         }
 
-        /// <summary>Returns why there are no results, if there are none.</summary>
+        /// <summary>Runs the second process. Returns null if it has written its results, and otherwise the reason.</summary>
         private static string? Run(Type state, string file)
         {
             string own = typeof(SecondProcess).Assembly.Location, entry = Assembly.GetEntryAssembly()?.Location ?? "";
@@ -80,7 +80,7 @@ namespace Rsl
             {
                 return "the program is trimmed, or is a single file";
             }
-            ProcessStartInfo start = new(program) { Environment = { ["DOTNET_STARTUP_HOOKS"] = own, [Variable] = file }, RedirectStandardError = true };
+            ProcessStartInfo start = new(program) { Environment = { ["DOTNET_STARTUP_HOOKS"] = own, [JobVariable] = file }, RedirectStandardError = true };
             if (Path.GetFileNameWithoutExtension(program) == "dotnet")
             {
                 // The host of a test runner uses the configuration of the tests.
@@ -94,7 +94,7 @@ namespace Rsl
             }
             using Process process = Process.Start(start)!;
             Task<string> errors = process.StandardError.ReadToEndAsync();
-            if (!process.WaitForExit(Limit))
+            if (!process.WaitForExit(TimeLimit))
             {
                 process.Kill();
                 return "it has taken more than a minute";
@@ -102,7 +102,10 @@ namespace Rsl
             return process.ExitCode == 0 ? null : $"it has failed: {errors.Result.Trim()}";
         }
 
-        /// <summary>A line for each command. The bytes of an answer are sorted, because equal collections may be written in any order.</summary>
+        /// <summary>
+        /// Applies the commands, and returns a line for each. The bytes of an answer are sorted, because equal collections may be written
+        /// in any order.
+        /// </summary>
         private static List<string> Results(Type type, Job job)
         {
             MethodInfo bind = typeof(Application).GetMethod(nameof(Application.BindingOf), BindingFlags.Static | BindingFlags.NonPublic)!;

@@ -4,8 +4,8 @@ namespace Rsl;
 
 /// <summary>What all states have. A service implements <see cref="IReplicatedState{TCommand, TAnswer}"/>.</summary>
 /// <remarks>
-/// The library calls a state on its own threads. Methods that only look at it (Save, Snapshot, Digest, Note and reads) may run beside
-/// each other, and all others have it to themselves. A state that is <see cref="IDisposable"/> is disposed after its last use.
+/// The library calls a state on its own threads. Methods that only look at it (Save, Snapshot, Digest, Note and reads) may run
+/// concurrently, and all others have exclusive access. A state that is <see cref="IDisposable"/> is disposed after its last use.
 /// </remarks>
 public interface IReplicatedState
 {
@@ -14,8 +14,8 @@ public interface IReplicatedState
     void Save(Stream stream);
 
     /// <summary>
-    /// Reads what was saved: into a state in memory that was just created, or in place of a state on disk, whose notes it leaves alone.
-    /// The member also loads each checkpoint that it has saved into a new state in memory, to prove it, and then disposes that state.
+    /// Reads what was saved: into a state in memory that was just created, or in place of a state on disk, whose notes it leaves alone. The
+    /// member also loads each checkpoint that it has saved into a new state in memory, to verify it, and then disposes that state.
     /// </summary>
     /// <param name="stream">It is buffered, and valid until this method returns.</param>
     void Load(Stream stream);
@@ -74,7 +74,7 @@ public interface IDiskState : ISnapshotState
     /// <param name="notes">Each replaces an earlier note with its key. The state may keep the arrays.</param>
     void Commit(IReadOnlyList<KeyValuePair<uint, byte[]>> notes);
 
-    /// <summary>Gives up the transaction, after an exception in it or in <see cref="Commit"/>.</summary>
+    /// <summary>Rolls back the transaction, after an exception in it or in <see cref="Commit"/>.</summary>
     void Rollback();
 
     /// <summary>Stores the notes, of which there may be none, and makes everything durable.</summary>

@@ -8,8 +8,8 @@ namespace Rsl;
 public static class TestSet
 {
     /// <summary>Starts 1 to 254 members, and waits until all vote and one leads.</summary>
-    /// <param name="members">Their number.</param>
-    /// <param name="settings">Those of all members. The set chooses directories, ids and addresses itself.</param>
+    /// <param name="members">The number of members.</param>
+    /// <param name="settings">The settings of all members. The set chooses directories, ids and addresses itself.</param>
     public static Task<TestSet<TState>> StartAsync<TState>(int members, ReplicatedSettings? settings = null)
         where TState : class, IReplicatedState, new() => StartAsync(members, static () => new TState(), settings);
 
@@ -61,7 +61,7 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
     /// <summary>A member. It stays valid through restarts, and its calls fail while it is stopped. Disposing it does nothing.</summary>
     public IReplicated<TState> this[int member] => members[Index(member)];
 
-    /// <summary>Waits until a member leads that is not cut off from the majority, and returns its number.</summary>
+    /// <summary>Waits until there is a leader that is not cut off from the majority, and returns its number.</summary>
     public async Task<int> LeaderAsync()
     {
         uint leader = 0;
@@ -85,7 +85,7 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
         return steps.RunAsync(set => Native.rsl_test_set_partition(set, numbers, (nuint)numbers.Length));
     }
 
-    /// <summary>Waits until the members are up to date that run and are not cut off, and throws unless their states look the same.</summary>
+    /// <summary>Waits until all running members that are not cut off are up to date, and throws unless their states look the same.</summary>
     /// <param name="view">Returns a text that shows all of a state, in a fixed order.</param>
     public Task SameStateAsync(Func<TState, string> view) => steps.SameStateAsync(Untyped(view));
 
@@ -96,7 +96,7 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
     /// </summary>
     /// <param name="seed">It decides the commands and the faults.</param>
     /// <param name="faults">The number of faults.</param>
-    /// <param name="command">Makes a command from a random number. Use few keys, so that commands meet.</param>
+    /// <param name="command">Makes a command from a random number. Use few keys, so that commands affect each other.</param>
     /// <param name="view">Returns a text that shows all of a state, in a fixed order.</param>
     public Task ShakeAsync<TCommand>(ulong seed, int faults, Func<ulong, TCommand> command, Func<TState, string> view)
     {
@@ -152,7 +152,7 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
     public ValueTask DisposeAsync()
     {
         Task ended = Task.WhenAll([.. members.Select(member => member.Close()), steps.Close()]);
-        // The end waits for this callback.
+        // A callback must not wait for the disposal, because the disposal waits for the callback.
         return Threads.IsInCallback ? default : new(ended);
     }
 
@@ -175,7 +175,7 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
         }
     }
 
-    /// <summary>A Save that fails is left to the checks, which name it.</summary>
+    /// <summary>Saves a state. A failure is ignored here, because the checks of the contract report it.</summary>
     private static byte[] Saved(TState state)
     {
         using MemoryStream stream = new();

@@ -60,7 +60,7 @@ public static class ValueList
     /// <inheritdoc cref="Create"/>
     public static ValueList<T> CreateRange<T>(IEnumerable<T> items) => new([.. items]);
 
-    /// <summary>Returns null unless the type is such a list.</summary>
+    /// <summary>Returns the item type of a ValueList, or null for any other type.</summary>
     internal static Type? ItemOf(Type type) =>
         type.IsGenericType && type.GetGenericTypeDefinition() == typeof(ValueList<>) ? type.GenericTypeArguments[0] : null;
 }

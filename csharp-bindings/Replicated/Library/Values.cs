@@ -59,7 +59,7 @@ public readonly record struct Position(ulong Decree, uint Index) : IComparable<P
 public readonly record struct RequestId(ulong Client, ulong Number);
 
 /// <summary>An idempotency key, as a web client sends it.</summary>
-/// <param name="Bytes">It has 1 to 1,024 of them.</param>
+/// <param name="Bytes">The key, which has 1 to 1,024 bytes.</param>
 /// <param name="Retention">For how long from the start of the first call a repeat gets the first answer.</param>
 public readonly record struct IdempotencyKey(ReadOnlyMemory<byte> Bytes, TimeSpan Retention)
 {
@@ -111,8 +111,8 @@ public readonly record struct Applied<TCommand>(
 /// <summary>One step of a subscription: what was read from the state, which replaces all earlier steps, or else the next command.</summary>
 /// <param name="Next">Where a subscription at any member continues this one.</param>
 /// <param name="HasState">Whether this step is the state.</param>
-/// <param name="State">What was read, if it is.</param>
-/// <param name="Applied">The command, if it is not.</param>
+/// <param name="State">What was read, if this step is the state.</param>
+/// <param name="Applied">The command, if this step is not the state.</param>
 /// <param name="HasAnswer">False without a command, or if its answer cannot be encoded and read again.</param>
 /// <param name="Answer">The answer to that command.</param>
 public readonly record struct Update<T, TCommand, TAnswer>(
@@ -124,7 +124,7 @@ public readonly record struct Update<T, TCommand, TAnswer>(
 /// <param name="SetVersion">The version of the set.</param>
 public readonly record struct Applying(Position Position, DateTimeOffset Time, uint SetVersion)
 {
-    /// <summary>That of the command which this thread applies. It is null outside of Apply.</summary>
+    /// <summary>The context of the command that this thread is applying. It is null outside of Apply.</summary>
     public static unsafe Applying? Current
     {
         get
@@ -140,7 +140,7 @@ public readonly record struct Applying(Position Position, DateTimeOffset Time, u
 /// <param name="ClientAddress">Where clients reach it, or an empty text.</param>
 public sealed record SetLeader(string Id, string ClientAddress);
 
-/// <summary>What a member does.</summary>
+/// <summary>The role and the progress of a member.</summary>
 /// <param name="IsLeader">Whether it leads the set.</param>
 /// <param name="HasEnded">Whether it has ended.</param>
 /// <param name="AppliedDecree">The last decree that it has applied.</param>
@@ -155,10 +155,10 @@ public readonly record struct MemberProgress(bool IsLeader, bool HasEnded, ulong
 /// <param name="IsLeader">Whether it leads, as far as this member knows.</param>
 public sealed record Member(string Id, string ClientAddress, bool IsVoting, bool IsLeader);
 
-/// <summary>Whether the set can count on a member.</summary>
+/// <summary>Whether a member is ready, is waiting or has failed.</summary>
 public enum Readiness
 {
-    /// <summary>It can.</summary>
+    /// <summary>The member is ready.</summary>
     Ready = 0,
 
     /// <summary>The member waits for something, and a restart would not help.</summary>
@@ -169,11 +169,11 @@ public enum Readiness
 }
 
 /// <summary>The health of a member.</summary>
-/// <param name="Readiness">Whether the set can count on it.</param>
-/// <param name="Reason">Why it cannot, or an empty text.</param>
+/// <param name="Readiness">Whether the member is ready, is waiting or has failed.</param>
+/// <param name="Reason">Why the member is not ready, or an empty string.</param>
 public readonly record struct MemberHealth(Readiness Readiness, string Reason);
 
-/// <summary>What is restored beside a backup.</summary>
+/// <summary>The options for restoring a backup.</summary>
 public sealed record RestoreOptions
 {
     /// <summary>Any text that tells this set from an earlier one of the same backup. It is the same for all members.</summary>
@@ -182,9 +182,9 @@ public sealed record RestoreOptions
     /// <summary>The data directory of an old member. Its commands after the backup are restored, too.</summary>
     public string? Logs { get; init; }
 
-    /// <summary>With <see cref="Logs"/>: the first command that is left out.</summary>
+    /// <summary>With <see cref="Logs"/>, this is the first command that is left out.</summary>
     public Position? UntilPosition { get; init; }
 
-    /// <summary>With <see cref="Logs"/>: the first time that is left out.</summary>
+    /// <summary>With <see cref="Logs"/>, this is the first time that is left out.</summary>
     public DateTimeOffset? UntilTime { get; init; }
 }

@@ -26,7 +26,7 @@ public abstract class Codec<T>
     public abstract T Decode(ReadOnlySpan<byte> bytes);
 
     /// <summary>Writes a new command as it goes into the log. One that cannot be read again would end every member.</summary>
-    /// <remarks>With a seal, a member that would drop a part of it ends instead.</remarks>
+    /// <remarks>A seal is a mark at the end of a command. A member that would drop a part of a sealed command ends instead.</remarks>
     internal virtual void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
         int start = into.WrittenCount;
@@ -47,12 +47,12 @@ public abstract class Codec<T>
     internal virtual T DecodeAnswer(ReadOnlySpan<byte> bytes) => Decode(bytes);
 }
 
-/// <summary>The formats that Rust has, too.</summary>
+/// <summary>The built-in codecs, whose formats the Rust library has too.</summary>
 public static class Codec
 {
     /// <summary>
-    /// Returns the usual format of a type: a byte array as it is, a string as UTF-8, long and ulong as 8 bytes with the lowest first,
-    /// the empty <see cref="ValueTuple"/> as no bytes, and anything else as <see cref="Json{T}(JsonSerializerOptions?)"/>.
+    /// Returns the default format of a type: a byte array as it is, a string as UTF-8, long and ulong as 8 bytes with the lowest first, the
+    /// empty <see cref="ValueTuple"/> as no bytes, and anything else as <see cref="Json{T}(JsonSerializerOptions?)"/>.
     /// </summary>
     public static Codec<T> Default<T>() => Usual<T>(enumsByName: false);
 

@@ -12,7 +12,10 @@ namespace Rsl;
 /// <summary>Unlike <see cref="JsonScalars"/>, which must keep accepting what it has accepted, it knows places and probes each name alone.</summary>
 internal sealed class DroppedValues
 {
-    /// <summary>Each probe decodes the whole command: the most names that are probed, and the most values of one name that are probed alone.</summary>
+    /// <summary>
+    /// The limits on the names that are probed, and on the values of one name that are probed alone. They exist because each probe decodes
+    /// the whole command.
+    /// </summary>
     private const int MaxNames = 256, MaxSingleProbes = 32;
 
     private readonly JsonReaderOptions reading;
@@ -36,14 +39,14 @@ internal sealed class DroppedValues
         keptAt = kept.ToLookup(entry => entry.Place);
     }
 
-    /// <summary>It fits no type except one that takes any JSON. Such a type shows the key in its encoding.</summary>
+    /// <summary>A value that fits no type, except one that takes any JSON. Such a type shows the key in its encoding.</summary>
     private static ReadOnlySpan<byte> InvalidValue => """[[{"?":0}],0]"""u8;
 
     /// <summary>Returns the names, except those of values that are empty or listed as removed.</summary>
     /// <param name="json">The command in the log.</param>
-    /// <param name="keptJson">The decoded command, encoded again. It is empty for a variant that is only read any more.</param>
-    /// <param name="contract">That of the command.</param>
-    /// <param name="roundTrip">Makes the second of these from the first, or returns null.</param>
+    /// <param name="keptJson">The decoded command, encoded again. It is empty for a retired variant that the service can only read.</param>
+    /// <param name="contract">The serializer's contract for the command.</param>
+    /// <param name="roundTrip">Decodes a command and encodes it again. It returns null if the command cannot be decoded.</param>
     internal static List<string> Find(byte[] json, byte[] keptJson, JsonTypeInfo contract, Func<byte[], byte[]?> roundTrip)
     {
         try
@@ -52,8 +55,8 @@ internal sealed class DroppedValues
         }
         catch (Exception error) when (error is JsonException or InvalidOperationException)
         {
-            // The serializer skips a text without decoding it, so a command that it has read can have one that is no Unicode.
-            // The library's codecs write none.
+            // The serializer skips a text without decoding it, so a command that it has read can have one that is not valid Unicode. The
+            // library's codecs write none.
             return [];
         }
     }
@@ -82,7 +85,8 @@ internal sealed class DroppedValues
     }
 
     /// <summary>
-    /// A value is no suspect if its place remains, as with an enum that is now written by name. Nor is it one if it appears elsewhere.
+    /// Returns the values that may have been dropped. A value is not a suspect if its place remains, as with an enum that is now written by
+    /// name, or if it appears elsewhere.
     /// </summary>
     private List<Entry> Suspects()
     {
@@ -116,7 +120,7 @@ internal sealed class DroppedValues
         return [.. singles.Where(entry => IgnoresAll([entry]))];
     }
 
-    /// <summary>The probe: whether the command decodes as before if these entries, in the order of the text, have invalid values.</summary>
+    /// <summary>Returns whether the command decodes as before if these entries, in the order of the text, have invalid values.</summary>
     private bool IgnoresAll(List<Entry> entries)
     {
         using MemoryStream probe = new();

@@ -1,4 +1,4 @@
-// JSON that never loses a part of a value in silence.
+// A JSON codec that never silently loses a part of a value.
 
 using System.Buffers;
 using System.Text.Encodings.Web;
@@ -12,16 +12,22 @@ internal sealed class JsonCodec<T> : Codec<T>
 {
     private readonly JsonTypeInfo<T> type;
 
-    /// <summary>It refuses null where the type allows none. Commands of the log are not held to that: they may lack a newer field.</summary>
-    private readonly JsonTypeInfo<T> ofNewCommands;
+    /// <summary>
+    /// The contract that checks new commands. It refuses null where the type allows none. Logged commands are exempt, because they may lack
+    /// a newer field.
+    /// </summary>
+    private readonly JsonTypeInfo<T> newCommandContract;
 
-    /// <summary>It leaves out computed properties. A member with another clock or culture would take them for fields that it drops.</summary>
-    private readonly JsonTypeInfo<T> ofLog;
+    /// <summary>
+    /// The contract that writes commands to the log. It leaves out computed properties, which a member with another clock or culture would
+    /// mistake for dropped fields.
+    /// </summary>
+    private readonly JsonTypeInfo<T> logContract;
 
-    /// <summary>It also reads enums by name, as a later build may write them.</summary>
-    private readonly Lazy<JsonTypeInfo<T>> withNames;
+    /// <summary>The contract that also reads enums by name, as a later build may write them.</summary>
+    private readonly Lazy<JsonTypeInfo<T>> enumNameContract;
 
-    /// <summary>The serializer turns a stack over, so another order is then a real difference.</summary>
+    /// <summary>Whether the type contains a stack. The serializer reverses a stack, so another order is then a real difference.</summary>
     private bool hasStack;
 
     internal JsonCodec(JsonSerializerOptions given)
@@ -40,17 +46,17 @@ internal sealed class JsonCodec<T> : Codec<T>
         JsonSerializerOptions strict = new(options) { RespectNullableAnnotations = true };
         JsonSerializerOptions lean = new(options) { TypeInfoResolver = options.TypeInfoResolver.WithAddedModifier(LeaveOutUnread) };
         lean.MakeReadOnly();
-        ofLog = (JsonTypeInfo<T>)lean.GetTypeInfo(typeof(T));
+        logContract = (JsonTypeInfo<T>)lean.GetTypeInfo(typeof(T));
         options.MakeReadOnly();
         strict.MakeReadOnly();
         type = (JsonTypeInfo<T>)options.GetTypeInfo(typeof(T));
-        withNames = new(() => (JsonTypeInfo<T>)new JsonSerializerOptions(options) { Converters = { new JsonStringEnumConverter() } }.GetTypeInfo(typeof(T)));
-        ofNewCommands = (JsonTypeInfo<T>)strict.GetTypeInfo(typeof(T));
+        enumNameContract = new(() => (JsonTypeInfo<T>)new JsonSerializerOptions(options) { Converters = { new JsonStringEnumConverter() } }.GetTypeInfo(typeof(T)));
+        newCommandContract = (JsonTypeInfo<T>)strict.GetTypeInfo(typeof(T));
     }
 
     internal override JsonTypeInfo Contract => type;
 
-    /// <summary>Ends a command that has to be read whole. To JSON it is white space.</summary>
+    /// <summary>The mark at the end of a command that must be read without losing a field. JSON treats it as white space.</summary>
     private static ReadOnlySpan<byte> Seal => " "u8;
 
     public override void Encode(T value, IBufferWriter<byte> into) => into.Write(Encoded(value));
@@ -63,7 +69,7 @@ internal sealed class JsonCodec<T> : Codec<T>
         }
         catch (JsonException)
         {
-            return JsonSerializer.Deserialize(bytes, withNames.Value)!;
+            return JsonSerializer.Deserialize(bytes, enumNameContract.Value)!;
         }
     }
 
@@ -72,8 +78,8 @@ internal sealed class JsonCodec<T> : Codec<T>
 
     internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
-        DecodeSame(JsonSerializer.SerializeToUtf8Bytes(command, ofNewCommands), isStored: false);
-        into.Write(JsonSerializer.SerializeToUtf8Bytes(command, ofLog));
+        DecodeAndVerify(JsonSerializer.SerializeToUtf8Bytes(command, newCommandContract), isStored: false);
+        into.Write(JsonSerializer.SerializeToUtf8Bytes(command, logContract));
         into.Write(wantsSeal ? Seal : []);
     }
 
@@ -86,7 +92,7 @@ internal sealed class JsonCodec<T> : Codec<T>
         }
         // A field that is read and never written is missing too. Unlike a dropped one, it refuses a value that fits no type.
         HashSet<string> lost = JsonScalars.LostKeys(bytes, again, out HashSet<string> kept);
-        return lost.Count > 0 && RoundTrip(JsonScalars.Spoil(bytes, [.. lost.Except(kept)])) is not null
+        return lost.Count > 0 && RoundTrip(JsonScalars.WithInvalidValues(bytes, [.. lost.Except(kept)])) is not null
             ? throw new JsonException($"This version does not know the field \"{lost.First()}\" of the command.")
             : command;
     }
@@ -97,7 +103,7 @@ internal sealed class JsonCodec<T> : Codec<T>
         return bytes.TrimEnd(Seal).SequenceEqual(kept) ? [] : DroppedValues.Find(bytes.ToArray(), kept, type, RoundTrip);
     }
 
-    internal override T DecodeAnswer(ReadOnlySpan<byte> bytes) => DecodeSame(bytes, isStored: true);
+    internal override T DecodeAnswer(ReadOnlySpan<byte> bytes) => DecodeAndVerify(bytes, isStored: true);
 
     /// <summary>The serializer writes a derived object as its declared type, without the rest, unless that lists it as derived.</summary>
     private static void RefuseDerivedTypes(JsonTypeInfo declared)
@@ -134,7 +140,7 @@ internal sealed class JsonCodec<T> : Codec<T>
 
     /// <summary>Finds what is written but not read, such as a property without a public setter.</summary>
     /// <remarks>A stored answer may come from an earlier build with fewer properties, or from a process with other hash codes.</remarks>
-    private T DecodeSame(ReadOnlySpan<byte> bytes, bool isStored)
+    private T DecodeAndVerify(ReadOnlySpan<byte> bytes, bool isStored)
     {
         T value = Decode(bytes);
         byte[] again = Encoded(value);
@@ -158,7 +164,7 @@ internal sealed class JsonCodec<T> : Codec<T>
                 + " needs a public setter, a parameter of the constructor, or the attribute [JsonInclude].");
     }
 
-    /// <summary>Returns the path of the first difference. The order of fields makes none.</summary>
+    /// <summary>Returns the path of the first difference. The order of fields is ignored.</summary>
     private string? Difference(JsonElement written, JsonElement read, bool isStored)
     {
         if (JsonElement.DeepEquals(written, read))
@@ -204,12 +210,12 @@ internal sealed class JsonCodec<T> : Codec<T>
 
     private byte[] Encoded(T value) => JsonSerializer.SerializeToUtf8Bytes(value, type);
 
-    /// <summary>A variant that is only read any more has no encoded form.</summary>
+    /// <summary>Returns null if the value cannot be encoded, as with a retired variant that the service can only read.</summary>
     private byte[]? EncodedOrNull(T value)
     {
         try
         {
-            return JsonSerializer.SerializeToUtf8Bytes(value, ofLog);
+            return JsonSerializer.SerializeToUtf8Bytes(value, logContract);
         }
         catch (Exception error) when (error is not OutOfMemoryException)
         {

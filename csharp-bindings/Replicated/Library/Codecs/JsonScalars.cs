@@ -21,23 +21,23 @@ internal static class JsonScalars
     }
 
     /// <summary>Returns the JSON with a value that fits no type under each of these keys.</summary>
-    internal static byte[] Spoil(ReadOnlySpan<byte> json, HashSet<string> keys)
+    internal static byte[] WithInvalidValues(ReadOnlySpan<byte> json, HashSet<string> keys)
     {
-        using MemoryStream spoiled = new();
+        using MemoryStream probe = new();
         Utf8JsonReader reader = new(json);
         int copied = 0;
         while (reader.Read())
         {
             if (reader.TokenType == JsonTokenType.PropertyName && keys.Contains(reader.GetString()!))
             {
-                spoiled.Write(json[copied..(int)reader.BytesConsumed]);
-                spoiled.Write("[[{}],0]"u8);
+                probe.Write(json[copied..(int)reader.BytesConsumed]);
+                probe.Write("[[{}],0]"u8);
                 reader.Skip();
                 copied = (int)reader.BytesConsumed;
             }
         }
-        spoiled.Write(json[copied..]);
-        return spoiled.ToArray();
+        probe.Write(json[copied..]);
+        return probe.ToArray();
     }
 
     /// <summary>Counts each scalar other than null, with the nearest key above it. Returns those keys.</summary>

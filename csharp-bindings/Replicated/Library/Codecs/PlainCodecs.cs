@@ -14,7 +14,7 @@ internal sealed class BytesCodec : Codec<byte[]>
 
     public override byte[] Decode(ReadOnlySpan<byte> bytes) => bytes.ToArray();
 
-    // Any bytes can be read again, so the copy for that check is saved.
+    // Any bytes can be decoded, so this skips the check and its copy.
     internal override void EncodeCommand(byte[] command, ArrayBufferWriter<byte> into, bool wantsSeal) => Encode(command, into);
 }
 
@@ -23,7 +23,9 @@ internal sealed class StringCodec : Codec<string?>
     /// <summary>It throws where the usual encoding would put in a replacement character.</summary>
     internal static readonly UTF8Encoding Strict = new(encoderShouldEmitUTF8Identifier: false, throwOnInvalidBytes: true);
 
-    /// <summary>An answer of the type string? cannot be told from one of string, so null needs a form. No UTF-8 has this byte.</summary>
+    /// <summary>
+    /// The encoding of null, which valid UTF-8 never contains. It is needed because string? and string are the same type at run time.
+    /// </summary>
     private static ReadOnlySpan<byte> Null => [0xFF];
 
     public override void Encode(string? value, IBufferWriter<byte> into)

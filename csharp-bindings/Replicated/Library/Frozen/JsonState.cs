@@ -64,5 +64,8 @@ public abstract class JsonState<TData> : IDigestState, IHasEnumsByName, IStateHe
     }
 }
 
-/// <summary>Any other state writes enums as numbers, because the members of an earlier release read nothing else.</summary>
+/// <summary>
+/// Marks a state whose commands and answers have enums by name. Any other state writes numbers, because the members of an earlier release
+/// read nothing else.
+/// </summary>
 internal interface IHasEnumsByName;

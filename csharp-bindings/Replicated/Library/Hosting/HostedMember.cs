@@ -15,17 +15,17 @@ internal sealed class HostedMember<TState>(Replica<TState> replica, ReplicatedSe
 
     internal Replica<TState> Replica => replica;
 
-    // The earliest step and the latest, so that the member runs for as long as other services and requests do.
+    // The member starts in the host's first phase and stops in its last, so that it runs for as long as other services and requests do.
     public async Task StartingAsync(CancellationToken cancellationToken)
     {
         start ??= Start(cancellationToken);
         await await Task.WhenAny(start, Task.Delay(HeadStart, CancellationToken.None)).ConfigureAwait(false);
     }
 
-    // Slow requests may have used up the time of the token, and the handover is due all the same.
+    // The token is ignored. Slow requests may have used up its time, and the member must still hand over the leadership.
     public Task StoppedAsync(CancellationToken cancellationToken) => replica.StopAsync();
 
-    // Whoever runs hosted services without a host skips the step above.
+    // Code that runs hosted services without a host does not call StartingAsync.
     public Task StartAsync(CancellationToken cancellationToken) => start is null ? start = Start(cancellationToken) : Task.CompletedTask;
 
     public Task StartedAsync(CancellationToken cancellationToken) => start ?? Task.CompletedTask;

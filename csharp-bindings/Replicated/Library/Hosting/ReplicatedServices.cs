@@ -14,8 +14,9 @@ using Rsl.Interop;
 namespace Microsoft.Extensions.DependencyInjection;
 
 /// <summary>
-/// Adds an <see cref="IReplicated{TState}"/> with a log, metrics, and a health check that has the tag "rsl". The member starts before
-/// the hosted services and the web server, and hands over and stops after them. They start beside a long load, and their calls wait for it.
+/// Adds an <see cref="IReplicated{TState}"/> with a log, metrics, and a health check that has the tag "rsl". The member starts before the
+/// hosted services and the web server, and hands over and stops after them. If the member takes long to load its state, they start
+/// meanwhile, and their calls wait for the member.
 /// </summary>
 public static class ReplicatedServices
 {
@@ -51,7 +52,9 @@ public static class ReplicatedServices
     private static string NameOf(Type type) =>
         type.IsGenericType ? $"{type.Name.Split('`')[0]}<{string.Join(',', type.GenericTypeArguments.Select(NameOf))}>" : type.Name;
 
-    /// <summary>A section does not name its root. That of the host counts if it has the same section.</summary>
+    /// <summary>
+    /// Finds the root of a configuration section, which has no reference to it. The host's root is used if it has an equal section.
+    /// </summary>
     private static IConfigurationRoot? RootOf(IConfiguration configuration, IServiceProvider provider) =>
         configuration is IConfigurationSection section && provider.GetService<IConfiguration>() is IConfigurationRoot root
             && root.GetSection(section.Path).AsEnumerable().SequenceEqual(section.AsEnumerable())
@@ -85,7 +88,7 @@ public static class ReplicatedServices
             IHostApplicationLifetime? host = stopsHost ? lifetime : null;
             if (host is not null)
             {
-                // The library would end the process at once, and a host stops in order.
+                // The library would end the process at once, whereas the host shuts down gracefully.
                 settings["binding_stops_host"] = "on";
             }
             CancellationToken stopping = lifetime?.ApplicationStopping ?? default;

@@ -11,7 +11,7 @@ internal sealed partial class Application
     private static readonly LogLevel[] Levels = [LogLevel.Debug, LogLevel.Information, LogLevel.Warning, LogLevel.Error, LogLevel.Critical];
 
     /// <summary>Every state that a factory has made.</summary>
-    private static readonly ConditionalWeakTable<object, object?> Used = [];
+    private static readonly ConditionalWeakTable<object, object?> CreatedStates = [];
 
     private readonly Func<string, object> create;
     private readonly ILogger? logger;
@@ -28,10 +28,10 @@ internal sealed partial class Application
 
     internal Binding Binding { get; }
 
-    /// <summary>What its checkpoints would lose. Each start raises an alert for it, and a test set fails.</summary>
+    /// <summary>Messages that say what the state's checkpoints would lose. Each start raises an alert for them, and a test set fails.</summary>
     internal List<string> Flaws => field ??= Saving.Flaws.Of(State);
 
-    /// <summary>The factory holds nothing that it could hand to two states.</summary>
+    /// <summary>Whether the factory is known to hold no object that two states could share.</summary>
     internal bool HasSeparateStates { get; private set; }
 
     internal Exception? CreationFailure { get; set; }
@@ -69,7 +69,7 @@ internal sealed partial class Application
     internal object Create(string store)
     {
         object state = create(store) ?? throw new InvalidOperationException("The factory has returned null.");
-        if (!Used.TryAdd(state, null))
+        if (!CreatedStates.TryAdd(state, null))
         {
             throw new InvalidOperationException("The factory has returned a state that was used before. It must make a new one each time.");
         }
@@ -89,7 +89,7 @@ internal sealed partial class Application
         string text = $"{what} has thrown {cause.GetType()}";
         try
         {
-            // The message is the service's code, too.
+            // The property Message is the service's code too, and may throw.
             text = $"{text}: {cause.Message.Replace('\0', ' ')}";
         }
         catch (Exception)
@@ -107,7 +107,7 @@ internal sealed partial class Application
         return Native.rsl_callback_failed(text);
     }
 
-    /// <summary>Returns the exception behind a reason that the library gives.</summary>
+    /// <summary>Returns the exception of a callback whose text appears in an error message of the library, or null.</summary>
     internal Exception? CauseOf(string why)
     {
         lock (failures)

@@ -47,8 +47,10 @@ internal class Call<T>(Application application, Result<T> result) : Call
     private readonly TaskCompletionSource<T> source = new(TaskCreationOptions.RunContinuationsAsynchronously);
     private CancellationTokenRegistration registration;
 
-    /// <summary>The number with which the library cancels the call. It is 0 before the call has begun, and for one with an effect.</summary>
-    private ulong wait;
+    /// <summary>
+    /// The id with which the library can cancel the call. It is 0 before the call has begun, and for a call that has an effect.
+    /// </summary>
+    private ulong waitId;
 
     protected bool IsAbandoned => source.Task.IsCompleted;
 
@@ -60,11 +62,11 @@ internal class Call<T>(Application application, Result<T> result) : Call
         {
             return source.Task;
         }
-        nint context = Marshalling.Keep(this);
+        nint context = Marshalling.AllocContext(this);
         try
         {
             Errors.Check(begin(context), application);
-            Interlocked.Exchange(ref wait, Native.rsl_last_wait());
+            Interlocked.Exchange(ref waitId, Native.rsl_last_wait());
         }
         catch (Exception error)
         {
@@ -72,7 +74,7 @@ internal class Call<T>(Application application, Result<T> result) : Call
             registration.Unregister();
             source.TrySetException(error);
         }
-        // A cancellation meanwhile has not found the number.
+        // If the token was cancelled before the id was stored, the native call has not been cancelled yet.
         if (source.Task.IsCanceled)
         {
             Cancel(token);
@@ -96,7 +98,7 @@ internal class Call<T>(Application application, Result<T> result) : Call
     private void Cancel(CancellationToken token)
     {
         source.TrySetCanceled(token);
-        if (Interlocked.Exchange(ref wait, 0) is not 0 and ulong number)
+        if (Interlocked.Exchange(ref waitId, 0) is not 0 and ulong number)
         {
             Native.rsl_cancel_wait(number);
         }

@@ -5,25 +5,25 @@ using System.Buffers;
 namespace Rsl.Interop;
 
 /// <summary>
-/// A buffer in front of an rsl_output or rsl_input. The service may keep the stream or give it to another thread, so a lock keeps
-/// every use before the end of the callback.
+/// A buffer in front of an rsl_output or rsl_input. The service may keep the stream or give it to another thread, so a lock ensures that no
+/// use outlasts the callback.
 /// </summary>
 internal sealed class CallbackStream : Stream
 {
-    private readonly Lock gate = new();
+    private readonly Lock bufferLock = new();
     private readonly nint native;
     private readonly bool writes;
 
-    /// <summary>It is null after the callback.</summary>
-    private byte[]? held = ArrayPool<byte>.Shared.Rent(64 * 1024);
+    /// <summary>The pooled buffer. It is null after the callback.</summary>
+    private byte[]? pooledBuffer = ArrayPool<byte>.Shared.Rent(64 * 1024);
     private int start;
     private int end;
 
     private CallbackStream(nint native, bool writes) => (this.native, this.writes) = (native, writes);
 
-    public override bool CanRead => !writes && held is not null;
+    public override bool CanRead => !writes && pooledBuffer is not null;
 
-    public override bool CanWrite => writes && held is not null;
+    public override bool CanWrite => writes && pooledBuffer is not null;
 
     public override bool CanSeek => false;
 
@@ -49,9 +49,9 @@ internal sealed class CallbackStream : Stream
 
     public override void Write(ReadOnlySpan<byte> buffer)
     {
-        lock (gate)
+        lock (bufferLock)
         {
-            byte[] bytes = Held(toWrite: true);
+            byte[] bytes = RequireBuffer(toWrite: true);
             if (buffer.Length > bytes.Length - end)
             {
                 Drain(bytes);
@@ -66,23 +66,23 @@ internal sealed class CallbackStream : Stream
         }
     }
 
-    /// <summary>It fills the buffer unless the state ends, because much code takes a short read for the end.</summary>
+    /// <summary>It fills the buffer unless the state ends, because much code mistakes a short read for the end.</summary>
     public override int Read(Span<byte> buffer)
     {
-        lock (gate)
+        lock (bufferLock)
         {
-            byte[] bytes = Held(toWrite: false);
-            int count = Take(bytes, buffer);
+            byte[] bytes = RequireBuffer(toWrite: false);
+            int count = CopyBuffered(bytes, buffer);
             Span<byte> rest = buffer[count..];
             if (rest.Length >= bytes.Length)
             {
-                return count + Fetch(rest);
+                return count + ReadNative(rest);
             }
             if (!rest.IsEmpty)
             {
-                (start, end) = (0, Fetch(bytes));
+                (start, end) = (0, ReadNative(bytes));
             }
-            return count + Take(bytes, rest);
+            return count + CopyBuffered(bytes, rest);
         }
     }
 
@@ -135,10 +135,10 @@ internal sealed class CallbackStream : Stream
 
     public override void SetLength(long value) => throw new NotSupportedException();
 
-    private byte[] Held(bool toWrite) =>
-        held is null ? throw new ObjectDisposedException(nameof(Stream), "The stream of Save or Load is valid only until that returns.")
+    private byte[] RequireBuffer(bool toWrite) =>
+        pooledBuffer is null ? throw new ObjectDisposedException(nameof(Stream), "The stream of Save or Load is valid only until that returns.")
         : toWrite != writes ? throw new NotSupportedException("The stream of Save only writes, and that of Load only reads.")
-        : held;
+        : pooledBuffer;
 
     private void Drain(byte[] bytes)
     {
@@ -146,7 +146,7 @@ internal sealed class CallbackStream : Stream
         end = 0;
     }
 
-    private int Take(byte[] bytes, Span<byte> into)
+    private int CopyBuffered(byte[] bytes, Span<byte> into)
     {
         int count = Math.Min(into.Length, end - start);
         bytes.AsSpan(start, count).CopyTo(into);
@@ -154,15 +154,15 @@ internal sealed class CallbackStream : Stream
         return count;
     }
 
-    private int Fetch(Span<byte> into) =>
+    private int ReadNative(Span<byte> into) =>
         Native.rsl_input_read(native, into, (nuint)into.Length, out nuint count) == 0 ? (int)count : throw new IOException(Errors.Last());
 
     private void End(bool drains)
     {
-        lock (gate)
+        lock (bufferLock)
         {
-            byte[] bytes = held!;
-            held = null;
+            byte[] bytes = pooledBuffer!;
+            pooledBuffer = null;
             if (drains)
             {
                 Drain(bytes);

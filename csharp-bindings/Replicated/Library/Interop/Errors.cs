@@ -8,7 +8,7 @@ internal static unsafe class Errors
 {
     internal static string Last() => Marshalling.Text(&Native.rsl_last_error, 1024);
 
-    /// <summary>Call it on the thread that got the status, which has the text.</summary>
+    /// <summary>Throws for an error status. Call it on the thread that got the status, because the error message is thread-local.</summary>
     internal static void Check(int status, Application? application = null, ReplicatedSettings? settings = null)
     {
         if (status == 0)
@@ -44,7 +44,7 @@ internal static unsafe class Errors
         };
     }
 
-    /// <summary>Comes before every other first call, so that a missing or old library is named as such.</summary>
+    /// <summary>Checks the native library before any other call, so that a missing or old library gets a clear message.</summary>
     internal static void CheckLibrary()
     {
         uint version;

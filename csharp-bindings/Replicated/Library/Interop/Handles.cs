@@ -18,7 +18,7 @@ internal abstract class Handle() : SafeHandle(0, ownsHandle: true)
 
     protected override bool ReleaseHandle()
     {
-        // It waits for all callbacks, and this may be one of them, or the thread of the finalizers.
+        // Free waits for all callbacks. So it cannot run on this thread, which may be in a callback or be the finalizer thread.
         _ = Threads.Run(() =>
         {
             Free();
@@ -41,14 +41,14 @@ internal sealed class SetHandle : Handle
 internal static class Threads
 {
     [ThreadStatic]
-    private static int callbacks;
+    private static int callbackDepth;
 
     /// <summary>Whether the library has called the code that runs on this thread, and may wait for its return.</summary>
-    internal static bool IsInCallback => callbacks > 0;
+    internal static bool IsInCallback => callbackDepth > 0;
 
     internal static Callback EnterCallback()
     {
-        callbacks++;
+        callbackDepth++;
         return default;
     }
 
@@ -62,6 +62,6 @@ internal static class Threads
 
     internal readonly struct Callback : IDisposable
     {
-        public void Dispose() => callbacks--;
+        public void Dispose() => callbackDepth--;
     }
 }

@@ -1,4 +1,4 @@
-// Texts, times and bytes on their way through the C ABI.
+// Converts strings, times and bytes for the C ABI.
 
 using System.Buffers;
 using System.Runtime.CompilerServices;
@@ -9,15 +9,15 @@ namespace Rsl.Interop;
 
 internal static unsafe class Marshalling
 {
-    /// <summary>A thread keeps no larger buffer.</summary>
-    private const int LargestKept = 1 << 20;
+    /// <summary>The capacity of the largest buffer that a thread keeps for reuse.</summary>
+    private const int MaxSpareCapacity = 1 << 20;
 
     [ThreadStatic]
     private static ArrayBufferWriter<byte>? spare;
 
     internal static string Text(byte* text) => Marshal.PtrToStringUTF8((nint)text) ?? "";
 
-    /// <summary>Takes the text of a function that cuts it to fit and returns its full length.</summary>
+    /// <summary>Gets a string from a native function that truncates it to the buffer and returns its full length.</summary>
     internal static string Text(delegate*<byte*, nuint, nuint> copy, int likelyLength)
     {
         for (byte[] buffer = new byte[likelyLength]; ;)
@@ -34,8 +34,8 @@ internal static unsafe class Marshalling
         }
     }
 
-    /// <summary>The library would see only the part before a NUL, and so name another file or member.</summary>
-    internal static string Whole(string text, [CallerArgumentExpression(nameof(text))] string? name = null)
+    /// <summary>Refuses a string with a NUL. The library would see only the part before it, which may name another file or member.</summary>
+    internal static string CheckNoNul(string text, [CallerArgumentExpression(nameof(text))] string? name = null)
     {
         ArgumentNullException.ThrowIfNull(text, name);
         return text.Contains('\0') ? throw new ArgumentException("The text has a NUL character.", name) : text;
@@ -49,11 +49,14 @@ internal static unsafe class Marshalling
         return DateTimeOffset.UnixEpoch.AddTicks((long)Math.Min(microseconds, latest) * TimeSpan.TicksPerMicrosecond);
     }
 
-    /// <summary>It rounds up, so that an alarm is due when it comes.</summary>
+    /// <summary>Converts a time to microseconds since 1970. It rounds up, so that an alarm never fires early.</summary>
     internal static ulong Microseconds(DateTimeOffset time) =>
         (ulong)((Math.Max((time - DateTimeOffset.UnixEpoch).Ticks, 0) + TimeSpan.TicksPerMicrosecond - 1) / TimeSpan.TicksPerMicrosecond);
 
-    /// <summary>Takes the buffer away from the thread, because Apply may write a command while its answer has one.</summary>
+    /// <summary>
+    /// Returns a buffer for the caller's exclusive use. The thread's spare one is taken out of its slot, because Apply may write a command
+    /// while the buffer for its answer is in use.
+    /// </summary>
     internal static ArrayBufferWriter<byte> RentBuffer()
     {
         ArrayBufferWriter<byte> buffer = spare ?? new();
@@ -64,7 +67,7 @@ internal static unsafe class Marshalling
     internal static void Return(ArrayBufferWriter<byte> buffer)
     {
         buffer.ResetWrittenCount();
-        spare = buffer.Capacity <= LargestKept ? buffer : null;
+        spare = buffer.Capacity <= MaxSpareCapacity ? buffer : null;
     }
 
     internal static void Write(nint output, ReadOnlySpan<byte> bytes)
@@ -76,7 +79,7 @@ internal static unsafe class Marshalling
     }
 
     /// <summary>Keeps an object alive for the library, until <see cref="Free"/>.</summary>
-    internal static nint Keep(object target) => GCHandle.ToIntPtr(GCHandle.Alloc(target));
+    internal static nint AllocContext(object target) => GCHandle.ToIntPtr(GCHandle.Alloc(target));
 
     internal static T Target<T>(nint context) => (T)GCHandle.FromIntPtr(context).Target!;
 

@@ -49,7 +49,7 @@ internal static unsafe partial class Native
     [LibraryImport(Library)]
     internal static partial int rsl_input_read(nint input, Span<byte> buffer, nuint cap, out nuint count);
 
-    // A setting is two pointers, so an array of names and values in turn is an array of settings.
+    // A setting is two pointers, so an array of alternating names and values is an array of settings.
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_replica_start(in Table application, string[] settings, nuint count, out ReplicaHandle replica);
 

@@ -12,7 +12,7 @@ internal sealed record Held(Application Application, object Value);
 
 internal static unsafe class StateCallbacks
 {
-    /// <summary>Returns the table for one start, which releases it whether or not it succeeds.</summary>
+    /// <summary>Returns the callback table for one start. The library releases its context whether or not the start succeeds.</summary>
     internal static Native.Table Table(Application application)
     {
         bool Is(Type kind) => application.State.IsAssignableTo(kind);
@@ -45,11 +45,11 @@ internal static unsafe class StateCallbacks
             Note = isOnDisk ? &Note : null,
             States = application.HasSeparateStates ? Native.StatesSeparate : Native.StatesMayShare,
             DigestScheme = Saving.Flaws.UsesHelper(application.State) ? Saving.Digester.Scheme : 0,
-            Context = Keep(application),
+            Context = AllocContext(application),
         };
     }
 
-    /// <summary>Has the member raise an alert. A program that calls Load itself has no member.</summary>
+    /// <summary>Makes the member raise an alert. It does nothing if the program has called Load itself, outside a callback.</summary>
     internal static void NoteUnknownValue(string name)
     {
         if (Threads.IsInCallback)
@@ -100,7 +100,7 @@ internal static unsafe class StateCallbacks
         Application application = Target<Application>(context);
         try
         {
-            *state = Keep(new Held(application, application.Create(Text(store))));
+            *state = AllocContext(new Held(application, application.Create(Text(store))));
             return 0;
         }
         catch (Exception error)
@@ -159,7 +159,7 @@ internal static unsafe class StateCallbacks
         Run(state, "Snapshot", (nint)snapshot, static (held, into) =>
         {
             Snapshot taken = ((ISnapshotState)held.Value).Snapshot() ?? throw new InvalidOperationException("The snapshot is null.");
-            *(nint*)into = Keep(held with { Value = taken });
+            *(nint*)into = AllocContext(held with { Value = taken });
         });
 
     [UnmanagedCallersOnly]

@@ -19,7 +19,7 @@ internal sealed unsafe class TestSteps
         int status = Native.rsl_test_set_start(StateCallbacks.Table(application), (uint)members, pairs, (nuint)pairs.Length / 2, out handle);
         if (status != 0 && application.CreationFailure is Exception cause)
         {
-            // The library gives only the consequence if the factory has failed on one of its threads.
+            // If the factory has failed on a thread of the library, the library's message does not name that cause.
             throw new ReplicatedException(Failure.Failed, isNotExecuted: false, $"A state cannot be created: {cause.Message}", cause);
         }
         Errors.Check(status, application, settings);
@@ -129,7 +129,7 @@ internal sealed unsafe class TestSteps
 
     private Task RunAsync(Functions functions, Func<SetHandle, nint, int> step) => RunAsync(set =>
     {
-        nint context = Keep(functions);
+        nint context = AllocContext(functions);
         try
         {
             return step(set, context);

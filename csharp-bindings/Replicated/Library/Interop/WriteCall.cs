@@ -1,4 +1,4 @@
-// A write in flight. These objects are used again, so that a write allocates nothing.
+// A write in flight. These objects are pooled, so that a write allocates nothing.
 
 using System.Buffers;
 using System.Collections.Concurrent;
@@ -9,39 +9,41 @@ namespace Rsl.Interop;
 
 internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSource<TAnswer>
 {
-    private const int MostSpares = 4096;
+    private const int MaxPoolSize = 4096;
 
-    private static readonly ConcurrentQueue<WriteCall<TCommand, TAnswer>> Spares = [];
-    private static int spareCount;
+    private static readonly ConcurrentQueue<WriteCall<TCommand, TAnswer>> Pool = [];
+    private static int poolSize;
 
     private ManualResetValueTaskSourceCore<TAnswer> source = new() { RunContinuationsAsynchronously = true };
     private Replica? replica;
     private CancellationTokenRegistration registration;
 
-    /// <summary>It is 0 unless somebody listens to the durations.</summary>
-    private long began;
+    /// <summary>The timestamp of the start of the write. It is 0 unless the histogram of durations has a listener.</summary>
+    private long startTimestamp;
 
-    /// <summary>Whether the outcome or the cancellation has come, of which the first counts.</summary>
+    /// <summary>Whether the outcome or a cancellation has arrived. Only the first of them counts.</summary>
     private bool isSettled;
-    private bool isTaken;
+    private bool isResultTaken;
 
-    /// <summary>The library and the caller each hold the object. After a cancellation, the library does so for longer.</summary>
-    private int holders;
+    /// <summary>
+    /// The reference count. The library and the caller each have one reference, and after a cancellation the library's lasts longer.
+    /// </summary>
+    private int referenceCount;
 
     internal static ValueTask<TAnswer> Start(Replica replica, TCommand command, in WriteOptions options, CancellationToken token)
     {
         Native.Write write = Describe(options);
         if (replica.Starting is Task start)
         {
-            return new(Later.Write<TCommand, TAnswer>(start, replica, command, options, token));
+            return new(DeferredWrite.Write<TCommand, TAnswer>(start, replica, command, options, token));
         }
-        if (Spares.TryDequeue(out WriteCall<TCommand, TAnswer>? call))
+        if (Pool.TryDequeue(out WriteCall<TCommand, TAnswer>? call))
         {
-            Interlocked.Decrement(ref spareCount);
+            Interlocked.Decrement(ref poolSize);
         }
         call ??= new();
-        (call.replica, call.isSettled, call.isTaken, call.holders) = (replica, false, false, 2);
-        call.began = replica.Meters?.TimesWrites == true ? Stopwatch.GetTimestamp() : 0;
+        (call.replica, call.isSettled, call.isResultTaken, call.referenceCount) = (replica, false, false, 2);
+        call.startTimestamp = replica.Meters?.TimesWrites == true ? Stopwatch.GetTimestamp() : 0;
         ValueTask<TAnswer> answer = new(call, call.source.Version);
         call.Begin(replica, command, write, options.Key.GetValueOrDefault(), token);
         return answer;
@@ -49,7 +51,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
 
     public TAnswer GetResult(short token)
     {
-        if (source.GetStatus(token) == ValueTaskSourceStatus.Pending || Interlocked.Exchange(ref isTaken, true))
+        if (source.GetStatus(token) == ValueTaskSourceStatus.Pending || Interlocked.Exchange(ref isResultTaken, true))
         {
             throw new InvalidOperationException("The ValueTask of a write must be awaited, and only once. AsTask gives a Task for other uses.");
         }
@@ -110,21 +112,21 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         };
     }
 
-    private void Begin(Replica at, TCommand command, Native.Write write, in IdempotencyKey key, CancellationToken token)
+    private void Begin(Replica target, TCommand command, Native.Write write, in IdempotencyKey key, CancellationToken token)
     {
         ArrayBufferWriter<byte> buffer = Marshalling.RentBuffer();
         nint context = 0;
         try
         {
-            ReplicaHandle handle = at.Handle;
+            ReplicaHandle handle = target.Handle;
             if (token.IsCancellationRequested)
             {
                 throw new WriteCanceledException(isNotExecuted: true, token);
             }
-            write.RequiredVersion = at.Typed<TCommand, TAnswer>().Encode(command, buffer);
+            write.RequiredVersion = target.Typed<TCommand, TAnswer>().Encode(command, buffer);
             registration = token.UnsafeRegister(
                 static (call, token) => ((WriteCall<TCommand, TAnswer>)call!).Settle(default, new WriteCanceledException(false, token)), this);
-            context = Marshalling.Keep(this);
+            context = Marshalling.AllocContext(this);
             ReadOnlySpan<byte> request = key.Request.GetValueOrDefault().Span;
             fixed (byte* bytes = buffer.WrittenSpan, keyBytes = key.Bytes.Span, requestBytes = request)
             {
@@ -141,7 +143,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
             {
                 Marshalling.Free(context);
             }
-            Finish(default, at.Translate(error));
+            Finish(default, target.Translate(error));
         }
         Marshalling.Return(buffer);
     }
@@ -151,7 +153,7 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         // This waits for a cancellation that is under way, which must not reach the next use of the object.
         registration.Dispose();
         registration = default;
-        replica!.Meters?.CountWrite(began, failure);
+        replica!.Meters?.CountWrite(startTimestamp, failure);
         Settle(answer, failure);
         Release();
     }
@@ -181,22 +183,22 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
 
     private void Release()
     {
-        if (Interlocked.Decrement(ref holders) > 0)
+        if (Interlocked.Decrement(ref referenceCount) > 0)
         {
             return;
         }
         source.Reset();
         replica = null;
-        if (Volatile.Read(ref spareCount) < MostSpares)
+        if (Volatile.Read(ref poolSize) < MaxPoolSize)
         {
-            Interlocked.Increment(ref spareCount);
-            Spares.Enqueue(this);
+            Interlocked.Increment(ref poolSize);
+            Pool.Enqueue(this);
         }
     }
 }
 
-/// <summary>A write that comes while a host still starts its member. It is apart because unsafe code cannot await.</summary>
-file static class Later
+/// <summary>A write that comes while a host still starts its member. This class is separate because unsafe code cannot await.</summary>
+file static class DeferredWrite
 {
     internal static async Task<TAnswer> Write<TCommand, TAnswer>(
         Task start, Replica replica, TCommand command, WriteOptions options, CancellationToken token)

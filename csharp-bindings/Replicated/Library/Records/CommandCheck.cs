@@ -14,7 +14,7 @@ using Rsl.Saving;
 
 namespace Rsl.Records;
 
-/// <summary>A field whose stated default a command without it does not get.</summary>
+/// <summary>A field whose declared default the serializer ignores when a command lacks the field.</summary>
 /// <param name="Name">The type and the field, as in the source.</param>
 /// <param name="Cure">What makes the serializer use the default.</param>
 /// <param name="Key">Its type and its name in JSON. It is null if this build, too, may write a command without the field.</param>
@@ -96,7 +96,7 @@ internal static class CommandCheck
         var member = property.AttributeProvider as MemberInfo;
         if (member?.GetCustomAttribute<JsonIgnoreAttribute>() is { } own)
         {
-            // The attribute goes before the options. The serializer makes a predicate of it, which a modifier may have replaced.
+            // The attribute overrides the options. The serializer makes a predicate of it, which a modifier may have replaced.
             return own.Condition == JsonIgnoreCondition.Never
                 && (property.ShouldSerialize is null || property.ShouldSerialize.Method.Module == typeof(JsonPropertyInfo).Module);
         }

@@ -6,26 +6,26 @@ using System.Text.Json.Serialization.Metadata;
 
 namespace Rsl.Records;
 
-/// <summary>It writes the bytes of the usual codec. Only a RecordState whose commands have such fields gets it.</summary>
-internal sealed class DemandingCodec<T>(Codec<T> usual, List<IgnoredDefault> fields) : Codec<T>
+/// <summary>Wraps a codec, and writes the same bytes. It is used only for a RecordState whose commands have such fields.</summary>
+internal sealed class DemandingCodec<T>(Codec<T> inner, List<IgnoredDefault> fields) : Codec<T>
 {
-    private readonly Codec<T> demanding = Demanding(usual, fields);
+    private readonly Codec<T> demanding = Demanding(inner, fields);
 
-    public override void Encode(T value, IBufferWriter<byte> into) => usual.Encode(value, into);
+    public override void Encode(T value, IBufferWriter<byte> into) => inner.Encode(value, into);
 
-    public override T Decode(ReadOnlySpan<byte> bytes) => Read(bytes, isWhole: false);
+    public override T Decode(ReadOnlySpan<byte> bytes) => Read(bytes, checksSeal: false);
 
     internal override void EncodeCommand(T command, ArrayBufferWriter<byte> into, bool wantsSeal)
     {
         int start = into.WrittenCount;
-        usual.EncodeCommand(command, into, wantsSeal);
+        inner.EncodeCommand(command, into, wantsSeal);
         // A converter of the service may leave out what the contract would write. That must not end every member.
         Decode(into.WrittenSpan[start..]);
     }
 
-    internal override T DecodeCommand(ReadOnlySpan<byte> bytes) => Read(bytes, isWhole: true);
+    internal override T DecodeCommand(ReadOnlySpan<byte> bytes) => Read(bytes, checksSeal: true);
 
-    internal override List<string> ValuesWithoutAField(T command, ReadOnlySpan<byte> bytes) => usual.ValuesWithoutAField(command, bytes);
+    internal override List<string> ValuesWithoutAField(T command, ReadOnlySpan<byte> bytes) => inner.ValuesWithoutAField(command, bytes);
 
     private static Codec<T> Demanding(Codec<T> codec, List<IgnoredDefault> fields) => codec.With(contract =>
     {
@@ -37,7 +37,7 @@ internal sealed class DemandingCodec<T>(Codec<T> usual, List<IgnoredDefault> fie
         }
     });
 
-    private static bool Reads(Codec<T> codec, byte[] bytes)
+    private static bool CanDecode(Codec<T> codec, byte[] bytes)
     {
         try
         {
@@ -50,17 +50,17 @@ internal sealed class DemandingCodec<T>(Codec<T> usual, List<IgnoredDefault> fie
         }
     }
 
-    private T Read(ReadOnlySpan<byte> bytes, bool isWhole)
+    private T Read(ReadOnlySpan<byte> bytes, bool checksSeal)
     {
         try
         {
-            return isWhole ? demanding.DecodeCommand(bytes) : demanding.Decode(bytes);
+            return checksSeal ? demanding.DecodeCommand(bytes) : demanding.Decode(bytes);
         }
         catch (JsonException)
         {
             // Only the wording of the serializer's message tells which field it has missed, so each one is tried alone.
             byte[] command = bytes.ToArray();
-            if (Reads(usual, command) && fields.Find(field => !Reads(Demanding(usual, [field]), command)) is IgnoredDefault lacking)
+            if (CanDecode(inner, command) && fields.Find(field => !CanDecode(Demanding(inner, [field]), command)) is IgnoredDefault lacking)
             {
                 throw new JsonException(lacking.Refusal);
             }

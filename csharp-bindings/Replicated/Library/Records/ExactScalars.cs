@@ -21,7 +21,7 @@ internal sealed class ExactStrings : JsonConverter<string>
 
     internal static void WriteText(Utf8JsonWriter writer, string text)
     {
-        if (LeafShape.IsWhole(text))
+        if (LeafShape.IsValidUtf16(text))
         {
             writer.WriteStringValue(text);
             return;

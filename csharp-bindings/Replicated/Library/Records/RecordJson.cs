@@ -16,7 +16,7 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
     /// <summary>Begins each checkpoint. JsonState never writes it, and reads it as white space.</summary>
     internal const byte Mark = (byte)'\n';
 
-    /// <summary>Of the load on this thread. The serializer passes no context to a contract.</summary>
+    /// <summary>The check for missing fields in the load on this thread. The serializer passes no context to a contract.</summary>
     [ThreadStatic]
     private static MissingFields? missing;
 
@@ -76,7 +76,7 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
 
     internal void Write(object? value, Stream stream) => JsonSerializer.Serialize(stream, value, Contract);
 
-    /// <summary>Returns what writes the data as it is now. Only its fields and collections can change.</summary>
+    /// <summary>Returns a function that writes the data as it is now. Only its fields and collections can change.</summary>
     internal Action<Stream> Copy(object? value)
     {
         if (table is not null || data.IsValueType)

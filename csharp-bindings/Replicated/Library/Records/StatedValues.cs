@@ -31,7 +31,7 @@ internal sealed class StatedValues
         }
     }
 
-    /// <summary>The values are those of a constructor without parameters, and not the defaults of parameters.</summary>
+    /// <summary>Whether the values come from a constructor without parameters, and not from the defaults of parameters.</summary>
     internal bool RunsInitializers { get; }
 
     internal bool HasDefault(Field field) => defaults.ContainsKey(field);
@@ -86,7 +86,9 @@ internal sealed class StatedValues
             ? Enum.ToObject(plain, number)
             : parameter.DefaultValue;
 
-    /// <summary>Those with exactly its name, as in a positional record, go before those of further constructors.</summary>
+    /// <summary>
+    /// Returns the constructor parameters for a field. If some have exactly its name, as in a positional record, it returns only those.
+    /// </summary>
     private ParameterInfo[] ParametersOf(Field field)
     {
         ParameterInfo[] all = [.. constructors.SelectMany(one => one.Info.GetParameters()).Where(one => FieldOf(one) == field)];

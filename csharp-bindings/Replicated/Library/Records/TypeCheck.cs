@@ -1,7 +1,7 @@
-// Names each field whose type a RecordState refuses, with the cure [V7-60].
+// Names each field whose type a RecordState refuses, with the remedy [V7-60].
 //
-// A value cannot change in place, and is compared by its contents. So no program notices that a load makes
-// two values of one. Only the data itself and its collections change, and ObjectCheck looks at those.
+// A value cannot change in place, and is compared by its contents. So no program notices that a load turns one shared value into two
+// copies. Only the data itself and its collections change, and ObjectCheck looks at those.
 
 using System.Collections;
 using System.Reflection;

@@ -22,10 +22,12 @@ internal sealed class CollectionShape : Shape
     /// <summary>The items of a priority queue.</summary>
     private readonly PropertyInfo? unordered;
 
-    /// <summary>For a collection that is made empty and then filled: the method that takes an item, or all items of a priority queue.</summary>
+    /// <summary>
+    /// The method that adds an item, or all items of a priority queue. It is null unless the collection is created empty and then filled.
+    /// </summary>
     private readonly MethodInfo? add;
 
-    /// <summary>For one that cannot change: the static method that makes it from its items.</summary>
+    /// <summary>The static method that creates an immutable collection from its items.</summary>
     private readonly MethodInfo? create;
 
     internal CollectionShape(Type type, Type item)
@@ -71,10 +73,13 @@ internal sealed class CollectionShape : Shape
 
     private Type Items => typeof(IEnumerable<>).MakeGenericType(item);
 
-    /// <summary>The shape that a checkpoint names for such a collection. One that nobody can make is loaded as the usual one of its family.</summary>
+    /// <summary>
+    /// The shape that a checkpoint names for such a collection. One that cannot be constructed is loaded as the default collection of its
+    /// family.
+    /// </summary>
     internal Shape Named => CanBuild ? this : Of(UsualType());
 
-    /// <summary>What JSON alone gives to a place of this type.</summary>
+    /// <summary>The collection that a load creates for this declared type if the JSON names no other.</summary>
     private CollectionShape Usual => field ??= CanBuild ? this : UsualType() is Type usual && usual.IsAssignableTo(Type) ? (CollectionShape)Of(usual) : this;
 
     /// <summary>In a field of an interface type, a program cannot tell the collections of one family apart.</summary>
@@ -87,7 +92,7 @@ internal sealed class CollectionShape : Shape
         : IsOfPlatform(type) && type.Name == "PriorityQueue`2" ? typeof(ValueTuple<,>).MakeGenericType(type.GenericTypeArguments)
         : type.GetInterfaces().Append(type).FirstOrDefault(one => one.Name == "IEnumerable`1")?.GenericTypeArguments[0];
 
-    /// <summary>Null for the default comparer.</summary>
+    /// <summary>Returns the comparer of a collection, or null if that is the default one.</summary>
     internal object? ComparerOf(object value) =>
         comparer?.GetValue(value) is var own && own != usualComparer && (Sorts || own != StringComparer.Ordinal) ? own : null;
 
@@ -102,7 +107,7 @@ internal sealed class CollectionShape : Shape
         {
             throw saver.Refusal(Type, flaw);
         }
-        // A place for objects may hold a list of strings, and gets a list of objects back.
+        // A field that is declared for objects may hold a list of strings. A load gives it a list of objects.
         CollectionShape saved = declared as CollectionShape ?? this;
         if (saved.isMap && ((ObjectShape)Item).Fields is [Field key, Field mapped]
             && ItemsOf(value).All(one => key.Shape is LeafShape names && names.IsName(key.Info.GetValue(one)!)))
@@ -119,7 +124,7 @@ internal sealed class CollectionShape : Shape
             saver.Json?.WriteEndObject();
             return;
         }
-        // Release 1.1.0 reads no list of pairs, and would turn a stack over.
+        // Release 1.1.0 reads no list of pairs, and would reverse a stack.
         if (saved.isMap || (isStack && ItemsOf(value).Skip(1).Any()))
         {
             saver.Extend();

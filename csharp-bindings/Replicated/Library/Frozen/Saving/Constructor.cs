@@ -49,14 +49,14 @@ internal sealed class Constructor
     {
         if (parameters.Length == 0)
         {
-            Succeeds(value, []);
+            TryInvoke(value, []);
         }
         return parameters.Length == 0;
     }
 
     /// <summary>
-    /// A constructor may refuse the present values, as one does that demands a first quantity above 0. It then gets other ones. Returns
-    /// false if it refuses all. The object then has what was set before the exception.
+    /// Runs the constructor with the loaded values. If it throws, for example because it demands a positive quantity, it is tried again
+    /// with invented arguments. Returns false if all attempts throw. The object then keeps what was set before the exception.
     /// </summary>
     internal bool Run(object value, Loaded[] values)
     {
@@ -67,10 +67,10 @@ internal sealed class Constructor
             {
                 Loaded? own = parameters[at].Field is >= 0 and var index ? values[index] : null;
                 // No invented value may stay in a field that the checkpoint lacks.
-                arguments[at] = attempt == 0 && own is { IsRead: true, IsComplete: true, Value: var read } ? Lent(read)
+                arguments[at] = attempt == 0 && own is { IsRead: true, IsComplete: true, Value: var read } ? DefensiveCopy(read)
                     : Invented(at, attempt < 2 || own is { IsRead: false } ? 0 : 1, MaxNesting);
             }
-            if (Succeeds(value, arguments))
+            if (TryInvoke(value, arguments))
             {
                 return true;
             }
@@ -78,24 +78,24 @@ internal sealed class Constructor
         return false;
     }
 
-    /// <summary>A new object. Other numbers give the constructor other arguments.</summary>
+    /// <summary>Creates an object with invented arguments. Different numbers give different arguments.</summary>
     internal object Sample(int number, int nesting = MaxNesting)
     {
         object value = RuntimeHelpers.GetUninitializedObject(shape.Type);
-        bool Runs(int with) => Succeeds(value, [.. parameters.Select((_, at) => Invented(at, with, nesting))]);
+        bool Runs(int with) => TryInvoke(value, [.. parameters.Select((_, at) => Invented(at, with, nesting))]);
         _ = Runs(number) || (parameters.Length > 0 && Runs(number == 0 ? 1 : 0));
         return value;
     }
 
-    /// <summary>A constructor may change a collection, or put it into several fields.</summary>
-    private static object? Lent(object? value) => value is not null && Shape.Of(value.GetType()) is CollectionShape own ? own.CopyIfMutable(value) : value;
+    /// <summary>Copies a mutable collection, because a constructor may change its argument or put it into several fields.</summary>
+    private static object? DefensiveCopy(object? value) => value is not null && Shape.Of(value.GetType()) is CollectionShape own ? own.CopyIfMutable(value) : value;
 
     private int FieldOf(ParameterInfo parameter) => Array.FindIndex(shape.Fields, one =>
         one.Info.FieldType.IsAssignableTo(parameter.ParameterType)
         && new[] { one.Name, Shape.NameOf(one.Info) }
             .Any(name => name.TrimStart('_').Equals(parameter.Name, StringComparison.OrdinalIgnoreCase)));
 
-    private bool Succeeds(object value, object?[] arguments)
+    private bool TryInvoke(object value, object?[] arguments)
     {
         try
         {

@@ -22,7 +22,9 @@ internal sealed class Digester : Walk
     /// <summary>The objects of the tracked shapes. One whose hash is not complete yet is a part of a cycle.</summary>
     private readonly Dictionary<object, ulong> known = new(ReferenceEqualityComparer.Instance);
 
-    /// <summary>The hashes of the endless objects. They count as a set, because no order leads through a cycle.</summary>
+    /// <summary>
+    /// The hashes of the objects from which a cycle can be reached. They count as a set, because a cycle has no defined order.
+    /// </summary>
     private readonly HashSet<ulong> endless = [];
 
     private readonly List<Shape> open = [];
@@ -66,7 +68,7 @@ internal sealed class Digester : Walk
 
     internal static ulong HashText(ReadOnlySpan<char> text) => text.IsEmpty ? 0 : Finish(Append((1, 2), text), text.Length);
 
-    /// <summary>The hash of their text in JSON, which is Base64.</summary>
+    /// <summary>Hashes bytes as their JSON text, which is Base64.</summary>
     internal static ulong HashBytes(ReadOnlySpan<byte> bytes)
     {
         const int Step = 192;

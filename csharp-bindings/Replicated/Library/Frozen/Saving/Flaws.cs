@@ -10,7 +10,7 @@ internal static class Flaws
     internal static bool UsesHelper(Type state) =>
         Shape.FieldsOf(state).Select(one => one.Field.FieldType).Append(state).Any(typeof(IStateHelper).IsAssignableFrom);
 
-    /// <summary>One message for each field, with its cure.</summary>
+    /// <summary>Returns one message for each field that would be lost, with the remedy.</summary>
     internal static List<string> Of(Type state)
     {
         List<string> found = [];

@@ -31,7 +31,7 @@ internal sealed class LeafShape : Shape
     private readonly object? zero;
 
     /// <param name="type">Its type.</param>
-    /// <param name="converter">That of its field, if any.</param>
+    /// <param name="converter">The converter of its field, if that has one.</param>
     internal LeafShape(Type type, JsonConverter? converter = null)
         : base(type)
     {
@@ -53,7 +53,7 @@ internal sealed class LeafShape : Shape
                 || FieldsOf(type).Any(field => field.Owner.IsDefined(typeof(JsonExtensionDataAttribute))));
 
     /// <summary>Whether a text has no half of a surrogate pair, which the writer would replace.</summary>
-    internal static bool IsWhole(ReadOnlySpan<char> text)
+    internal static bool IsValidUtf16(ReadOnlySpan<char> text)
     {
         for (int at; (at = text.IndexOfAnyInRange('\uD800', '\uDFFF')) >= 0; text = text[(at + 2)..])
         {
@@ -65,15 +65,15 @@ internal sealed class LeafShape : Shape
         return true;
     }
 
-    /// <summary>The JSON of a text that is not whole.</summary>
+    /// <summary>Returns the JSON of a string that contains an unpaired surrogate.</summary>
     internal static string Escaped(string text) => $"\"{string.Concat(text.Select(unit => $"\\u{(int)unit:x4}"))}\"";
 
-    /// <summary>A place of the type object can hold anything. JSON alone gives it a JsonElement.</summary>
+    /// <summary>A field of the type object can hold anything. Without a wrapper, a load gives it a JsonElement.</summary>
     internal override Shape For(object value) => Type != typeof(object) || value is JsonElement ? this : base.For(value);
 
     internal override void Write(object value, Shape declared, Saver saver)
     {
-        if (isPlain && value is string or char && value.ToString() is string text && !IsWhole(text))
+        if (isPlain && value is string or char && value.ToString() is string text && !IsValidUtf16(text))
         {
             saver.Extend();
             saver.Json?.WriteRawValue(Escaped(text), skipInputValidation: true);
@@ -105,7 +105,7 @@ internal sealed class LeafShape : Shape
             return zero is char ? char.Parse(tokens.Text()) : tokens.Text();
         }
         ReadOnlySpan<byte> bytes = tokens.WholeValue();
-        // Such an object is a lock.
+        // A plain object serves as a lock, so the existing one is kept.
         return Type == typeof(object) && place.Made?.GetType() == Type && bytes.SequenceEqual("{}"u8) ? place.Made : typed.Decode(bytes);
     }
 
@@ -114,7 +114,7 @@ internal sealed class LeafShape : Shape
     {
         if (key is string or char or int or long or Guid || Type == typeof(object))
         {
-            return Type != typeof(object) && (key is not (string or char) || IsWhole(key.ToString()));
+            return Type != typeof(object) && (key is not (string or char) || IsValidUtf16(key.ToString()));
         }
         try
         {
@@ -234,7 +234,10 @@ internal sealed class LeafShape : Shape
         private JsonTypeInfo<T> Info =>
             field ??= converter is null ? (JsonTypeInfo<T>)Options.GetTypeInfo(typeof(T)) : JsonMetadataServices.CreateValueInfo<T>(Options, converter);
 
-        /// <summary>The serializer refuses an element with half a surrogate pair. In JSON, only a text can have the sign of a wrapper.</summary>
+        /// <summary>
+        /// The serializer refuses an element with half a surrogate pair. In JSON, only a string can contain the character that marks a
+        /// wrapper.
+        /// </summary>
         internal override byte[] Encode(object value) => (converter is null ? value : null) switch
         {
             JsonElement { ValueKind: JsonValueKind.Undefined } => [.. "null"u8],

@@ -43,13 +43,13 @@ internal sealed class Loader : Walk
 
     internal bool IsExtended { get; }
 
-    /// <summary>The save has made sure that no other object passes for a static instance.</summary>
+    /// <summary>Whether the save has ensured that no other object can be mistaken for a static instance.</summary>
     internal bool TellsInstances { get; }
 
     internal bool IsAtWrapper => IsExtended && Tokens.Current == JsonTokenType.StartObject && Tokens.ContinuesWith("\"<"u8);
 
     /// <param name="tokens">The checkpoint.</param>
-    /// <param name="shape">That of the data.</param>
+    /// <param name="shape">The shape of the data.</param>
     /// <param name="made">The data that the factory has made.</param>
     /// <param name="own">See <see cref="PartsOf"/>.</param>
     /// <param name="onUnknown">Gets each saved name that has no field and is not listed as removed.</param>
@@ -93,7 +93,10 @@ internal sealed class Loader : Walk
         }
     }
 
-    /// <summary>Runs an action as soon as all that was read since <see cref="OpenReferences"/> had this value has its fields.</summary>
+    /// <summary>
+    /// Runs an action as soon as every object that was read after the mark has its fields. The mark is an earlier value of
+    /// <see cref="OpenReferences"/>.
+    /// </summary>
     internal void WhenComplete(int mark, Action action)
     {
         if (mark == OpenReferences || inCycles.Count == 0)
@@ -104,7 +107,7 @@ internal sealed class Loader : Walk
         waiting.Add(action);
     }
 
-    /// <summary>The loader stands at a name for which the type has no field.</summary>
+    /// <summary>Skips a field that the type does not have. The current token is its name.</summary>
     internal void SkipField(Type owner)
     {
         string name = Tokens.Text();

@@ -86,8 +86,8 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         Array.Find(derived, one => Convert.ToString(one.TypeDiscriminator, CultureInfo.InvariantCulture) == tag)?.DerivedType;
 
     /// <summary>
-    /// Null unless a load could mistake the value for another object, which is a static instance. Otherwise the name of the static field
-    /// that holds the value, or an empty text if none does.
+    /// Returns null unless a load could mistake the value for a different object that is a static instance. Otherwise it returns the name
+    /// of the static field that holds the value, or an empty string if none does.
     /// </summary>
     internal string? InstanceName(object value)
     {
@@ -182,7 +182,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
     private static bool ReachesMutable(Shape shape, HashSet<Shape> seen) =>
         seen.Add(shape) && (shape.IsMutable || shape.Parts.Any(part => ReachesMutable(part.Shape, seen)));
 
-    /// <summary>The loader stands at the first name, or at the end of the object.</summary>
+    /// <summary>Reads the fields of an object. The current token is the first name, or the end of the object.</summary>
     private object ReadFields(Loader loader, Place place)
     {
         if (Type.IsAbstract)
@@ -256,7 +256,8 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         {
             return new(IsRead: true, new Unsorted(sorted, sorted.ReadItems(loader)), IsWrapped: true, IsComplete: false);
         }
-        // Release 1.1.0 has saved no comparers. That of a sample may drop or refuse items, so they wait for the one from the constructor.
+        // Release 1.1.0 has saved no comparers. The comparer of a sample object may drop or refuse items, so they wait for the one from the
+        // constructor.
         if (!isMade && Constructor.TakesOnlyFields && !loader.IsExtended && loader.Tokens.Current != JsonTokenType.Null
             && template is { Comparer: object sample, Shape: CollectionShape { CanRefill: true } shape }
             && (one.Shape as CollectionShape)?.Target(template) == shape)
@@ -264,7 +265,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
             List<object?> items = shape.ReadItems(loader);
             return new(IsRead: true, shape.Build(Constructor.Takes(at) ? items : [], sample), IsWrapped: false, IsComplete: true, items);
         }
-        // Whoever has made a kept object may have put a shared collection into it.
+        // The code that created a reused object may have put a shared collection into it.
         object? made = isMade && template is { IsOwn: true } && one.Info.GetValue(value) is object own && (!isKept || loader.Owns(own)) ? own : null;
         object? read = loader.Checked(loader.Read(one.Shape, new(made, template)), one.Info.FieldType, one.Name);
         if (one.Shape is LeafShape && !isMade)
@@ -348,7 +349,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
 }
 
 /// <summary>What a checkpoint has for one field.</summary>
-/// <param name="IsRead">It has the field at all.</param>
+/// <param name="IsRead">Whether the checkpoint has the field.</param>
 /// <param name="Value">The value.</param>
 /// <param name="IsWrapped">The value may be shared, or has a type or comparer of its own.</param>
 /// <param name="IsComplete">It leads to no object that is still being read.</param>

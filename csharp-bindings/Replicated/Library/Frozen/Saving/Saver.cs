@@ -14,8 +14,11 @@ internal sealed class Saver : Walk
     /// <summary>Release 1.1.0 reads no deeper JSON.</summary>
     private const int PlainDepth = 255;
 
-    /// <summary>So many values may be saved more than once, for plain JSON. Records that share records could multiply without an end.</summary>
-    private const int MostCopies = 1 << 24;
+    /// <summary>
+    /// For plain JSON, at most this many shared values are saved as copies. Records that share records could otherwise multiply without
+    /// bound.
+    /// </summary>
+    private const int MaxCopies = 1 << 24;
 
     /// <summary>Comparers that are nested more deeply count as different, which also ends a cycle.</summary>
     private const int ComparerDepth = 8;
@@ -113,7 +116,7 @@ internal sealed class Saver : Walk
         }
         // Extended JSON marks every object that resembles a static instance, because a load compares a part of a cycle before it is complete.
         string? instance = isExtended && Json is not null ? (shape as ObjectShape)?.InstanceName(value) : null;
-        // Without a wrapper of its own, a view would be given that of its collection.
+        // Without a wrapper of its own, a view would be given the wrapper of its collection.
         bool isWrapped = id != 0 || namesKind || namesComparer || instance is not null || (isExtended && shape is ViewShape);
         if (isWrapped)
         {
@@ -191,7 +194,10 @@ internal sealed class Saver : Walk
 
     private void WriteOnNewStack(object value, Shape declared, Template? template) => OnNewStack(() => Write(value, declared, template));
 
-    /// <summary>Whether the object needs no more than the reference that this has written. Otherwise it may get a number.</summary>
+    /// <summary>
+    /// Writes a reference to a shared object that was written before, and then returns true. On its first occurrence, a shared object may
+    /// get an id. The first pass only records which objects are shared.
+    /// </summary>
     private bool IsWritten(object value, Shape shape, out int id)
     {
         id = 0;
@@ -202,7 +208,7 @@ internal sealed class Saver : Walk
                 return false;
             }
             shared[value] = 0;
-            isExtended |= shape.HasIdentity || ++copies > MostCopies;
+            isExtended |= shape.HasIdentity || ++copies > MaxCopies;
             return isExtended;
         }
         if (!isExtended || !shared.TryGetValue(value, out int known))

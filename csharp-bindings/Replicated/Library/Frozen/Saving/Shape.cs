@@ -20,7 +20,7 @@ internal abstract class Shape(Type type)
 
     internal Type Type => type;
 
-    /// <summary>What a checkpoint would lose of such a value, and the cure.</summary>
+    /// <summary>What a checkpoint would lose of such a value, and the remedy.</summary>
     internal virtual string? Flaw => null;
 
     /// <summary>Whether a program can tell one such object in two places from two equal objects.</summary>
@@ -32,7 +32,10 @@ internal abstract class Shape(Type type)
     /// <summary>Whether the type lets a program change a value in place. Its parts do not count.</summary>
     internal virtual bool IsMutable => !Type.IsValueType && Type != typeof(string);
 
-    /// <summary>Such a value was large, or inside another one. So a digest remembers each of them, to end cycles and repeats.</summary>
+    /// <summary>
+    /// Whether a digest has met a large value of this shape, or one nested in another. It then remembers each such value, to stop at cycles
+    /// and repeats.
+    /// </summary>
     internal bool IsTracked { get; set; }
 
     internal static Shape Of(Type type) => All.GetOrAdd(type, MakeOrRefuse);
@@ -69,7 +72,7 @@ internal abstract class Shape(Type type)
 
     internal abstract void Write(object value, Shape declared, Saver saver);
 
-    /// <summary>The loader stands at the first token of the value, and is left at its last one.</summary>
+    /// <summary>Reads a value. The current token is its first one before the call, and its last one afterwards.</summary>
     internal abstract object? Read(Loader loader, Place place);
 
     /// <summary>It is 0 for a value that is zero or empty.</summary>
