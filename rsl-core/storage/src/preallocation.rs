@@ -16,10 +16,16 @@ const MAX_RESERVATION: u64 = 4 * 1024 * 1024;
 /// predecessor). The amount grows with the file, so that idle sets use little disk space.
 const MIN_ZEROES: u64 = 16 * 1024;
 
-/// The factor by which the preallocation step grows in a large log with short records. Far fewer than 1% of
-/// the writes then wait for zeroing. The factor does not apply to long records. They would fill even the
-/// larger space quickly, and each wait for zeroing would be longer.
-pub(super) const GROWTH: u64 = 4;
+/// In a large log, the usual step is multiplied by this factor. Each step costs a commit of the file system's
+/// journal. A still larger one would gain no throughput, and its writes would wait longer.
+const GROWTH: u64 = 4;
+/// The factor for records of 1 to 4 KiB, so that far fewer than 1% of the writes wait for zeroing. Shorter
+/// records reach that share with [`GROWTH`], and longer ones with no step that is worth its wait.
+pub(super) const MAX_GROWTH: u64 = 32;
+
+/// The least and the most bytes of zeroes in one write.
+const MIN_PIECE: u64 = 32 * 1024;
+const MAX_PIECE: usize = 256 * 1024;
 
 /// The number of flushes for which the log stops preallocating zeroes after several records have queued up
 /// for writing. The pause should not be short, because removing and rewriting the zeroes costs as much as
@@ -46,6 +52,9 @@ pub struct Preallocation {
     is_linked: bool,
     /// The number of flushes left until zeroes are preallocated again.
     paused_flushes: u32,
+    /// Whether zeroes of this file were removed unused. Records can queue up behind a large step, which would
+    /// then be removed and written again and again, so the file gets no further one.
+    has_wasted_zeroes: bool,
     /// The number of zero bytes to preallocate at a time. With 0, disk blocks are only reserved, until the
     /// file holds a linked vote.
     zeroes: usize,
@@ -66,6 +75,7 @@ impl Preallocation {
             zeroed_until: end,
             is_linked: false,
             paused_flushes: 0,
+            has_wasted_zeroes: false,
             zeroes,
             stagger: 0,
         }
@@ -82,6 +92,7 @@ impl Preallocation {
         self.reserved_until = 0;
         self.zeroed_until = 0;
         self.is_linked = false;
+        self.has_wasted_zeroes = false;
     }
 
     /// Suspends the preallocation of zeroes for [`PAUSE_FLUSHES`] flushes.
@@ -110,6 +121,7 @@ impl Preallocation {
             return self.zero(file, start, end);
         }
         if self.zeroed_until > start {
+            self.has_wasted_zeroes = true;
             self.release(file, start)?;
         }
         self.reserve_blocks(file, end);
@@ -121,6 +133,20 @@ impl Preallocation {
             let step = end.next_power_of_two().clamp(MIN_RESERVATION, MAX_RESERVATION);
             self.reserved_until = end.next_multiple_of(step);
             file.reserve(self.reserved_until);
+        }
+    }
+
+    /// The factor of the step in a large log.
+    const fn growth(&self, record_length: u64, usual_step: u64) -> u64 {
+        if record_length > usual_step / 4 {
+            1
+        } else if record_length > usual_step / 32
+            || record_length <= usual_step / 128
+            || self.has_wasted_zeroes
+        {
+            GROWTH
+        } else {
+            MAX_GROWTH
         }
     }
 
@@ -137,12 +163,11 @@ impl Preallocation {
         };
         let record_length = end - start;
         let is_large_file = start >= usual_step;
-        let is_short_record = record_length <= usual_step / 32;
         // The number of zeroes to write grows with the file.
-        let mut step = if is_large_file && is_short_record {
-            GROWTH * usual_step
+        let mut step = if is_large_file {
+            (self.growth(record_length, usual_step) * usual_step).min(GROWTH * start)
         } else {
-            start.clamp(min_step, usual_step)
+            start.max(min_step)
         };
 
         if record_length > step / 4 {
@@ -157,10 +182,11 @@ impl Preallocation {
         if is_large_file {
             step -= step / 32 * self.stagger;
         }
-        match write_zeroes(file, end, step) {
+        match write_zeroes_in_pieces(file, end, step, 8 * record_length) {
             Ok(()) => self.zeroed_until = end + step,
             // The zeroes do not fit on the disk, but the record alone may fit. Continue without the zeroes.
             Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                self.has_wasted_zeroes = true;
                 file.set_len(start)?;
                 self.zeroed_until = end;
             }
@@ -197,14 +223,19 @@ impl Preallocation {
     }
 }
 
-/// Writes `count` zeroes at `offset`, in small pieces. After one large write, Linux would cache the range in
-/// large units. Each later write or sync of a small record would then have to visit every block of such a
-/// unit.
+/// Writes `count` zeroes at `offset`, for short records.
 pub(super) fn write_zeroes(file: &dyn DiskFile, offset: u64, count: u64) -> io::Result<()> {
-    static PIECE: [u8; 32 * 1024] = [0; _];
-    for written in (0..count).step_by(PIECE.len()) {
+    write_zeroes_in_pieces(file, offset, count, MIN_PIECE)
+}
+
+/// Writes `count` zeroes at `offset`, about `piece` bytes at a time. Linux caches the range in units of that
+/// size. Large units are quicker to fill, but each later write or sync has to visit every block of its unit.
+fn write_zeroes_in_pieces(file: &dyn DiskFile, offset: u64, count: u64, piece: u64) -> io::Result<()> {
+    static ZEROES: [u8; MAX_PIECE] = [0; _];
+    let piece = usize::try_from(piece.max(MIN_PIECE).next_power_of_two()).unwrap_or(MAX_PIECE).min(MAX_PIECE);
+    for written in (0..count).step_by(piece) {
         let remaining = usize::try_from(count - written).unwrap_or(usize::MAX);
-        file.write_at(offset + written, &PIECE[..remaining.min(PIECE.len())])?;
+        file.write_at(offset + written, &ZEROES[..remaining.min(piece)])?;
     }
     Ok(())
 }

@@ -278,7 +278,8 @@ fn make_newest_log_durable(
     let Some(newest) = logs.rfind(|name| listing.size(*name) > 0) else { return Ok(()) };
     let path = directory.file(newest);
     // The unsynced records may be followed by preallocated zeroes.
-    let max_zeroes = super::preallocation::GROWTH * settings.zeroes_ahead.max(Preallocation::ZEROES) as u64;
+    let max_zeroes =
+        super::preallocation::MAX_GROWTH * settings.zeroes_ahead.max(Preallocation::ZEROES) as u64;
     let tail_length = MAX_UNSYNCED as u64 + max_zeroes;
     let rewrite_tail = |file: Arc<dyn DiskFile>| file.rewrite(file.size()?.saturating_sub(tail_length));
     let rewritten = directory.disk().open(&path, OpenMode::Write).and_then(rewrite_tail);

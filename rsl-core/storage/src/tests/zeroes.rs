@@ -6,7 +6,7 @@ use super::*;
 /// The number of bytes to zero at a time. They hold six of the small votes of these tests.
 const ZEROES: usize = 4096;
 /// The step of member 1 in a log that is longer than that.
-const STAGGERED: usize = ZEROES - ZEROES / 32;
+const STAGGERED: usize = 4 * (ZEROES - ZEROES / 32);
 
 fn over_zeroes() -> RestoreSettings {
     RestoreSettings { zeroes_ahead: ZEROES, ..settings() }
@@ -200,26 +200,54 @@ fn members_write_their_zeroes_at_different_entries() {
     assert_eq!(std::collections::BTreeSet::from_iter(&all).len(), all.len());
 }
 
+/// Writes records of `length` bytes over the `range` of a log, and returns each step of zeroes in KiB.
+fn steps(
+    preallocation: &mut crate::Preallocation,
+    file: &dyn crate::DiskFile,
+    range: std::ops::Range<u64>,
+    length: u64,
+) -> Vec<u64> {
+    let mut steps = Vec::new();
+    for start in range.step_by(usize::try_from(length).unwrap()) {
+        let before = file.size().unwrap();
+        preallocation.reserve(file, start, start + length).unwrap();
+        let after = file.size().unwrap();
+        if after > before {
+            steps.push((after - start - length) / 1024);
+        }
+    }
+    steps
+}
+
 /// Each write that needs new zeroes is slow. With short records those are rare, and with longer ones they
-/// stay short.
+/// stay short. A short log gets few zeroes, whatever its records.
 #[test]
 fn short_records_rarely_wait_for_zeroes() {
-    let usual = crate::Preallocation::ZEROES as u64;
-    for (length, expected) in [(512, 4 * usual), (4096, 4 * usual), (8192, usual)] {
+    for (length, end, expected) in [
+        (1024, 1 << 20, &[128, 512, 512][..]),
+        (2048, 8 << 20, &[128, 520, 2608, 4096, 4096]),
+        (4096, 4 << 20, &[128, 528, 2656, 4096]),
+        (8192, 1 << 20, &[128, 512, 512]),
+        (32 << 10, 1 << 20, &[128, 512, 512]),
+        (64 << 10, 1 << 20, &[]),
+    ] {
         let file = disk().open(&log_name(0), crate::OpenMode::Create).unwrap();
         let mut preallocation = crate::Preallocation::new(0, crate::Preallocation::ZEROES);
-        let mut added = Vec::new();
-        for start in (0..2 << 20).step_by(512).filter(|start| start % length == 0) {
-            let before = file.size().unwrap();
-            preallocation.reserve(&*file, start, start + length).unwrap();
-            added.extend(
-                Some(file.size().unwrap() - start - length).filter(|_| file.size().unwrap() > before),
-            );
-        }
-        assert_eq!(added[0], usual);
-        assert!(
-            added.len() > 3 && added[1..].iter().all(|zeroes| *zeroes == expected),
-            "{length}: {added:?}"
-        );
+        assert_eq!(steps(&mut preallocation, &*file, 0..end, length), expected, "{length}");
     }
+}
+
+/// A follower on a device of its own falls behind while it writes a large step, and then removes the zeroes.
+#[test]
+fn zeroes_that_were_removed_return_only_in_small_steps() {
+    const START: u64 = 1 << 20;
+    let file = disk().open(&log_name(0), crate::OpenMode::Create).unwrap();
+    let mut preallocation = crate::Preallocation::new(START, crate::Preallocation::ZEROES);
+    assert_eq!(steps(&mut preallocation, &*file, START..START + 2048, 2048), [4096]);
+    preallocation.pause();
+    preallocation.reserve(&*file, START + 2048, START + 4096).unwrap();
+    while !preallocation.is_zeroed() {
+        preallocation.flushed(true);
+    }
+    assert_eq!(steps(&mut preallocation, &*file, START + 4096..2 * START, 2048), [512, 512]);
 }
