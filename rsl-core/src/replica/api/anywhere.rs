@@ -20,7 +20,7 @@ impl Shared {
         self.forward(Write { payload, token: RequestToken(cookie.0), until: self.clock.at(until) })
             .inspect_err(|why| self.counters.write_refused(*why))?;
         if self.request_queue.is_due() {
-            self.mailbox.wake();
+            self.mailbox.wake_for_requests();
         }
         Ok(())
     }

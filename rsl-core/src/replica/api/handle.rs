@@ -93,7 +93,7 @@ impl Replica {
             .submit(request.into(), cookie, grouping)
             .inspect_err(|why| shared.counters.write_refused(*why))?;
         if shared.request_queue.is_due() {
-            shared.mailbox.wake();
+            shared.mailbox.wake_for_requests();
         }
         Ok(())
     }
@@ -103,7 +103,7 @@ impl Replica {
         let shared = self.shared();
         shared.request_queue.submit_all(requests).inspect_err(|why| shared.counters.write_refused(*why))?;
         if shared.request_queue.is_due() {
-            shared.mailbox.wake();
+            shared.mailbox.wake_for_requests();
         }
         Ok(())
     }

@@ -15,7 +15,6 @@ use parking_lot::{Mutex, MutexGuard};
 use super::hosted_loop::HostedLoop;
 use super::{Driver, TurnOutcome};
 use crate::engine::StopReason;
-use crate::node::NodeEvent;
 use crate::replica::api::ReplicaHost;
 use crate::replica::apply::execute_on_loop;
 use crate::replica::catch_up::Servers;
@@ -240,7 +239,7 @@ impl LoopThreads {
         let result = self.log.write_here()?;
 
         let mut driver = self.driver.lock();
-        if let Some(reason) = driver.pass_to_node(NodeEvent::Written(result)) {
+        if let Some(reason) = driver.end_write(result) {
             driver.pending_stop = Some(reason);
         }
         Some(driver)

@@ -24,13 +24,14 @@ use self::sockets::Sockets;
 use self::wake_ups::WakeUps;
 use crate::engine::{Command, Event, PeerLink, Status, StopReason};
 use crate::net::{NetEvent, PacketService};
-use crate::node::{Action, AnyNode, Batch, NodeEvent};
+use crate::node::{Action, AnyNode, Batch, NodeEvent, Written};
 use crate::replica::api::ReplicaHost;
 use crate::replica::apply::{CallbackTask, CallbackTasks};
 use crate::replica::catch_up::{Copier, Transfers};
 use crate::replica::files::Files;
 use crate::replica::peers::{Members, Resolver};
 use crate::replica::shared::{LoopMessage, LoopReading, Shared};
+use crate::storage::LogWriteError;
 use crate::types::{Configuration, Instant, Node};
 use crate::wire::Announcement;
 
@@ -143,7 +144,14 @@ impl Driver {
 
     /// Sleeps until there is work, or until `wake_at`, and then runs one iteration of the loop.
     fn wait_and_turn(&mut self, wake_at: Option<Instant>) -> TurnOutcome {
-        if let Err(error) = self.net.wait(self.timeout(wake_at)) {
+        let timeout = self.timeout(wake_at);
+        let takes_requests = self.may_run_node();
+        let Driver { shared, net, .. } = self;
+        let waited = shared.mailbox.sleep(|| {
+            let has_requests = takes_requests && shared.request_queue.is_due();
+            net.wait(if has_requests { Some(Duration::ZERO) } else { timeout })
+        });
+        if let Err(error) = waited {
             return TurnOutcome::stop(StopReason::NetworkFailed(error.to_string()));
         }
         if self.is_paused() {
@@ -265,6 +273,16 @@ impl Driver {
         outcome.stop
     }
 
+    /// Passes the result of a log write to the node, which acknowledges the entries. Returns the reason if that
+    /// stops the replica.
+    fn end_write(&mut self, result: Result<Written, LogWriteError>) -> Option<StopReason> {
+        let stop = self.pass_to_node(NodeEvent::Written(result));
+        if self.wake_ups.should_wake_after_write() {
+            self.shared.execution.changed.notify_one();
+        }
+        stop
+    }
+
     /// Handles a message from another thread. If the message stops the replica, returns the reason for the
     /// stop.
     fn handle_message(&mut self, message: LoopMessage) -> Option<StopReason> {
@@ -275,7 +293,7 @@ impl Driver {
             LoopMessage::DirectoryChecked(check) => {
                 return self.pass_to_node(NodeEvent::DirectoryChecked(check));
             }
-            LoopMessage::Logged(result) => return self.pass_to_node(NodeEvent::Written(result)),
+            LoopMessage::Logged(result) => return self.end_write(result),
             LoopMessage::LearnQuery { from, message, answer } => {
                 self.callers.learn_queries.insert(from.connection, answer);
                 return self.pass_to_node(NodeEvent::Engine(Event::Message { from, message }));

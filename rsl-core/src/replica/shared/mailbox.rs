@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -115,6 +115,9 @@ pub(crate) struct Mailbox {
     /// Whether a thread has woken the loop and the loop has not run since. If so, other threads skip the
     /// system call that wakes it.
     signalled: AtomicBool,
+    /// Whether the loop has promised to look at the request queue before it next sleeps. A loop on a shared
+    /// thread never does.
+    is_awake: AtomicBool,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -200,6 +203,25 @@ impl Mailbox {
         }
     }
 
+    /// Wakes the loop for requests that are due, unless it is awake. Its present turn would often take them,
+    /// and the wake-up would then cause a turn without work.
+    pub(crate) fn wake_for_requests(&self) {
+        // With the fence in `sleep`, either the loop sees the requests, or this thread sees that it sleeps.
+        fence(Ordering::SeqCst);
+        if !self.is_awake.load(Ordering::Relaxed) {
+            self.wake();
+        }
+    }
+
+    /// Runs the loop's `wait`, which must check for due requests before it blocks.
+    pub(crate) fn sleep<T>(&self, wait: impl FnOnce() -> T) -> T {
+        self.is_awake.store(false, Ordering::Relaxed);
+        fence(Ordering::SeqCst);
+        let result = wait();
+        self.is_awake.store(true, Ordering::Relaxed);
+        result
+    }
+
     /// Moves all messages into the empty list `into`, and keeps that list's memory for the next ones. A
     /// message that is posted during the call wakes the loop again.
     pub(crate) fn take_into(&self, into: &mut Vec<LoopMessage>) {
@@ -249,6 +271,28 @@ mod tests {
         mailbox.executed(Decree(7), false, true);
         assert_eq!(wakes.load(Ordering::Relaxed), 2);
     }
+
+    /// A request wakes only a loop that may have missed it.
+    #[test]
+    fn requests_wake_no_loop_that_is_awake() {
+        let wakes = Arc::new(AtomicU32::new(0));
+        let mailbox = Mailbox::default();
+        let counter = Arc::clone(&wakes);
+        mailbox.connect(move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+        });
+        let wakes_after_request = || {
+            mailbox.take();
+            mailbox.wake_for_requests();
+            wakes.load(Ordering::Relaxed)
+        };
+        assert_eq!(wakes_after_request(), 1, "a loop on a shared thread never calls `sleep`");
+        assert_eq!(mailbox.sleep(wakes_after_request), 2);
+        assert_eq!(wakes_after_request(), 2);
+        mailbox.post(LoopMessage::Stop(StopReason::Unloaded));
+        assert_eq!(wakes.load(Ordering::Relaxed), 3, "the loop looks for no message before it sleeps");
+    }
+
     /// A message posted before the loop starts wakes it. After the end of the loop, a caller gets no answer
     /// instead of waiting forever.
     #[test]
