@@ -86,6 +86,7 @@ impl Codec for String {
 }
 
 impl Codec for u64 {
+    #[inline]
     fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
         into.write_all(&self.to_le_bytes())
     }

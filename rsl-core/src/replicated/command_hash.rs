@@ -80,15 +80,20 @@ pub(super) fn mix(one: u64, other: u64) -> u64 {
 }
 
 /// Hashes a scalar. `kind` is a letter for its type, so that equal bytes of different types hash differently.
+#[inline]
 fn scalar_hash(kind: u8, bytes: &[u8]) -> u64 {
-    bytes.chunks(8).fold(mix(kind.into(), bytes.len() as u64), |sum, chunk| {
-        let mut word = [0; 8];
-        word[..chunk.len()].copy_from_slice(chunk);
-        mix(sum, u64::from_le_bytes(word))
-    })
+    let (words, tail) = bytes.as_chunks::<8>();
+    let start = mix(kind.into(), bytes.len() as u64);
+    let sum = words.iter().fold(start, |sum, word| mix(sum, u64::from_le_bytes(*word)));
+    if tail.is_empty() {
+        return sum;
+    }
+    // The tail counts as a little-endian word that is filled with zeroes.
+    mix(sum, tail.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)))
 }
 
 /// The hash of a key, which equals the hash of a string with the same text.
+#[inline]
 pub(super) fn key_hash(name: &str) -> u64 {
     scalar_hash(b's', name.as_bytes())
 }

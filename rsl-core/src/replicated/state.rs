@@ -126,6 +126,7 @@ pub(super) struct Typed<T>(pub(super) T);
 pub(super) type State<A> = untyped::State<Typed<A>>;
 
 impl<T: Codec> untyped::Answer for Typed<T> {
+    #[inline]
     fn encode(&self, into: &mut Vec<u8>) -> io::Result<()> {
         self.0.encode(into)
     }

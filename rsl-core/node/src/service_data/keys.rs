@@ -147,6 +147,9 @@ impl Keys {
     fn is_full(&self, key: Key, now: u64) -> bool {
         let max_keys = usize::try_from(key.memory / KEY_COST).unwrap_or(usize::MAX);
         let excess = (self.known.len() + 1).saturating_sub(max_keys);
+        if excess == 0 {
+            return false;
+        }
         // Count the expired keys, but no more than are needed to make room.
         let until_now = ..=(now, [u64::MAX; 2]);
         let expired =

@@ -240,6 +240,12 @@ impl Kind {
     #[inline]
     pub(crate) fn about_the_past(request: &[u8]) -> Option<Kind> {
         let rest = request.strip_prefix(&[ALARM])?;
+        Kind::about_the_past_in_alarm(request, rest)
+    }
+
+    /// Apart from `about_the_past`, so that the test of every ordinary request stays small enough to inline.
+    #[cold]
+    fn about_the_past_in_alarm(request: &[u8], rest: &[u8]) -> Option<Kind> {
         if let Some(record) = rest.strip_prefix(DIGEST) {
             DigestRecord::decode(record).map(Kind::Digest)
         } else if let Some(decree) = rest.strip_prefix(READABLE) {

@@ -19,6 +19,7 @@ static PARAMETERS: LazyLock<CrcParams> =
     LazyLock::new(|| CrcParams::new("RSL", 64, POLYNOMIAL, EMPTY, true, 0, CHECK));
 
 /// The checksum of `bytes` [WIRE-53].
+#[inline]
 #[must_use]
 pub fn checksum(bytes: &[u8]) -> u64 {
     advance(EMPTY, bytes)
@@ -87,10 +88,19 @@ const fn multiply(a: u64, mut b: u64) -> u64 {
 }
 
 /// Feeds `bytes` into a CRC register whose value is `register`, and returns the new value.
+#[inline]
 fn advance(register: u64, bytes: &[u8]) -> u64 {
     if bytes.len() <= MAX_TABLE_LEN {
-        return advance_by_table(register, bytes);
+        advance_by_table(register, bytes)
+    } else {
+        advance_by_vectors(register, bytes)
     }
+}
+
+/// Like [`advance`], with vector instructions. It needs a large stack frame, which short inputs must not pay
+/// for.
+#[inline(never)]
+fn advance_by_vectors(register: u64, bytes: &[u8]) -> u64 {
     let mut parameters = *PARAMETERS;
     parameters.init = register;
     parameters.init_algorithm = register;
@@ -98,7 +108,7 @@ fn advance(register: u64, bytes: &[u8]) -> u64 {
 }
 
 /// Like [`advance`], but with table look-ups: first whole words, and then single bytes.
-#[inline]
+#[inline(never)]
 fn advance_by_table(mut register: u64, bytes: &[u8]) -> u64 {
     let (words, tail) = bytes.as_chunks::<8>();
     for word in words {
