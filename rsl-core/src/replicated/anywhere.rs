@@ -60,9 +60,9 @@ impl<A: Replicable> Replicated<A> {
         let machine = &self.inner.machine;
         let begun = Instant::now();
         let until = timer::deadline_after(begun, timeout);
-        // Reserve the command's bytes of `queue_limit` until the call returns.
-        let _reservation = self.reserve([command])?;
-        let request = self.encode_request(kind, command, Some(until)).await?;
+        // This holds the command's bytes of `queue_limit` until the call returns.
+        let mut reservation = None;
+        let request = self.encode_request(kind, command, Some(until), &mut reservation).await?;
         let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
 
         loop {

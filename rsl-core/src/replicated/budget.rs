@@ -2,7 +2,8 @@
 //!
 //! The replica counts a request only while it is queued. A write holds memory for longer, because it may wait
 //! for the set's version, the set's time or a restart, and then for its caller to take the answer. So each
-//! write reserves its bytes before it copies anything, and releases them when it returns.
+//! write reserves its bytes before it waits, and releases them when it returns. A single command learns its
+//! length by being encoded, whereas the commands of `write_many` are measured before any of them is copied.
 //!
 //! A write uses more memory than `queue_limit` counts for it, and a small one far more. So in a process with
 //! a memory limit, the writes must also fit into a second allowance, which counts what they really cost.
@@ -170,7 +171,17 @@ impl Budget {
             let mut counter = ByteCounter { count: 0, limit: self.longest_command };
             command.encode(&mut counter).map(|()| counter.count)
         };
-        let size = self.size_of(commands.into_iter().map(measure))?;
+        self.take_size(self.size_of(commands.into_iter().map(measure))?)
+    }
+
+    /// Reserves the bytes for a single command of this length.
+    #[inline]
+    pub(super) fn take_length(&self, length: u64) -> Result<Reservation<'_>, WriteError> {
+        self.take_size(self.size_of([Ok(length)])?)
+    }
+
+    #[inline]
+    fn take_size(&self, size: Size) -> Result<Reservation<'_>, WriteError> {
         if !self.queued.take(size.queued) {
             return Err(WriteError::Busy);
         }

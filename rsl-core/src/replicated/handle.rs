@@ -145,8 +145,8 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
     pub async fn write(&self, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let _reservation = self.reserve([command])?;
-        let request = self.encode_request(Kind::Command, command, None).await?;
+        let mut reservation = None;
+        let request = self.encode_request(Kind::Command, command, None, &mut reservation).await?;
         answer_of(self.submit(request, cookie_of)?.await)
     }
 
@@ -170,8 +170,8 @@ impl<A: Replicable> Replicated<A> {
     /// # Errors
     /// Like [`write`](Self::write), and the errors in the table above.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
-        let _reservation = self.reserve([command])?;
-        let mut request = self.encode_request(Kind::Numbered(id), command, None).await?;
+        let mut reservation = None;
+        let mut request = self.encode_request(Kind::Numbered(id), command, None, &mut reservation).await?;
         let Inner { replica, machine, .. } = &*self.inner;
         let command = Request::parse(&request).expect("it was just encoded").command;
         let id_and_fingerprint = (id, machine.core.fingerprint(command));

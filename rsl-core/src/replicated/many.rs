@@ -15,10 +15,10 @@ impl<A: Replicable> Replicated<A> {
     /// any prefix of `commands` may be executed. The commands count against `queue_limit` together, and are
     /// [`WriteError::Invalid`] if they exceed both that limit and `max_message_size`.
     pub async fn write_many(&self, commands: &[A::Command]) -> Result<Vec<A::Answer>, WriteError> {
-        let _reservation = self.reserve(commands)?;
+        let mut reservation = Some(self.reserve(commands)?);
         let mut requests = Vec::with_capacity(commands.len());
         for command in commands {
-            requests.push(self.encode_request(Kind::Command, command, None).await?);
+            requests.push(self.encode_request(Kind::Command, command, None, &mut reservation).await?);
         }
         let calls = self.inner.machine.calls.begin_many(requests.len());
         let cookies = calls.iter().map(|call| cookie_of(call.number()));

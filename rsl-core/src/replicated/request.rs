@@ -6,7 +6,8 @@ use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
 
-use super::Codec;
+use super::budget::{Budget, Reservation};
+use super::{Codec, WriteError};
 use crate::node::replicated::{Kind, Time, UNREADABLE_COMMAND, ValueCheck};
 
 /// Requests are built in shared buffers of this size, so that most of them need no allocation of their own.
@@ -51,6 +52,24 @@ fn unreadable(error: &io::Error) -> ! {
 struct LimitedWriter<'a> {
     buffer: &'a mut BytesMut,
     limit: u64,
+    /// The budget that must have room before the buffer grows. `None` if the command has a reservation.
+    unreserved: Option<&'a Budget>,
+    head_len: usize,
+    /// The number of bytes that were only counted, because the budget has no room for the command.
+    discarded: u64,
+}
+
+impl LimitedWriter<'_> {
+    fn command_len(&self) -> u64 {
+        (self.buffer.len() - self.head_len) as u64 + self.discarded
+    }
+
+    /// Whether the buffer may take `more` bytes although it is full.
+    #[cold]
+    fn may_grow(&self, more: usize) -> bool {
+        let has_room = |budget: &Budget| budget.check([self.command_len() + more as u64]).is_ok();
+        self.discarded == 0 && self.unreserved.is_none_or(has_room)
+    }
 }
 
 impl Write for LimitedWriter<'_> {
@@ -60,10 +79,16 @@ impl Write for LimitedWriter<'_> {
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if (self.buffer.len() + bytes.len()) as u64 > self.limit {
+        let total = (self.buffer.len() + bytes.len()) as u64 + self.discarded;
+        if total > self.limit {
             return Err(too_large());
         }
-        self.buffer.extend_from_slice(bytes);
+        if total <= self.buffer.capacity() as u64 || self.may_grow(bytes.len()) {
+            self.buffer.extend_from_slice(bytes);
+        } else {
+            // The count goes on, so that a command that can never fit is `Invalid`, and not `Busy`.
+            self.discarded += bytes.len() as u64;
+        }
         Ok(())
     }
 
@@ -76,15 +101,22 @@ pub(super) fn too_large() -> io::Error {
     io::Error::other("it is too large")
 }
 
-/// Encodes a request of at most `limit` bytes. Fails if the command cannot be decoded back, because such a
-/// command would stop every replica.
-pub(super) fn encode<C: Codec>(
-    kind: Kind,
-    time: Option<Time>,
+/// The part of a request that precedes its command, and whether a seal may follow the command.
+#[derive(Clone, Copy)]
+pub(super) struct Envelope {
+    pub(super) kind: Kind,
+    pub(super) time: Option<Time>,
+    pub(super) wants_seal: bool,
+}
+
+/// Encodes a request. Unless the call has a `reservation` already, it gets one for this command. Fails if the
+/// command cannot be decoded back, because such a command would stop every replica.
+pub(super) fn encode<'a, C: Codec>(
+    envelope: Envelope,
     command: &C,
-    limit: u64,
-    wants_seal: bool,
-) -> io::Result<Bytes> {
+    budget: &'a Budget,
+    reservation: &mut Option<Reservation<'a>>,
+) -> Result<Bytes, WriteError> {
     // Take the buffer out of `BUFFER`, because the user's codec may panic or submit another command. Use
     // `try_with`, because a destructor may submit a command after `BUFFER` has been destroyed.
     let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
@@ -92,18 +124,40 @@ pub(super) fn encode<C: Codec>(
         buffer = BytesMut::with_capacity(BUFFER_LEN);
     }
 
-    kind.write_head(time, &mut buffer);
-    let head_len = buffer.len();
-    command.encode(&mut LimitedWriter { buffer: &mut buffer, limit })?;
-    let seal = command.seal(&buffer[head_len..], wants_seal)?;
-    buffer.extend_from_slice(seal);
-
-    let request = buffer.split().freeze();
+    let encoded = encode_into(&mut buffer, envelope, command, budget, reservation);
     // A large request has enlarged the buffer, and keeping the buffer would keep all that memory.
-    if request.len() <= BUFFER_LEN {
+    let is_small = buffer.len() <= BUFFER_LEN;
+    let request = encoded.map(|()| buffer.split().freeze());
+    if is_small {
+        // A refused request must leave no gap, or each open write of a flood would hold a whole buffer.
+        buffer.clear();
         let _ = BUFFER.try_with(|kept| kept.set(buffer));
     }
-    Ok(request)
+    request
+}
+
+fn encode_into<'a, C: Codec>(
+    buffer: &mut BytesMut,
+    Envelope { kind, time, wants_seal }: Envelope,
+    command: &C,
+    budget: &'a Budget,
+    reservation: &mut Option<Reservation<'a>>,
+) -> Result<(), WriteError> {
+    kind.write_head(time, buffer);
+    let head_len = buffer.len();
+    let unreserved = if reservation.is_none() { Some(budget) } else { None };
+    let mut writer =
+        LimitedWriter { buffer, limit: budget.longest_command, unreserved, head_len, discarded: 0 };
+    command.encode(&mut writer).map_err(WriteError::Invalid)?;
+    if writer.discarded > 0 {
+        return Err(WriteError::Busy);
+    }
+    if reservation.is_none() {
+        *reservation = Some(budget.take_length(writer.command_len())?);
+    }
+    let seal = command.seal(&buffer[head_len..], wants_seal).map_err(WriteError::Invalid)?;
+    buffer.extend_from_slice(seal);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -112,12 +166,45 @@ mod tests {
 
     use super::*;
 
+    const PLAIN: Envelope = Envelope { kind: Kind::Command, time: None, wants_seal: false };
+
+    /// [DEC-16]
+    #[test]
+    fn a_refused_command_takes_no_memory() {
+        let budget = Budget::new(300, 1 << 20);
+        let write = |length: usize| {
+            let mut reservation = None;
+            encode(PLAIN, &vec![1_u8; length], &budget, &mut reservation)
+                .map(|request| (request, reservation))
+        };
+        let (first, _first_reservation) = write(100).unwrap();
+        assert!(matches!(write(100), Err(WriteError::Busy)));
+        assert!(matches!(write(10 * BUFFER_LEN), Err(WriteError::Busy)));
+        assert!(matches!(write(2 << 20), Err(WriteError::Invalid(_))));
+        let (second, _) = write(10).unwrap();
+        assert_eq!(second.as_ptr(), first.as_ptr_range().end, "the buffer is the same, and has no gap");
+        assert_eq!(second[1..], [1; 10]);
+    }
+
+    #[test]
+    fn a_call_reserves_once() {
+        let budget = Budget::new(300, 1 << 20);
+        let long = vec![1_u8; 10 * BUFFER_LEN];
+        let mut reservation = None;
+        for _ in 0..2 {
+            assert_eq!(encode(PLAIN, &long, &budget, &mut reservation).unwrap()[1..], long);
+            assert!(budget.check([0]).is_err());
+        }
+        drop(reservation);
+        assert!(budget.check([0]).is_ok());
+    }
+
     #[test]
     fn a_destructor_can_write_while_its_thread_ends() {
         struct Writer(mpsc::Sender<Bytes>);
         impl Drop for Writer {
             fn drop(&mut self) {
-                self.0.send(encode(Kind::Command, None, &7, 100, false).unwrap()).unwrap();
+                self.0.send(encode(PLAIN, &7, &Budget::new(100, 100), &mut None).unwrap()).unwrap();
             }
         }
         thread_local!(static LAST: Cell<Option<Writer>> = const { Cell::new(None) });

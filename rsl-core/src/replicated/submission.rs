@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::budget::Reservation;
 use super::calls::with_deadline;
-use super::request::{encode, wall_time};
+use super::request::{Envelope, encode, wall_time};
 use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Kind, TooEarly};
 use crate::replica::Refused;
@@ -30,8 +30,8 @@ enum FirstAttempt<Wait> {
 }
 
 impl<A: Replicable> Replicated<A> {
-    /// Reserves space under `queue_limit` for the commands of a call. Every write calls this first, and holds
-    /// the reservation until the write ends.
+    /// Reserves space under `queue_limit` for the commands of a call, without copying them. Every write holds
+    /// its reservation until it ends.
     pub(super) fn reserve<'a>(
         &self,
         commands: impl IntoIterator<Item = &'a A::Command>,
@@ -50,7 +50,12 @@ impl<A: Replicable> Replicated<A> {
 
     /// Encodes a command as a request. Returns `Ok(Err(_))` if the command cannot be submitted yet and has to
     /// wait.
-    fn try_encode(&self, kind: Kind, command: &A::Command) -> Result<Result<Bytes, TooEarly>, WriteError> {
+    fn try_encode<'a>(
+        &'a self,
+        kind: Kind,
+        command: &A::Command,
+        reservation: &mut Option<Reservation<'a>>,
+    ) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let core = &self.inner.machine.core;
         let needed_version = A::version_for(command);
         // Admission may add a timestamp and change the kind. Most commands need neither, and take no lock.
@@ -65,23 +70,27 @@ impl<A: Replicable> Replicated<A> {
         };
         // A service without versions relies on the seal to stop a build that would drop a field [V7-53].
         let wants_seal = !core.has_versions();
-        encode(kind, time, command, self.inner.budget.longest_command, wants_seal)
+        encode(Envelope { kind, time, wants_seal }, command, &self.inner.budget, reservation)
             .map(Ok)
-            .map_err(WriteError::Invalid)
+            .map_err(|error| self.refusal_of_budget(error))
     }
 
     /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the
-    /// deadline `until`. Without a deadline, the call waits only while this member is the leader.
-    pub(super) fn encode_request(
-        &self,
+    /// deadline `until`. Without a deadline, the call waits only while this member is the leader. A call
+    /// without a `reservation` gets one for this command, before it waits.
+    pub(super) fn encode_request<'a>(
+        &'a self,
         kind: Kind,
         command: &A::Command,
         until: Option<Instant>,
+        reservation: &mut Option<Reservation<'a>>,
     ) -> impl Future<Output = Result<Bytes, WriteError>> {
         // This is no `async fn`, so that only the rare wait keeps the arguments.
-        let first = match self.try_encode(kind, command) {
+        let first = match self.try_encode(kind, command, reservation) {
             Ok(Ok(request)) => FirstAttempt::Encoded(request),
-            Ok(Err(_)) => FirstAttempt::MustWait(Box::pin(self.wait_and_encode(kind, command, until))),
+            Ok(Err(_)) => {
+                FirstAttempt::MustWait(Box::pin(self.wait_and_encode(kind, command, until, reservation)))
+            }
             Err(error) => FirstAttempt::Failed(Box::new(error)),
         };
         async move {
@@ -94,16 +103,20 @@ impl<A: Replicable> Replicated<A> {
         }
     }
 
-    async fn wait_and_encode(
-        &self,
+    async fn wait_and_encode<'a>(
+        &'a self,
         kind: Kind,
         command: &A::Command,
         mut until: Option<Instant>,
+        reservation: &mut Option<Reservation<'a>>,
     ) -> Result<Bytes, WriteError> {
+        if reservation.is_none() {
+            *reservation = Some(self.reserve([command])?);
+        }
         let waits_only_as_leader = until.is_none();
         let mut pause = FIRST_RETRY_PAUSE;
         loop {
-            let why = match self.try_encode(kind, command)? {
+            let why = match self.try_encode(kind, command, reservation)? {
                 Ok(request) => return Ok(request),
                 Err(why) => why,
             };

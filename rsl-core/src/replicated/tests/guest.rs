@@ -120,12 +120,9 @@ impl Codec for Endless {
 
 #[test]
 fn a_command_is_refused_at_its_limit() {
-    let refused = super::super::request::encode(Kind::Command, None, &Endless, 1 << 20, true);
-    assert_eq!(refused.unwrap_err().to_string(), "it is too large");
-    assert_eq!(
-        super::super::request::encode(Kind::Command, None, &7_u64, 9, true).unwrap()[..],
-        *b"\0\x07\0\0\0\0\0\0\0"
-    );
+    let refused = super::encode(Kind::Command, None, &Endless, 1 << 20, true);
+    assert!(matches!(refused, Err(WriteError::Invalid(why)) if why.to_string() == "it is too large"));
+    assert_eq!(super::encode(Kind::Command, None, &7_u64, 9, true).unwrap()[..], *b"\0\x07\0\0\0\0\0\0\0");
 }
 
 #[tokio::test]

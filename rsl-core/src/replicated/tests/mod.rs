@@ -142,6 +142,18 @@ fn calls_outlive_the_runtime() {
     second.block_on(async { tokio::time::timeout(Duration::from_secs(20), all).await }).unwrap();
 }
 
+/// Encodes a request of at most `limit` bytes, without a member.
+fn encode(
+    kind: Kind,
+    time: Option<crate::node::replicated::Time>,
+    command: &impl Codec,
+    limit: u64,
+    wants_seal: bool,
+) -> Result<bytes::Bytes, WriteError> {
+    let budget = super::budget::Budget::new(limit, limit.min(1 << 40));
+    super::request::encode(super::request::Envelope { kind, time, wants_seal }, command, &budget, &mut None)
+}
+
 /// Writes return their answers, and reads at every member see them. Others name the leader with its client
 /// address.
 #[tokio::test(flavor = "multi_thread")]
@@ -384,10 +396,9 @@ impl Application for Troubled {
 /// A command that no replica could read is refused where it is written.
 #[test]
 fn unreadable_commands_are_not_replicated() {
-    super::request::encode(Kind::Command, None, &OneWay("command"), u64::MAX, true).unwrap_err();
+    encode(Kind::Command, None, &OneWay("command"), u64::MAX, true).unwrap_err();
     let id = RequestId { client: 1, number: 1 };
-    let request =
-        super::request::encode(Kind::Numbered(id), None, &"command".to_owned(), u64::MAX, true).unwrap();
+    let request = encode(Kind::Numbered(id), None, &"command".to_owned(), u64::MAX, true).unwrap();
     assert!(request.ends_with(b"command"));
 }
 

@@ -1,7 +1,6 @@
 //! Repeated requests of clients that the set has forgotten.
 
 use super::super::machine::cookie_of;
-use super::super::request::encode;
 use super::late::begin;
 use super::*;
 use crate::net::tls::fixture::Place;

@@ -66,7 +66,7 @@ async fn a_lease_ends_by_itself_also_under_another_leader() {
     for member in 0..3 {
         set.restart(member).await;
     }
-    let old = request::encode(Kind::Command, Some(Time(1)), &3_600_000_u64, u64::MAX, true).unwrap();
+    let old = super::encode(Kind::Command, Some(Time(1)), &3_600_000_u64, u64::MAX, true).unwrap();
     set.member(set.leader().await).submit(old, machine::cookie_of).unwrap().await.map(drop).unwrap();
     assert_eq!(set.same_state(Lease::clone).await.ended, [ended.time.duration_since(UNIX_EPOCH).unwrap()]);
 }
