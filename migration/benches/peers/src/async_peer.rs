@@ -10,6 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use rsl_core::net::tls::{CertificateSource, Thumbprint, Tls};
 use rsl_core::replicated::{Application, Member, Replicated, Settings};
 
+use crate::accounts::Accounts;
 use crate::client::{STUCK, Sample, payload};
 use crate::mesh::{NODES, Processes, address};
 use crate::tasks::{Caller, runtime, tasks};
@@ -19,6 +20,27 @@ const PORT: u16 = 23_600;
 const LEASE: Duration = Duration::from_millis(500);
 /// The commands in one call of `write_many`.
 const MANY: usize = 64;
+/// How long the set remembers a key. No key expires during a measurement of the usual length.
+const RETENTION: Duration = Duration::from_secs(5);
+
+/// An application that the benchmark can write to.
+pub trait Measured: Application<Answer = u64, Command: Sync> + Default {
+    /// The command of `size` bytes with this number.
+    fn command(number: u64, size: usize) -> Self::Command;
+
+    /// What a read returns.
+    fn value(&self) -> u64;
+}
+
+impl Measured for Counter {
+    fn command(number: u64, size: usize) -> Vec<u8> {
+        payload(number, size)
+    }
+
+    fn value(&self) -> u64 {
+        self.0
+    }
+}
 
 /// Counts the commands, and answers with the count.
 #[derive(Default)]
@@ -66,12 +88,12 @@ fn tls(dir: &Path) -> Result<Tls, Box<dyn Error>> {
 
 /// Starts member `id` in each of `sets` sets, with the defaults of new services. An id above `NODES` is no
 /// initial member, and waits to be added.
-pub async fn start(
+pub async fn start<A: Measured>(
     who: Library,
     id: u64,
     sets: u16,
     dir: &Path,
-) -> Result<Vec<Replicated<Counter>>, Box<dyn Error>> {
+) -> Result<Vec<Replicated<A>>, Box<dyn Error>> {
     let mut started = Vec::new();
     for set in 0..sets {
         let members = (1..=NODES).map(|id| member(id, set)).collect::<Result<Vec<_>, _>>()?;
@@ -88,45 +110,52 @@ pub async fn start(
             _ if sets > 1 => setup.journal(&journal),
             _ => setup,
         });
-        started.push(Replicated::start(settings, Counter::default).await?);
+        started.push(Replicated::start(settings, A::default).await?);
     }
     Ok(started)
 }
 
 /// Makes member `id` the leader, and waits until it has answered a write.
-pub async fn lead(counter: &Replicated<Counter>, id: u64) -> Result<(), Box<dyn Error>> {
+pub async fn lead<A: Measured>(counter: &Replicated<A>, id: u64) -> Result<(), Box<dyn Error>> {
     counter.ready().await?;
     // `counter` belongs to member 1, which first takes the leadership and then hands it to `id`.
     for id in [1, id] {
         if !counter.transfer_leadership_to(member(id, 0)?.id()).await {
             return Err(format!("member {id} does not lead").into());
         }
-        counter.write_anywhere(&payload(0, 0), STUCK).await?;
+        counter.write_anywhere(&A::command(0, 0), STUCK).await?;
     }
     Ok(())
 }
 
 /// A task that writes or reads.
-struct Client {
-    counter: Replicated<Counter>,
+struct Client<A: Measured> {
+    counter: Replicated<A>,
     who: Library,
     size: usize,
     /// The commands of a call.
     many: usize,
 }
 
-impl Caller for Client {
+impl<A: Measured> Caller for Client<A> {
     async fn call(&mut self, number: u64) -> Result<u64, String> {
-        let (counter, command) = (&self.counter, || payload(number, self.size));
+        let (counter, command) = (&self.counter, || A::command(number, self.size));
         let written = match self.who {
-            Library::RslAsync | Library::RslOnLoop | Library::RslTls => counter.write(&command()).await,
+            Library::RslAsync | Library::RslOnLoop | Library::RslTls | Library::RslJson => {
+                counter.write(&command()).await
+            }
+            Library::RslKeyed => {
+                let key = number.to_le_bytes();
+                let request = payload(number, self.size);
+                counter.write_idempotent(key, request, RETENTION, &command(), STUCK).await
+            }
             Library::RslForwarded => counter.write_anywhere(&command(), STUCK).await,
             Library::RslMany => {
-                let of_call = |place| payload(number * MANY as u64 + place, self.size);
+                let of_call = |place| A::command(number * MANY as u64 + place, self.size);
                 let commands: Vec<_> = (0..self.many as u64).map(of_call).collect();
                 counter.write_many(&commands).await.map(|answers| answers[0])
             }
-            _ => return counter.read(|counter| counter.0).await.map_err(|error| error.to_string()),
+            _ => return counter.read(A::value).await.map_err(|error| error.to_string()),
         };
         written.map_err(|error| error.to_string())
     }
@@ -135,10 +164,17 @@ impl Caller for Client {
 /// Runs a node without clients until its standard input is closed. For each line there it writes once, and
 /// prints the time of the answer in microseconds since 1970.
 pub fn run(who: Library, id: u64, sets: u16, dir: &Path) -> Result<(), Box<dyn Error>> {
+    match who {
+        Library::RslJson | Library::RslKeyed => run_with::<Accounts>(who, id, sets, dir),
+        _ => run_with::<Counter>(who, id, sets, dir),
+    }
+}
+
+fn run_with<A: Measured>(who: Library, id: u64, sets: u16, dir: &Path) -> Result<(), Box<dyn Error>> {
     let runtime = runtime(1)?;
-    let counters = runtime.block_on(start(who, id, sets, dir))?;
+    let counters = runtime.block_on(start::<A>(who, id, sets, dir))?;
     for _ in io::stdin().lines() {
-        runtime.block_on(counters[0].write(&payload(0, 100)))?;
+        runtime.block_on(counters[0].write(&A::command(0, 100)))?;
         println!("{}", UNIX_EPOCH.elapsed()?.as_micros());
     }
     counters.iter().for_each(|counter| counter.replica().unload());
@@ -147,12 +183,19 @@ pub fn run(who: Library, id: u64, sets: u16, dir: &Path) -> Result<(), Box<dyn E
 
 /// Measures writes, or linearizable reads. An election meanwhile is an error.
 pub fn measure(who: Library, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
+    match who {
+        Library::RslJson | Library::RslKeyed => measure_with::<Accounts>(who, load, dir),
+        _ => measure_with::<Counter>(who, load, dir),
+    }
+}
+
+fn measure_with<A: Measured>(who: Library, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
     if who == Library::RslTls {
         certify(dir)?;
     }
     let others = Processes::others(who, dir)?;
     let sample = runtime(1)?.block_on(async {
-        let counter = start(who, 1, 1, dir).await?.remove(0);
+        let counter = start::<A>(who, 1, 1, dir).await?.remove(0);
         lead(&counter, if who == Library::RslForwarded { 2 } else { 1 }).await?;
         let ballot = || counter.replica().status().map(|status| status.promised);
         let (first, many) = (ballot(), if who == Library::RslMany { MANY.min(load.inflight) } else { 1 });

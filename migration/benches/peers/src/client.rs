@@ -16,11 +16,12 @@ pub const STUCK: Duration = Duration::from_secs(10);
 pub const REST: Duration = Duration::from_millis(200);
 
 /// One measurement.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Sample {
     pub ops_per_s: f64,
     pub p50_us: u64,
     pub p99_us: u64,
+    pub p999_us: u64,
 }
 
 /// Records latencies in a histogram.
@@ -52,6 +53,7 @@ impl Recorder {
             ops_per_s: self.histogram.len() as f64 / self.begin.elapsed().as_secs_f64(),
             p50_us: self.histogram.value_at_quantile(0.5),
             p99_us: self.histogram.value_at_quantile(0.99),
+            p999_us: self.histogram.value_at_quantile(0.999),
         }
     }
 }

@@ -10,6 +10,8 @@
 //! | `rsl-tls` | the same | the same, with TLS | like `rsl` |
 //! | `rsl-many` | tasks that await `write_many` with 64 commands | the same | like `rsl` |
 //! | `rsl-forwarded` | tasks that await `write_anywhere` at a follower | the same | like `rsl` |
+//! | `rsl-json` | tasks that await `write` with a `json_codec!` command for a `serde_state!` | the same | like `rsl` |
+//! | `rsl-keyed` | the same with `write_idempotent`, and a new key each time | the same | like `rsl` |
 //! | `raft`, 0.7 | one thread | the same | entries and hard state on a majority, one fdatasync per `Ready` |
 //! | `omnipaxos`, 0.2 | one thread | the same | entries and rounds on a majority, one fdatasync per turn |
 //! | `raft-async`, `omnipaxos-async` | tasks that await each write | the same | like `raft` and `omnipaxos` |
@@ -30,6 +32,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
+mod accounts;
 mod async_peer;
 mod client;
 mod delay;
@@ -45,6 +48,7 @@ mod raft_peer;
 mod ratio;
 mod report;
 mod rsl_peer;
+mod setting;
 mod summary;
 mod tasks;
 mod wal;
@@ -61,6 +65,7 @@ use clap::{Parser, ValueEnum as _};
 use client::{STUCK, Sample, closed_loop, payload};
 use mesh::{Mesh, Submit};
 use report::Row;
+use setting::{Measurement, Setting};
 use tasks::Caller;
 use wal::Wal;
 
@@ -105,9 +110,15 @@ struct Args {
     /// Leave out the figures of the summary whose name contains this; may be repeated.
     #[arg(long, requires = "summary")]
     without: Vec<String>,
-    /// A directory in memory, for the summary.
+    /// Where the logs are, and which build runs.
+    #[arg(long, value_enum, default_value_t = Setting::SharedDisk, conflicts_with = "summary")]
+    setting: Setting,
+    /// A directory in memory, for the settings `tmpfs` and `own-devices`.
     #[arg(long, default_value = "/dev/shm")]
     tmpfs: PathBuf,
+    /// This benchmark as `build-with-profile.sh` builds it, for the setting `profiled`.
+    #[arg(long, default_value = "migration/benches/peers/target/profiled/peers")]
+    profiled: PathBuf,
     /// Draw the summary into this file.
     #[arg(long, requires = "summary")]
     svg: Option<PathBuf>,
@@ -124,7 +135,7 @@ fn seconds(text: &str) -> Result<Duration, Box<dyn Error + Send + Sync>> {
 }
 
 /// The parameters of a closed-loop or open-loop load with one request size.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 struct Load {
     inflight: usize,
     /// Requests per second of an open loop.
@@ -152,7 +163,7 @@ struct Node {
     ports: Vec<u16>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 enum Library {
     Rsl,
     RslV6,
@@ -161,6 +172,8 @@ enum Library {
     RslTls,
     RslMany,
     RslForwarded,
+    RslJson,
+    RslKeyed,
     RslReads,
     RslLeaseReads,
     Raft,
@@ -204,12 +217,19 @@ fn main() -> ExitCode {
             |()| ExitCode::SUCCESS,
         );
     }
+    // It starts the first node of a measurement with the argument `measure`.
+    if arguments.nth(1).is_some_and(|first| first == "measure") {
+        return exit_code(Measurement::run(arguments.next().unwrap_or_default()));
+    }
     let args = Args::parse();
     // By default Linux extends each sleep by 50 us, which would count as latency. The nodes inherit
     // this setting. Other systems have no such file.
     let _ = std::fs::write("/proc/self/timerslack_ns", "1");
-    delay::DELAY.get_or_init(|| Duration::from_millis(args.delay_ms));
-    match if args.summary { summary::run(&args) } else { run(&args).map(|table| println!("{table}")) } {
+    exit_code(if args.summary { summary::run(&args) } else { run(&args).map(|table| println!("{table}")) })
+}
+
+fn exit_code(result: Result<(), Box<dyn Error>>) -> ExitCode {
+    match result {
         Ok(()) if HAS_FAILED.load(Ordering::Relaxed) => ExitCode::FAILURE,
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -243,7 +263,7 @@ fn run(args: &Args) -> Result<comfy_table::Table, Box<dyn Error>> {
     let mut rows: Vec<Row> = args.loads().into_iter().flat_map(of_load).collect();
     for round in 1..=args.rounds {
         for row in &mut rows {
-            match row.who.measure(row.load, args.directory()?.path()) {
+            match args.setting.measure(row.who, row.load, args) {
                 Ok(sample) => row.samples.push(sample),
                 Err(error) => fail(format_args!("{}, {:?}: {error}", row.who, row.load)),
             }

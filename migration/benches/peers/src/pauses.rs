@@ -60,7 +60,7 @@ pub fn measure(event: Event, dir: &Path) -> Result<Duration, Box<dyn Error>> {
         others.start(Library::RslAsync, dir, id, &[format!("--sets={sets}")])?;
     }
     runtime(1)?.block_on(async {
-        let counters = start(Library::RslAsync, 1, sets, dir).await?;
+        let counters = start::<Counter>(Library::RslAsync, 1, sets, dir).await?;
         // Member 2 leads if its process is to fail or to write.
         for counter in &counters {
             lead(counter, if matches!(event, Event::Handover | Event::Change) { 1 } else { 2 }).await?;

@@ -2,8 +2,6 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::summary::number;
-
 /// Student's t for a two-sided confidence of 95 %, from one degree of freedom on. The last stands for all
 /// further ones.
 const STUDENT: [f64; 14] =
@@ -12,7 +10,8 @@ const STUDENT: [f64; 14] =
 /// The geometric mean of the rounds. Unlike the arithmetic one, it does not depend on who is divided by whom.
 pub struct Ratio {
     mean: f64,
-    /// Half the width of the confidence interval, as a share of the mean. NaN with fewer than two rounds.
+    /// How far the confidence interval reaches above the mean, as a share of the mean. NaN with fewer than two
+    /// rounds.
     error: f64,
 }
 
@@ -33,13 +32,14 @@ impl Ratio {
     }
 }
 
+/// Shows the mean, and the confidence interval in parentheses.
 impl Display for Ratio {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.mean {
-            ..0.01 => write!(f, "{:.3}", self.mean)?,
-            ..10.0 => write!(f, "{:.2}", self.mean)?,
-            _ => f.write_str(&number(self.mean))?,
+        write!(f, "{:.2}", self.mean)?;
+        if self.error.is_nan() {
+            return Ok(());
         }
-        if self.error.is_nan() { Ok(()) } else { write!(f, " ± {:.0} %", self.error * 100.0) }
+        let factor = 1.0 + self.error;
+        write!(f, " ({:.2} to {:.2})", self.mean / factor, self.mean * factor)
     }
 }

@@ -40,6 +40,7 @@ pub fn table<'a>(loads: impl Iterator<Item = &'a [Row]>) -> comfy_table::Table {
         "p50 us",
         "spread",
         "p99 us",
+        "p99.9 us",
         "first is x times",
     ]);
     for rows in loads {
@@ -49,6 +50,7 @@ pub fn table<'a>(loads: impl Iterator<Item = &'a [Row]>) -> comfy_table::Table {
             let [fewest, ops, most] = row.range(|sample| sample.ops_per_s);
             let [quickest, p50, slowest] = row.range(|sample| sample.p50_us as f64);
             let [_, p99, _] = row.range(|sample| sample.p99_us as f64);
+            let [_, p999, _] = row.range(|sample| sample.p999_us as f64);
             let first = *firsts[usize::from(row.who.reads())].get_or_insert(ops);
             table.add_row([
                 row.load.rate.map_or(format!("{} in flight", row.load.inflight), |rate| format!("{rate}/s")),
@@ -59,6 +61,7 @@ pub fn table<'a>(loads: impl Iterator<Item = &'a [Row]>) -> comfy_table::Table {
                 p50.to_string(),
                 format!("{quickest}..{slowest}"),
                 p99.to_string(),
+                p999.to_string(),
                 format!("{:.2}", first / ops.max(1.0)),
             ]);
         }

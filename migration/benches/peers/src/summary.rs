@@ -8,15 +8,14 @@ use crate::http::{self, Server};
 use crate::pauses::{self, Event, Failure};
 use crate::ratio::Ratio;
 use crate::report::range;
+use crate::setting::Setting;
 use crate::{Args, Library, Load, etcd, fail, picture};
 
 /// One measurement of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cell {
-    /// A library, the number of requests in flight, and their size in bytes.
-    Load(Library, usize, usize),
-    /// The same, with the logs in memory, where only the cost of the code remains.
-    Tmpfs(Library, usize, usize),
+    /// A library, and the number of requests in flight.
+    Load(Setting, Library, usize),
     /// A server, and the number of requests in flight.
     Http(Server, usize),
     Pause(Event),
@@ -30,7 +29,8 @@ enum Shown {
     Amount,
     /// Latencies in microseconds.
     Median,
-    Tail,
+    Percentile99,
+    Percentile999,
 }
 
 /// A row of the table.
@@ -43,13 +43,15 @@ pub struct Figure {
     cells: Vec<(&'static str, Cell)>,
 }
 
+/// The bytes of a request.
+const SIZE: usize = 100;
 /// A ratio is known when its 95 % confidence interval reaches no further than this from its mean.
 const PRECISION: f64 = 0.1;
 
 /// The rounds so far. Each has values by [`Shown`] for the cells that took turns in it. Those of a
 /// failed measurement are NaN.
 #[derive(Default)]
-pub struct Values(Vec<Vec<(Cell, [f64; 3])>>);
+pub struct Values(Vec<Vec<(Cell, [f64; 4])>>);
 
 impl Values {
     /// The values of `cells` in each round that has measured all of them.
@@ -101,8 +103,9 @@ impl Values {
 
 fn figures() -> Vec<Figure> {
     use Library::{OmnipaxosAsync, Openraft, OpenraftReads, RaftAsync, RaftReads, RslAsync};
-    use Library::{RslForwarded, RslLeaseReads, RslMany, RslOnLoop, RslReads, RslTls};
-    use Shown::{Amount, Median, Tail};
+    use Library::{RslForwarded, RslJson, RslKeyed, RslLeaseReads, RslMany, RslOnLoop, RslReads, RslTls};
+    use Setting::{OwnDevices, Profiled, SharedDisk, Tmpfs};
+    use Shown::{Amount, Median, Percentile99, Percentile999};
     let mut figures = Vec::new();
     let mut add =
         |name: &str, drawn, shown, cells| figures.push(Figure { name: name.to_owned(), drawn, shown, cells });
@@ -126,21 +129,29 @@ fn figures() -> Vec<Figure> {
     // Adds a row for each number of requests in flight in `windows`.
     let mut loads = |name: &str,
                      panel: Option<usize>,
-                     (shown, size),
+                     (shown, setting),
                      windows: &[usize],
                      all: &[(&'static str, Library)]| {
         for &inflight in windows {
             let label = format!("{} in flight", commas(inflight.to_string()));
-            let cells = all.iter().map(|&(name, who)| (name, Cell::Load(who, inflight, size))).collect();
+            let cells = all.iter().map(|&(name, who)| (name, Cell::Load(setting, who, inflight))).collect();
             add(&format!("{name}, {label}"), panel.map(|panel| (panel, label)), shown, cells);
         }
     };
     let (rate, peers) =
-        ((Amount, 100), [("raft", RaftAsync), ("omnipaxos", OmnipaxosAsync), ("openraft", Openraft)]);
+        ((Amount, SharedDisk), [("raft", RaftAsync), ("omnipaxos", OmnipaxosAsync), ("openraft", Openraft)]);
     let all = [&[("rsl", RslAsync)], &peers[..]].concat();
     loads("writes/s", Some(0), rate, &[1, 16, 256, 4096], &all);
-    loads("their median latency in us", None, (Median, 100), &[1], &all);
-    loads("their 99th percentile in us", None, (Tail, 100), &[1], &all);
+    loads("their median latency in us", None, (Median, SharedDisk), &[1], &all);
+    loads("their 99th percentile in us", None, (Percentile99, SharedDisk), &[1, 16], &all);
+    loads("their 99.9th percentile in us", None, (Percentile999, SharedDisk), &[16], &all);
+    loads("writes/s on simulated own devices", None, (Amount, OwnDevices), &[1, 16, 256, 4096], &all);
+    loads("writes/s, all built by profile", None, (Amount, Profiled), &[1, 256], &all);
+    loads("writes/s on tmpfs", None, (Amount, Tmpfs), &[1, 256], &all);
+    for (name, who) in [("writes/s of JSON commands", RslJson), ("writes/s of keyed JSON commands", RslKeyed)]
+    {
+        loads(name, None, rate, &[256], &[("rsl", who), ("raw bytes", RslAsync)]);
+    }
     let all = [("rsl", RslReads), ("raft", RaftReads), ("openraft", OpenraftReads)];
     loads("linearizable reads/s", Some(1), rate, &[1, 64, 1024], &all);
     loads(
@@ -160,30 +171,24 @@ fn figures() -> Vec<Figure> {
     ] {
         loads(name, None, rate, &[inflight], &[("rsl", who), ("without", without)]);
     }
-    for inflight in [1, 256] {
-        let all = [("rsl", RslAsync)].into_iter().chain(peers);
-        let cells = all.map(|(name, who)| (name, Cell::Tmpfs(who, inflight, 100))).collect();
-        add(&format!("writes/s on tmpfs, {inflight} in flight"), None, Amount, cells);
-    }
     figures
 }
 
 impl Cell {
-    fn measure(self, args: &Args) -> Result<[f64; 3], Box<dyn Error>> {
-        let dir =
-            if let Cell::Tmpfs(..) = self { tempfile::tempdir_in(&args.tmpfs) } else { args.directory() }?;
-        let duration = args.seconds;
-        let load = |inflight, size| Load { inflight, rate: None, size, duration };
-        let of_pause = |pause: Duration| [pause.as_secs_f64() * 1e3, f64::NAN, f64::NAN];
+    fn measure(self, args: &Args) -> Result<[f64; 4], Box<dyn Error>> {
+        let load = |inflight| Load { inflight, rate: None, size: SIZE, duration: args.seconds };
+        let of_pause = |pause: Duration| [pause.as_secs_f64() * 1e3, f64::NAN, f64::NAN, f64::NAN];
         let sample = match self {
-            Cell::Load(who, inflight, size) | Cell::Tmpfs(who, inflight, size) => {
-                who.measure(load(inflight, size), dir.path())?
+            Cell::Load(setting, who, inflight) => setting.measure(who, load(inflight), args)?,
+            Cell::Http(server, inflight) => {
+                http::measure(server, load(inflight), args, args.directory()?.path())?
             }
-            Cell::Http(server, inflight) => http::measure(server, load(inflight, 100), args, dir.path())?,
-            Cell::Pause(event) => return pauses::measure(event, dir.path()).map(of_pause),
-            Cell::Etcd(failure) => return etcd::measure(&args.etcd, failure, dir.path()).map(of_pause),
+            Cell::Pause(event) => return pauses::measure(event, args.directory()?.path()).map(of_pause),
+            Cell::Etcd(failure) => {
+                return etcd::measure(&args.etcd, failure, args.directory()?.path()).map(of_pause);
+            }
         };
-        Ok([sample.ops_per_s, sample.p50_us as f64, sample.p99_us as f64])
+        Ok([sample.ops_per_s, sample.p50_us as f64, sample.p99_us as f64, sample.p999_us as f64])
     }
 }
 
@@ -215,7 +220,7 @@ pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
             let measure = |cell: Cell| {
                 let measured =
                     cell.measure(args).inspect_err(|error| fail(format_args!("{cell:?}: {error}")));
-                (cell, measured.unwrap_or([f64::NAN; 3]))
+                (cell, measured.unwrap_or([f64::NAN; 4]))
             };
             values.0.push(cells.into_iter().map(measure).collect());
         }
@@ -230,7 +235,9 @@ pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
 fn row(figure: &Figure, values: &Values) -> [String; 5] {
     let (ranges, others) = (values.ranges(figure), values.others(figure));
     let [low, median, high] = ranges[0].1.map(number);
-    let ratio = others.first().map(|best| values.ratio(figure, *best).to_string()).unwrap_or_default();
+    // A pause depends on random timers, so the ratio of two pauses says nothing.
+    let best = others.first().filter(|_| !matches!(figure.cells[0].1, Cell::Pause(_)));
+    let ratio = best.map(|best| values.ratio(figure, *best).to_string()).unwrap_or_default();
     let mut others =
         others.into_iter().map(|place| format!("{} {}", ranges[place].0, number(ranges[place].1[1])));
     let (ours, best) = (format!("{median} ({low} to {high})"), others.next().unwrap_or_default());
