@@ -65,6 +65,18 @@ struct Size {
     memory: u64,
 }
 
+impl Size {
+    const EMPTY_CALL: Size = Size { queued: 0, memory: COST_OF_CALL };
+
+    #[inline]
+    const fn with_command(self, length: u64) -> Size {
+        Size {
+            queued: self.queued + RequestQueue::size_of(length),
+            memory: self.memory + COST_OF_COMMAND + COPIES_OF_COMMAND * length,
+        }
+    }
+}
+
 /// The number of bytes that the pending writes of a member may occupy.
 #[derive(Debug)]
 pub struct Budget {
@@ -132,24 +144,22 @@ impl Budget {
 
     /// The bytes that a call has to reserve for commands of these lengths.
     fn size_of(&self, lengths: impl IntoIterator<Item = io::Result<u64>>) -> Result<Size, WriteError> {
-        let mut size = 0;
-        let mut memory = COST_OF_CALL;
+        let mut size = Size::EMPTY_CALL;
         let largest_call = self.largest_call();
         for length in lengths {
             let length = length.map_err(WriteError::Invalid)?;
             if length > self.longest_command {
                 return Err(WriteError::Invalid(too_large()));
             }
-            size += RequestQueue::size_of(length);
-            memory += COST_OF_COMMAND + COPIES_OF_COMMAND * length;
-            if size > largest_call {
+            size = size.with_command(length);
+            if size.queued > largest_call {
                 let why = format!(
                     "the commands of one call may count {largest_call} bytes: split them, or raise queue_limit"
                 );
                 return Err(WriteError::Invalid(io::Error::other(why)));
             }
         }
-        Ok(Size { queued: size, memory })
+        Ok(size)
     }
 
     /// Checks whether a call with commands of these lengths would fit into the budget now.
@@ -171,27 +181,27 @@ impl Budget {
             let mut counter = ByteCounter { count: 0, limit: self.longest_command };
             command.encode(&mut counter).map(|()| counter.count)
         };
-        self.take_size(self.size_of(commands.into_iter().map(measure))?)
+        self.take_size(self.size_of(commands.into_iter().map(measure))?).ok_or(WriteError::Busy)
     }
 
-    /// Reserves the bytes for a single command of this length.
+    /// Reserves the bytes for a single command of at most `longest_command` bytes, if there is room.
     #[inline]
-    pub(super) fn take_length(&self, length: u64) -> Result<Reservation<'_>, WriteError> {
-        self.take_size(self.size_of([Ok(length)])?)
+    pub(super) fn take_length(&self, length: u64) -> Option<Reservation<'_>> {
+        self.take_size(Size::EMPTY_CALL.with_command(length))
     }
 
     #[inline]
-    fn take_size(&self, size: Size) -> Result<Reservation<'_>, WriteError> {
+    fn take_size(&self, size: Size) -> Option<Reservation<'_>> {
         if !self.queued.take(size.queued) {
-            return Err(WriteError::Busy);
+            return None;
         }
         if let Some(memory) = &self.memory
             && !memory.take(size.memory)
         {
             self.queued.release(size.queued);
-            return Err(WriteError::Busy);
+            return None;
         }
-        Ok(Reservation { budget: self, size })
+        Some(Reservation { budget: self, size })
     }
 }
 

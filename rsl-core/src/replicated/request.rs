@@ -60,6 +60,7 @@ struct LimitedWriter<'a> {
 }
 
 impl LimitedWriter<'_> {
+    #[inline]
     fn command_len(&self) -> u64 {
         (self.buffer.len() - self.head_len) as u64 + self.discarded
     }
@@ -109,6 +110,22 @@ pub(super) struct Envelope {
     pub(super) wants_seal: bool,
 }
 
+/// Why a command has become no request. A `WriteError` would be slow to pass on, because it is large.
+#[derive(Debug)]
+pub(super) enum NotEncoded {
+    NoRoom,
+    Invalid(io::Error),
+}
+
+impl From<NotEncoded> for WriteError {
+    fn from(why: NotEncoded) -> WriteError {
+        match why {
+            NotEncoded::NoRoom => WriteError::Busy,
+            NotEncoded::Invalid(error) => WriteError::Invalid(error),
+        }
+    }
+}
+
 /// Encodes a request. Unless the call has a `reservation` already, it gets one for this command. Fails if the
 /// command cannot be decoded back, because such a command would stop every replica.
 pub(super) fn encode<'a, C: Codec>(
@@ -116,7 +133,7 @@ pub(super) fn encode<'a, C: Codec>(
     command: &C,
     budget: &'a Budget,
     reservation: &mut Option<Reservation<'a>>,
-) -> Result<Bytes, WriteError> {
+) -> Result<Bytes, NotEncoded> {
     // Take the buffer out of `BUFFER`, because the user's codec may panic or submit another command. Use
     // `try_with`, because a destructor may submit a command after `BUFFER` has been destroyed.
     let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
@@ -124,39 +141,50 @@ pub(super) fn encode<'a, C: Codec>(
         buffer = BytesMut::with_capacity(BUFFER_LEN);
     }
 
-    let encoded = encode_into(&mut buffer, envelope, command, budget, reservation);
-    // A large request has enlarged the buffer, and keeping the buffer would keep all that memory.
-    let is_small = buffer.len() <= BUFFER_LEN;
-    let request = encoded.map(|()| buffer.split().freeze());
-    if is_small {
+    if let Err(why) = encode_into(&mut buffer, envelope, command, budget, reservation) {
         // A refused request must leave no gap, or each open write of a flood would hold a whole buffer.
+        let length = buffer.len();
         buffer.clear();
-        let _ = BUFFER.try_with(|kept| kept.set(buffer));
+        keep(buffer, length);
+        return Err(why);
     }
-    request
+    let request = buffer.split().freeze();
+    keep(buffer, request.len());
+    Ok(request)
 }
 
+/// Keeps the buffer for the next request, unless one of `length` bytes has enlarged it.
+#[inline]
+fn keep(buffer: BytesMut, length: usize) {
+    if length <= BUFFER_LEN {
+        let _ = BUFFER.try_with(|kept| kept.set(buffer));
+    }
+}
+
+#[inline]
 fn encode_into<'a, C: Codec>(
     buffer: &mut BytesMut,
     Envelope { kind, time, wants_seal }: Envelope,
     command: &C,
     budget: &'a Budget,
     reservation: &mut Option<Reservation<'a>>,
-) -> Result<(), WriteError> {
+) -> Result<(), NotEncoded> {
     kind.write_head(time, buffer);
     let head_len = buffer.len();
     let unreserved = if reservation.is_none() { Some(budget) } else { None };
     let mut writer =
         LimitedWriter { buffer, limit: budget.longest_command, unreserved, head_len, discarded: 0 };
-    command.encode(&mut writer).map_err(WriteError::Invalid)?;
+    command.encode(&mut writer).map_err(NotEncoded::Invalid)?;
     if writer.discarded > 0 {
-        return Err(WriteError::Busy);
+        return Err(NotEncoded::NoRoom);
     }
     if reservation.is_none() {
-        *reservation = Some(budget.take_length(writer.command_len())?);
+        *reservation = Some(budget.take_length(writer.command_len()).ok_or(NotEncoded::NoRoom)?);
     }
-    let seal = command.seal(&buffer[head_len..], wants_seal).map_err(WriteError::Invalid)?;
-    buffer.extend_from_slice(seal);
+    let seal = command.seal(&buffer[head_len..], wants_seal).map_err(NotEncoded::Invalid)?;
+    if !seal.is_empty() {
+        buffer.extend_from_slice(seal);
+    }
     Ok(())
 }
 
@@ -178,9 +206,9 @@ mod tests {
                 .map(|request| (request, reservation))
         };
         let (first, _first_reservation) = write(100).unwrap();
-        assert!(matches!(write(100), Err(WriteError::Busy)));
-        assert!(matches!(write(10 * BUFFER_LEN), Err(WriteError::Busy)));
-        assert!(matches!(write(2 << 20), Err(WriteError::Invalid(_))));
+        assert!(matches!(write(100), Err(NotEncoded::NoRoom)));
+        assert!(matches!(write(10 * BUFFER_LEN), Err(NotEncoded::NoRoom)));
+        assert!(matches!(write(2 << 20), Err(NotEncoded::Invalid(_))));
         let (second, _) = write(10).unwrap();
         assert_eq!(second.as_ptr(), first.as_ptr_range().end, "the buffer is the same, and has no gap");
         assert_eq!(second[1..], [1; 10]);

@@ -72,7 +72,7 @@ impl<A: Replicable> Replicated<A> {
         let wants_seal = !core.has_versions();
         encode(Envelope { kind, time, wants_seal }, command, &self.inner.budget, reservation)
             .map(Ok)
-            .map_err(|error| self.refusal_of_budget(error))
+            .map_err(|error| self.refusal_of_budget(error.into()))
     }
 
     /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the

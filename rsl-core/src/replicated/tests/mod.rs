@@ -152,6 +152,7 @@ fn encode(
 ) -> Result<bytes::Bytes, WriteError> {
     let budget = super::budget::Budget::new(limit, limit.min(1 << 40));
     super::request::encode(super::request::Envelope { kind, time, wants_seal }, command, &budget, &mut None)
+        .map_err(WriteError::from)
 }
 
 /// Writes return their answers, and reads at every member see them. Others name the leader with its client
