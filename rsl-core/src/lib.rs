@@ -117,6 +117,10 @@ pub use {legacy_model, rsl_sim as sim};
 /// debug build of a checkout, and without git, the commit is `unknown`.
 pub const RELEASE: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("BUILT_COMMIT"), ")");
 
+/// True only in this project's own tests, whose replicas check their invariants after every turn.
+#[cfg(feature = "replica")]
+const CHECKS_INVARIANTS: bool = cfg!(test) || node::CHECKS_INVARIANTS;
+
 /// The example in the README of the repository.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]

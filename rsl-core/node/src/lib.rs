@@ -52,3 +52,7 @@ pub use shared::{
 pub use state_check::samples_differ;
 #[doc(hidden)] // The names in release 1.1.0.
 pub use {node::MetadataWrite as Mark, shared::RequestQueue as Admission};
+
+/// Whether the driver of a real replica is asked to check the invariants of the node and of the storage.
+#[doc(hidden)]
+pub const CHECKS_INVARIANTS: bool = cfg!(all(feature = "check-invariants", debug_assertions));

@@ -364,6 +364,9 @@ impl<A: Replicable> node::Host for Machine<A> {
         });
         let _wakes_reads_on_drop = self.turnstile.close();
         let loaded = self.core.load(saved, run, self);
+        if crate::CHECKS_INVARIANTS && loaded.is_ok() {
+            self.core.check_invariants(&self.service());
+        }
         // A shutdown abandons a running load, and the resulting error is no fault.
         if let Err(error) = &loaded
             && !self.service().is_abandoned()
@@ -392,7 +395,12 @@ impl<A: Replicable> node::Host for Machine<A> {
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
         let mut waiting = WaitingCalls { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
         let _wakes_reads_on_drop = self.turnstile.close();
-        let Err(failure) = self.core.execute(vote, self, &mut waiting) else { return false };
+        let Err(failure) = self.core.execute(vote, self, &mut waiting) else {
+            if crate::CHECKS_INVARIANTS {
+                self.core.check_invariants(&self.service());
+            }
+            return false;
+        };
 
         // Propagate the application's panic, except during startup. Startup runs on the caller's thread, so
         // the failure is returned as an error instead.

@@ -271,4 +271,13 @@ impl Files {
         });
         Some(offer(older, first))
     }
+
+    /// The invariants of what the replica offers in place of a damaged file.
+    pub(crate) fn check_invariants(&self) {
+        let Some(offer) = self.substitute().filter(|offer| offer.checkpoint_size > 0) else { return };
+        let checkpoint = offer.checkpointed_decree;
+        assert!(offer.min_decree_in_log <= checkpoint.next(), "the logs continue a substitute [XFER-56]");
+        assert!(Some(checkpoint) <= self.current_checkpoint(), "no withdrawn checkpoint is offered [V7-63]");
+        assert!(Some(checkpoint) >= self.startup_checkpoint, "no replaced state is offered [V7-50]");
+    }
 }

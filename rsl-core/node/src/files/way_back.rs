@@ -67,6 +67,10 @@ impl Files {
         *known = version.map(|version| WayBack { version, checkpoint });
     }
 
+    pub(crate) fn keeps_way_back(&self) -> bool {
+        self.way_back.lock().is_some()
+    }
+
     /// Finds the rollback checkpoint again, after files were added or deleted. Blocks on disk I/O.
     pub(crate) fn find_way_back(&self) {
         let Some(WayBack { version, .. }) = *self.way_back.lock() else { return };

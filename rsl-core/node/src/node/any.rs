@@ -205,6 +205,13 @@ impl AnyNode {
         }
     }
 
+    #[doc(hidden)]
+    pub fn check_invariants(&mut self, now: Instant, actions: &[Action]) {
+        if let AnyNode::Engine(node) = self {
+            node.check_invariants(now, actions);
+        }
+    }
+
     pub fn known_connections(&self) -> Vec<ConnectionId> {
         match self {
             AnyNode::Engine(node) => node.known_connections(),

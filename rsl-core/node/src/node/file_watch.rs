@@ -237,4 +237,10 @@ impl FileWatch {
         }
         begins_repair
     }
+
+    pub(super) fn check_invariants(&self, cx: &Context) {
+        assert!(!self.is_repairing() || !self.lost.is_empty(), "a repair ends with the loss [HARD-399]");
+        let is_gone = self.is_directory_deleted;
+        assert!(!is_gone || cx.is_withdrawing(), "a replica without a directory does not vote [HARD-399]");
+    }
 }

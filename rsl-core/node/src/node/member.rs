@@ -525,4 +525,15 @@ impl Member {
     pub(super) fn wanted(&self, cx: &Context, now: Instant) -> Wanted {
         self.wishes.wanted(cx, peers!(self), now)
     }
+
+    pub(super) fn check_invariants(&self, cx: &Context, now: Instant) {
+        self.identity.check_invariants(cx);
+        self.refusals.check_invariants(cx);
+        self.summaries.check_invariants(cx);
+        self.links.check_invariants(cx);
+        self.inviters.check_invariants(&cx.settings.engine.limits);
+        self.service.check_invariants(cx, now);
+        self.wishes.check_invariants(cx);
+        self.file_watch.check_invariants(cx);
+    }
 }

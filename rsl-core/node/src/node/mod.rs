@@ -15,6 +15,7 @@
 //! | `file_watch.rs` | files that are deleted or moved while the replica runs |
 //! | `service/` | digests, clocks, versions and repairs of a `Replicated` |
 //! | `membership/` | the checks and the steps of a change of the members |
+//! | `invariants.rs` | what holds after every turn, as the simulator and the tests check it |
 //!
 //! Each part owns its state. Its methods take the shared `Context`, and name the other parts that they read.
 //!
@@ -28,6 +29,7 @@ mod dispatcher;
 mod effects;
 mod file_watch;
 mod interface;
+mod invariants;
 mod legacy;
 mod log;
 mod member;
@@ -130,6 +132,8 @@ pub struct ReplicaNode {
     /// A buffer for received events. It is empty between iterations of the event loop, and is kept to reuse
     /// its memory.
     arrived: Vec<NodeEvent>,
+    /// The values at the last check of the invariants, if there was one.
+    last_checked: Option<invariants::Snapshot>,
 }
 
 impl ReplicaNode {
@@ -159,6 +163,7 @@ impl ReplicaNode {
             pauses: Pauses::default(),
             waiting_since: None,
             arrived: Vec::new(),
+            last_checked: None,
         };
         node.hold(actions);
         node

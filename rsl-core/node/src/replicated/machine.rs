@@ -7,6 +7,7 @@
 //! shares with the event loop.
 
 mod checkpoints;
+mod invariants;
 
 use std::any::Any;
 use std::io;

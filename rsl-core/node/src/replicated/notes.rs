@@ -193,6 +193,18 @@ impl Notebook {
         }
         head
     }
+
+    pub(super) fn check_invariants(&self) {
+        assert!(self.answers.is_empty(), "answers are stored in the transaction of their commands");
+        assert!(!self.is_outdated, "new rules are stored in the transaction of their batch");
+        let is_compact = self.increments_len <= self.table_len + MAX_EXCESS_BYTES;
+        assert!(is_compact, "the notes do not grow without a limit");
+        let verdict = self.verdict;
+        assert!(
+            !verdict.is_contradicted || verdict.record.is_some(),
+            "a stored verdict has its digest [V7-58]"
+        );
+    }
 }
 
 #[cfg(test)]

@@ -147,4 +147,18 @@ impl Recent {
         }
         Ok(kept.entries.get(kept.entries.partition_point(|entry| entry.vote.decree() < from.decree)).cloned())
     }
+
+    /// `applied` is the decree of the state.
+    pub(super) fn check_invariants(&self, applied: Decree) {
+        let Kept { entries, bytes, oldest } = &*self.kept.lock();
+        let decree_of = |entry: &Arc<AppliedDecree>| entry.vote.decree();
+        let is_loaded = applied == Decree::ZERO || oldest.decree > applied;
+        let reaches_state = entries.back().map_or(is_loaded, |entry| decree_of(entry) == applied);
+        assert!(reaches_state, "a stream continues up to the state");
+        let newest = entries.iter().rev().take(2).map(decree_of);
+        assert!(newest.is_sorted_by(|later, earlier| earlier < later), "a stream yields each decree once");
+        let is_kept = entries.front().is_none_or(|entry| decree_of(entry) >= oldest.decree);
+        assert!(is_kept, "a stream knows where the buffer begins");
+        assert!(*bytes <= self.limit || entries.len() == 1, "the buffer of the streams keeps its limit");
+    }
 }

@@ -256,4 +256,10 @@ impl<A: ByteApplication> State<A> {
         application.loaded(self.rules.version);
         Ok(clients)
     }
+
+    pub(super) fn check_notes(&self) {
+        if let Some(OnDisk { notebook, .. }) = &self.on_disk {
+            notebook.check_invariants();
+        }
+    }
 }

@@ -16,6 +16,7 @@ use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
+use super::SUMMED_ENTRIES;
 use super::keys::{Keys, read_request_hash};
 use super::{Fingerprint, Key, RequestHash, RequestId, Time};
 
@@ -360,6 +361,25 @@ impl Clients {
             clients.forgotten = Forgotten::load(from)?;
         }
         Ok((clients, time))
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.clients.len() <= MAX_CLIENTS, "every release remembers the same number of clients");
+        assert!(
+            self.by_use.len() == self.clients.len(),
+            "each client has one place in the order of eviction"
+        );
+        if let Some((last_use, client)) = self.by_use.first_key_value() {
+            let is_oldest = self.clients.get(client).is_some_and(|known| known.last_use == *last_use);
+            assert!(is_oldest, "the client that has been silent longest is forgotten next");
+        }
+        assert!(self.answer_bytes <= MAX_ANSWER_BYTES, "the stored answers keep their limit");
+        if self.clients.len() <= SUMMED_ENTRIES {
+            let bytes: usize = self.clients.values().map(Client::answer_len).sum();
+            assert!(self.answer_bytes == bytes, "exactly the stored answers count against that limit");
+        }
+        assert!(self.forgotten.last.len() <= MAX_FORGOTTEN, "the forgotten clients keep their limit");
+        self.keys.check_invariants();
     }
 }
 

@@ -10,6 +10,7 @@ use std::io::{self, Read, Write};
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 use rsl_core_protocol::wire::Announcement;
 
+use super::SUMMED_ENTRIES;
 use super::clients::{read_bytes, write_bytes};
 use super::{Fingerprint, Key, NoAnswer, RequestHash, Time};
 
@@ -244,6 +245,23 @@ impl Keys {
             keys.insert([first, second], FirstUse { until, command: fingerprint.into(), request }, answer);
         }
         Ok(keys)
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let expiries = self.answered.len() + self.unanswered.len();
+        assert!(self.known.len() == expiries, "each key expires exactly once [V7-62]");
+        for (until, hash) in self.answered.keys().next().into_iter().chain(self.unanswered.first()) {
+            let is_due_then = self.known.get(hash).is_some_and(|first| first.until == *until);
+            assert!(is_due_then, "a key expires at the end of its retention [V7-62]");
+        }
+        assert!(
+            self.is_on || (self.known.is_empty() && self.ahead == 0),
+            "a checkpoint has the keys [V7-62]"
+        );
+        if self.answered.len() <= SUMMED_ENTRIES {
+            let bytes: u64 = self.answered.values().map(|answer| answer.len() as u64).sum();
+            assert!(self.answer_bytes == bytes, "exactly the stored answers count against the memory");
+        }
     }
 }
 

@@ -26,3 +26,6 @@ pub use self::request::{BadRequest, Key, Kind, Request, RequestHash, RequestId, 
 pub use self::rules::{Rules, load_head, saved_by};
 pub use self::unreadable::{UNREADABLE_COMMAND, cure_of_unreadable};
 pub use crate::types::CommandPosition as Position;
+
+/// The check of the invariants adds up the sizes in a table only if it has at most this many entries.
+const SUMMED_ENTRIES: usize = 16;

@@ -4,6 +4,8 @@
 //! callback thread takes the notifications that have become *due*, which means that all earlier jobs are
 //! done. A *gap* is a decree that could not be executed. All later decrees are then abandoned.
 
+mod invariants;
+
 use std::collections::VecDeque;
 
 use super::notification::{Notification, aborts};

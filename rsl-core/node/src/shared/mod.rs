@@ -4,6 +4,7 @@ mod callbacks;
 mod clocks;
 mod execution_order;
 mod execution_record;
+mod invariants;
 mod notification;
 mod progress;
 mod request_queue;

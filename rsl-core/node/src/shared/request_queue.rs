@@ -1,6 +1,8 @@
 //! The queue that passes requests from the application's threads to the event loop. Its lock is held only
 //! briefly.
 
+mod invariants;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 #[cfg(not(all(test, rsl_loom)))]

@@ -335,6 +335,24 @@ impl Agreement {
         self.expect(record);
         Some(record.decree)
     }
+
+    /// `applied` is the decree of the state.
+    pub(super) fn check_invariants(&self, applied: Decree) {
+        for record in [self.expected, self.objection].into_iter().flatten() {
+            assert!(self.is_bound_by(record), "only a digest that binds this build is compared [V7-58]");
+        }
+        let decides = |record: DigestRecord| !matches!(record.basis, Basis::OlderBuild(_));
+        assert!(self.expected.is_none_or(decides), "an objection decides nothing [V7-58]");
+        if let Some((decided, objection)) = self.expected.zip(self.objection) {
+            assert!(decided.decree < objection.decree, "a deciding digest ends an earlier objection [V7-58]");
+        }
+        let compared = self.last_compared.map_or(Decree::ZERO, |record| record.decree);
+        assert!(self.last_matched <= compared, "only a comparison yields a match [V7-58]");
+        assert!(compared <= applied, "a state is compared only at decrees that it has reached [V7-58]");
+        assert!(self.last_matched <= self.last_matched_or_exempt, "a match counts as reproduced [V7-58]");
+        let build = self.kind.map_or(0, |kind| kind.version);
+        assert!(self.applied_by >= build, "the state counts as the work of the newest build [V7-58]");
+    }
 }
 
 #[cfg(test)]

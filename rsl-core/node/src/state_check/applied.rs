@@ -189,6 +189,24 @@ impl Applied {
         self.answers.restart(decree);
         self.command_checksums.restart(decree);
     }
+
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.must_match_from <= self.decree, "a digest of the present state can check it [V7-58]");
+        assert!(self.digest_handled_at <= self.decree, "a digest follows its request [V7-49]");
+        assert!(self.digests.len() <= MAX_DIGESTS, "a report has room for the newest digests [V7-49]");
+        assert!(self.earlier_digests.len() <= MAX_EARLIER_DIGESTS, "older digests keep their limit [V7-58]");
+        let decrees = self.earlier_digests.back().into_iter().chain(&self.digests).map(|(decree, _)| *decree);
+        assert!(decrees.is_sorted_by(|one, next| one < next), "each decree has one digest, in order");
+        let newest = self.digests.back().map(|(decree, _)| *decree);
+        assert!(newest <= Some(self.decree), "no digest is of a later state than the present one");
+        if self.delegated.is_some() {
+            assert!(newest < self.delegated, "a delegated digest is not taken [V7-65]");
+            assert!(self.last_delegated == self.delegated, "a delegation delays copies of the state [V7-65]");
+        }
+        self.agreement.check_invariants(self.decree);
+        self.answers.check_invariants();
+        self.command_checksums.check_invariants();
+    }
 }
 
 #[cfg(test)]

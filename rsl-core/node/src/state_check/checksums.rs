@@ -114,6 +114,10 @@ impl Checksums {
         let kept = self.levels.get(decree.0.trailing_zeros() as usize)?;
         kept.binary_search_by_key(&decree, |(decree, _)| *decree).ok().map(|place| kept[place].1)
     }
+
+    pub(super) fn check_invariants(&self) {
+        assert!(self.after(self.last) == Some(self.sum), "the newest checksum can be compared [V7-47]");
+    }
 }
 
 /// The amount that a decree adds to the running checksum. The multiplier is odd and depends on the decree, so

@@ -118,6 +118,14 @@ impl CommandChecksums {
         let first = self.count(from);
         (first > 0 && self.count(to) == first + 1).then(|| self.entries[first].position())
     }
+
+    pub(super) fn check_invariants(&self) {
+        let newest = self.entries.iter().rev().take(2).map(|entry| entry.position());
+        assert!(
+            newest.is_sorted_by(|later, earlier| earlier < later),
+            "each command is answered once [V7-49]"
+        );
+    }
 }
 
 #[cfg(all(test, not(rsl_loom)))]

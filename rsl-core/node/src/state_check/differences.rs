@@ -174,6 +174,13 @@ impl Differences {
         // An undecided difference is the more serious one, because this replica may be wrong.
         differing().filter_map(judge).max_by_key(|found| matches!(found, Difference::Undecided(..)))
     }
+
+    pub(crate) fn check_invariants(&self) {
+        for Divergence { decrees: (first, last), .. } in self.peers.values().filter_map(|peer| peer.different)
+        {
+            assert!(first <= last, "a difference never ends before it begins [V7-25]");
+        }
+    }
 }
 
 #[cfg(all(test, not(rsl_loom)))]

@@ -159,6 +159,19 @@ impl History {
         let are_comparable = own != 0 && proof != 0 && own >> 32 == proof >> 32;
         are_comparable && own != proof
     }
+
+    /// `executed` is the last decree that the application has finished, and `passed` the last chosen one.
+    pub(crate) fn check_invariants(&self, executed: Decree, passed: Decree, checkpoint: Decree) {
+        let last = self.last();
+        assert!(last >= passed, "the hash covers every chosen decree [V7-47]");
+        // After a copy of a later checkpoint, the hash continues from there.
+        assert!(last == passed || last == checkpoint, "the hash covers only chosen decrees [V7-47]");
+        let can_check_backlog = last > passed || last.0 - executed.0 < self.recent.len() as u64;
+        assert!(can_check_backlog, "a vote that is read back can be checked [V7-47]");
+        assert!(self.recent.back().copied() == self.sums.after(last), "there is one hash of the history");
+        assert!((self.sums.first()..=last).contains(&self.unchanged_from), "samples begin at a known hash");
+        self.sums.check_invariants();
+    }
 }
 
 #[cfg(all(test, not(rsl_loom)))]

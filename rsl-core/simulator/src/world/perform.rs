@@ -211,6 +211,7 @@ impl World<'_> {
             0 => node.checked_turn(&mut sockets, &mut actions),
             _ => node.turn(&mut sockets, &mut actions),
         };
+        node.check_invariants(time_of_turn, &actions);
         if time_of_turn < read_at && has_messages {
             let text =
                 format!("node {} dates messages before their arrival, so its leases end too early", pid.node);

@@ -375,6 +375,7 @@ impl Replica {
                 return;
             }
             self.node.turn(&mut Surroundings { now: self.now, peers: &self.peers }, &mut actions);
+            self.node.check_invariants(self.now, &actions);
             actions.drain(..).for_each(|action| self.perform(action));
             self.facts.has_status(&self.node.core().status());
             if self.mailbox.is_empty() && self.node.deadline().is_none_or(|due| due > self.now) {

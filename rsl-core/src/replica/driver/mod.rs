@@ -237,6 +237,9 @@ impl Driver {
         self.shared.counters.turn();
         let Driver { shared, net, members, events, .. } = self;
         let now = self.node.turn(&mut Sockets { shared, net, members, events }, &mut self.actions);
+        if crate::CHECKS_INVARIANTS {
+            self.node.check_invariants(now, &self.actions);
+        }
         let outcome = self.perform(now);
         self.answer_waiting_callers();
         outcome

@@ -1,5 +1,7 @@
 //! The appends that are not durable yet, and the messages that wait for them.
 
+mod invariants;
+
 use std::collections::VecDeque;
 
 use crate::engine::{AppendSeq, Limits, Outbox};

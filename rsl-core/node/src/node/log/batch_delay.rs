@@ -17,6 +17,7 @@
 //! are taken, and to `AwaitingClients` when they commit. `RequestQueue::count_and_wake_at(n)` returns the
 //! number of waiting requests, and also arranges that the event loop is woken when `n` are waiting.
 
+mod invariants;
 mod pace;
 
 use std::time::Duration;

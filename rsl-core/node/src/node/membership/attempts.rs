@@ -87,4 +87,10 @@ impl Attempts {
     pub(super) fn is_pausing(&self, now: Instant) -> bool {
         now < self.pauses_until
     }
+
+    pub(super) fn check_invariants(&self, own: MemberId) {
+        assert!(self.pause <= MAX_PAUSE, "the pause between two handovers is capped [V7-56]");
+        let is_to_other = self.running.is_none_or(|attempt| attempt.successor != own);
+        assert!(is_to_other, "a leaving primary hands over to another member [V7-56]");
+    }
 }

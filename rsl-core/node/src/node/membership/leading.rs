@@ -341,6 +341,14 @@ impl Leading {
             self.last_proposal = Some(Proposal { term: Term::of(status), is_from_operator: true });
         }
     }
+
+    pub(super) fn check_invariants(&self, cx: &Context) {
+        if let Some(check) = &self.leadership_check {
+            let is_of_term = self.serving.is_some_and(|(term, _)| term == check.term);
+            assert!(is_of_term, "a confirmation rests on a majority of its own term [V7-56]");
+        }
+        self.attempts.check_invariants(cx.settings.engine.member);
+    }
 }
 
 /// The first valid list that a member offers for the current configuration, and that member.

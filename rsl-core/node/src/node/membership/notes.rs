@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::engine::Status;
+use crate::node::context::Context;
 use crate::types::{Configuration, Decree, Instant, MemberId};
 use crate::wire::MemberNote;
 
@@ -144,5 +145,10 @@ impl Notes {
         // Without an echo, as from an earlier release, only the times of arrival can be compared.
         received.is_some_and(|received| received.at > since.at)
             || last_ack.is_some_and(|ack| ack.at > since.at)
+    }
+
+    pub(super) fn check_invariants(&self, cx: &Context) {
+        let others = self.last.keys().filter(|member| **member != self.own);
+        assert!(cx.are_members(others), "a note ends with its member");
     }
 }

@@ -239,6 +239,11 @@ impl OpenWish {
             WishState::Offered(obstacle.clone())
         }
     }
+
+    pub(super) fn check_invariants(&self) {
+        let is_applied = self.goal.is_some() || self.is_recorded;
+        assert!(!is_applied || self.unconfirmed.is_none(), "an edit waits for a confirmation [V7-56]");
+    }
 }
 
 /// Returns the progress of a requested membership change, once the committed target member list includes the

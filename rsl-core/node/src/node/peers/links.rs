@@ -327,6 +327,20 @@ impl Links {
         self.due_at = self.links.values().filter_map(Link::deadline).min();
         remedies
     }
+
+    pub(crate) fn check_invariants(&self, cx: &Context) {
+        let peers = cx.members.nodes.iter().filter(|node| node.id != cx.settings.engine.member);
+        assert!(self.links.len() == peers.count(), "each other member has one link");
+        for link in self.links.values() {
+            let is_timed = |at| self.due_at.is_some_and(|due_at| due_at <= at);
+            assert!(link.deadline().is_none_or(is_timed), "the loop wakes for a silent connection [V7-43]");
+            assert!(link.resend_pause <= self.reply_timeout, "the pause before a resend is capped [V7-43]");
+        }
+        let smallest = self.limits().map(|(limit, _)| limit).fold(cx.settings.engine.max_vote_len, u64::min);
+        if cx.has_members() {
+            assert!(cx.state.request_queue.limit() == smallest, "the smallest size limit counts [V7-44]");
+        }
+    }
 }
 
 fn earlier_of(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {

@@ -50,6 +50,10 @@ impl Inviters {
     pub(crate) fn take(&mut self) -> impl Iterator<Item = SocketAddrV4> {
         self.learn_ports.drain(..)
     }
+
+    pub(crate) fn check_invariants(&self, limits: &Limits) {
+        assert!(self.learn_ports.len() <= limits.non_members, "the inviters keep their limit");
+    }
 }
 
 /// Describes a checkpoint copy that the application has requested: the peers to ask, and the conditions that

@@ -150,6 +150,15 @@ impl Absences {
         absence.warned_at = Some(now);
         Some(AbsenceReport::Absent { member, seconds: now.since(absence.since).as_secs(), why })
     }
+
+    pub(crate) fn check_invariants(&self, now: Instant) {
+        assert!(now < self.check_at, "a turn does the periodic work that is due");
+        assert!(self.check_at <= now + CHECK_INTERVAL, "the periodic work is due within a second");
+        for Absence { since, warned_at } in self.absent.values() {
+            let is_early = warned_at.is_some_and(|at| at < *since + self.warning_delay);
+            assert!(!is_early, "a short absence causes no warning");
+        }
+    }
 }
 
 #[cfg(all(test, not(rsl_loom)))]

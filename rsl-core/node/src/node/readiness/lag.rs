@@ -55,6 +55,13 @@ impl Lag {
         let oldest = self.samples.iter().find(|(decree, _)| *decree > executed);
         oldest.map_or(Duration::ZERO, |(_, at)| now.since(*at))
     }
+
+    pub(crate) fn check_invariants(&self, passed: Decree, executed: Decree) {
+        let newest = self.samples.back().map(|(decree, _)| *decree);
+        assert!(self.samples.len() <= self.limits.lag_samples, "the samples keep their limit");
+        assert!(newest <= Some(passed) && self.caught_up_to <= passed, "only chosen decrees wait");
+        assert!(newest.is_some() || executed >= passed, "the wait of a chosen decree is measured");
+    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 
 use crate::engine::{Caller, Engine};
 use crate::format::{DirectoryRecord, MemberRecord};
+use crate::node::context::Context;
 use crate::types::{Decree, DirectoryId, MemberId, MemberMap};
 use crate::wire::{Kind, Message, Reach, Reminder, VotingStatus};
 
@@ -320,6 +321,18 @@ impl Generations {
         }
         self.needs_write = false;
         self.has_new_position = false;
+    }
+
+    pub(crate) fn check_invariants(&self, cx: &Context) {
+        assert!(self.is_in_doubt == cx.core.must_relearn(), "the voting status is the engine's [V7-46]");
+        if let Some(unmet) = self.highest_unmet {
+            let has_risen = self.own_generation > unmet.generation;
+            assert!(self.is_in_doubt || has_risen, "an old directory votes with a new generation [V7-46]");
+        }
+        // The identity file has reports before the engine has a configuration.
+        if cx.has_members() {
+            assert!(cx.are_members(self.reports.keys()), "a report ends with its member [V7-46]");
+        }
     }
 }
 

@@ -9,6 +9,7 @@
 //! identity is *settled* once the members have agreed on it. `must_relearn` means that the directory is new
 //! or may have lost data, so that the member does not vote yet.
 
+mod invariants;
 mod updates;
 
 use std::num::NonZeroU32;

@@ -5,7 +5,7 @@
 
 use std::{io, mem};
 
-use crate::engine::{Limits, Recovered};
+use crate::engine::{Engine, Limits, Recovered};
 use crate::files::Files;
 use crate::format::{Promise, Repairs};
 use crate::node::Action;
@@ -144,5 +144,15 @@ impl DirectoryMetadata {
             self.order(MetadataWrite::Relearned);
             self.has_relearned = true;
         }
+    }
+
+    pub(crate) fn check_invariants(&self, core: &Engine) {
+        assert!(!self.is_due(), "metadata is written with the records of its turn [HARD-395]");
+        assert!(self.is_unwritten() || self.held.is_empty(), "actions wait only for a pending write");
+        let messages = self.held.iter().filter(|action| matches!(action, Action::Send(..)));
+        assert!(messages.count() <= self.limits.held_messages, "the held messages keep their limit");
+        assert!(self.return_mark == core.return_mark(), "the directory records a known loss [HARD-395]");
+        assert!(self.has_relearned || core.must_relearn(), "the directory records its right to vote");
+        assert!(!self.is_vouched || core.must_relearn(), "an operator's word counts once [HARD-395]");
     }
 }

@@ -221,4 +221,16 @@ impl Summaries {
         }
         self.findings = findings;
     }
+
+    pub(crate) fn check_invariants(&self, cx: &Context) {
+        assert!(cx.are_members(self.sent.keys().chain(&self.sound)), "summaries end with their member");
+        // A member in doubt reports decree 0, whatever `held` is.
+        if self.held > Decree::ZERO && !cx.core.must_relearn() {
+            assert!(self.held <= cx.core.passed(), "a summary names a chosen decree [V7-46]");
+            // A linked vote may cut the log back to a chosen decree, which an earlier record holds too.
+            let is_earlier = self.held < cx.core.accepted() || cx.core.is_pipelining();
+            assert!(is_earlier, "a summary does not rest on the last record of the log [V7-46]");
+        }
+        self.differences.check_invariants();
+    }
 }

@@ -313,6 +313,20 @@ impl Service {
         );
         submit_with_time(cx, Kind::ResetTime, Some(time)).map_err(|why| why.to_string())
     }
+
+    /// The invariants of a rise of the version. `own` is the version of this build.
+    pub(super) fn check_due_version(&self, cx: &Context, own: u32) {
+        let Some(due) = self.leading.due_version else { return };
+        assert!(due <= own, "the set rises to no version that this build lacks [V7-53]");
+        let is_allowed = |max: Option<u32>| max.is_none_or(|max| due <= max);
+        assert!(is_allowed(cx.state.service.checks().max_set_version), "its own maximum holds [V7-53]");
+        for report in others(cx).map(|member| self.report_of(member)) {
+            assert!(report.is_some_and(|report| due <= report.version), "all have the version [V7-53]");
+            let Some(report) = report else { continue };
+            assert!(is_allowed(report.max_set_version), "the maximum of each member holds [V7-53]");
+            assert!(report.checked.is_none_or(Checked::counts), "all states are checked first [V7-58]");
+        }
+    }
 }
 
 fn submit(cx: &Context, kind: Kind) -> Result<(), Refused> {

@@ -9,7 +9,9 @@
 //! | `leading` | the requests of the library itself: digests, the version of the set, and a reset of its time |
 //! | `repairs` | an operator's orders: take another state, skip a command |
 //! | `time` | the clock of the majority |
+//! | `invariants` | what holds after every turn |
 
+mod invariants;
 mod leading;
 mod repairs;
 mod rollout;

@@ -75,6 +75,14 @@ impl Repairing {
             self.checkpoint_requested_for = skipped;
         }
     }
+
+    pub(super) fn check_invariants(&self, cx: &Context) {
+        assert!(self.holds_execution == cx.core.is_fetching(), "execution stays behind a fetch [V7-52]");
+        if self.leads_only_to_skip {
+            assert!(cx.core.is_primary(), "the term for a skip ends with the leadership [V7-52]");
+            assert!(!cx.state.request_queue.is_open(), "a primary for a skip takes no requests [V7-52]");
+        }
+    }
 }
 
 impl Service {

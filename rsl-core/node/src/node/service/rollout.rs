@@ -85,4 +85,22 @@ impl Service {
         let mut sources = self.present.iter().filter(is_sound).peekable();
         sources.peek().is_some() && !sources.any(|member| self.can_load_state_of(cx, *member))
     }
+
+    /// The invariants of a rollout. `own` is the version of this build.
+    pub(super) fn check_rollout(&self, cx: &Context, own: u32) {
+        assert!(cx.are_members(self.rollout.max_set_versions.keys()), "a maximum ends with its member");
+        // A state that was loaded since the last evaluation may have another version.
+        let is_newer = own > cx.state.service.applied.lock().rules.version;
+        let is_evaluated = !cx.state.service.wants_evaluation.load(Ordering::Relaxed);
+        if is_newer && is_evaluated {
+            assert!(cx.files.keeps_way_back(), "a newer build keeps the files for a rollback [V7-63]");
+        }
+        for (member, _) in self.heard.iter().filter(|(_, heard)| heard.report.version > own) {
+            let is_present = self.present.contains(member);
+            assert!(
+                !is_present || self.rollout.saves_itself,
+                "no checkpoint of a newer build is copied [V7-63]"
+            );
+        }
+    }
 }

@@ -175,7 +175,9 @@ impl Service {
         set: Option<SetId>,
         now: Instant,
     ) -> io::Result<()> {
-        self.core.load(saved, 0, &self.member(set, now))?;
+        let member = self.member(set, now);
+        self.core.load(saved, 0, &member)?;
+        self.core.check_invariants(&member.service());
         let state = self.core.state();
         *lock(&self.subscriber) = Subscriber::at(state.next_position(), &state.application().data.app);
         Ok(())
@@ -190,8 +192,12 @@ impl Service {
         let mut executed = Executed::default();
         let commands_before = self.core.state().application().data.app.count;
         executed.from = self.state_id();
-        let (due_digest, error) = match self.core.apply_decree(vote, &self.member(set, now), &mut executed) {
-            Ok(due) => (due, None),
+        let member = self.member(set, now);
+        let (due_digest, error) = match self.core.apply_decree(vote, &member, &mut executed) {
+            Ok(due) => {
+                self.core.check_invariants(&member.service());
+                (due, None)
+            }
             Err(error) => (None, Some(error)),
         };
         executed.to = self.state_id();

@@ -63,6 +63,11 @@ impl Refusals {
     pub(crate) fn withholds(&self, now: Instant, message: &Message) -> bool {
         is_in_effect(self.wrong_address_at, now) && message.kind() == Kind::Join
     }
+
+    pub(crate) fn check_invariants(&self, cx: &Context) {
+        let known = self.dropped_replies.iter().chain(self.other_history_at.keys());
+        assert!(cx.are_members(known), "refusals end with their member");
+    }
 }
 
 impl Member {

@@ -171,6 +171,13 @@ impl Comparison {
         // An undecided difference is the more serious one, because this replica may be wrong.
         found.into_iter().max_by_key(|found| matches!(found, Difference::Undecided(..)))
     }
+
+    pub(in crate::node::service) fn check_invariants(&self) {
+        assert!(self.spans.values().all(|(from, to)| from < to), "answers differ in a command [V7-49]");
+        let has_decrees = |Divergence { decrees: (first, last), .. }: &Divergence| first <= last;
+        assert!(self.states.values().all(has_decrees), "states diverge in a decree [V7-49]");
+        self.answers.check_invariants();
+    }
 }
 
 impl Service {

@@ -100,6 +100,16 @@ impl Delegation {
             has_any_finished && delegates.awaits_record && self.schedule.has_lasted(MIN_DIGEST_PAUSE);
         !delegates.can_agree || is_timed_out || delays_secondary
     }
+
+    pub(in crate::node::service) fn check_invariants(&self, cx: &Context) {
+        if cx.state.service.may_delegate.load(Ordering::Relaxed) {
+            assert!(!cx.state.stored.is_on(), "a store takes its own digests [V7-65]");
+            assert!(self.ordered_after.is_none(), "an ordered check is not delegated [V7-65]");
+            let voters = cx.members.voters().count();
+            let others = cx.members.voters().filter(|node| node.id != cx.settings.engine.member).count();
+            assert!(others > voters / 2, "the delegates can form a majority [V7-65]");
+        }
+    }
 }
 
 /// A summary of the reports of the voters to which the primary can delegate a digest.

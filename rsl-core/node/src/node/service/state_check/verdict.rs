@@ -66,6 +66,15 @@ impl Judging {
             }
         }
     }
+
+    pub(in crate::node::service) fn check_invariants(&self, cx: &Context, now: Instant) {
+        assert!(
+            self.is_refuted == cx.state.progress.is_refuted(),
+            "readers and engine share a verdict [V7-58]"
+        );
+        let expires = self.choice.is_none_or(|choice| choice.expires_at <= now + CHOICE_LIFETIME);
+        assert!(expires, "an operator's choice expires [V7-58]");
+    }
 }
 
 impl Service {
