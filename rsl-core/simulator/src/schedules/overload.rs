@@ -211,6 +211,67 @@ fn slow_disks_cost_no_write() {
     }
 }
 
+/// Sets whose commands are so large that no commit is small.
+fn callers_with_large_commands() -> impl Iterator<Item = (Callers, usize)> {
+    plans().zip([1, 3]).map(|(plan, writers)| {
+        let mut callers = Callers::new(&plan, Duration::ZERO);
+        callers.command_len = 40_000;
+        (callers, writers)
+    })
+}
+
+#[test]
+fn slow_disks_cost_no_large_write() {
+    for (sync, timeout) in [(MILLISECOND * 700, MILLISECOND * 2300), (MILLISECOND * 1500, SECOND * 30)] {
+        for (mut callers, writers) in callers_with_large_commands() {
+            let load = offers(&callers.members()[..writers], 30, timeout);
+            callers.run(SECOND, &load);
+            callers.world.plan.durations.steady_sync = Some(sync);
+            let tally = callers.run(SECOND * 12, &load);
+            assert!(tally.slowest_answer < sync * 4, "{tally:?}");
+            assert_none_fails(callers, tally);
+        }
+    }
+}
+
+/// Each vote has several of these writes, also before the disks become slow.
+#[test]
+fn slow_disks_cost_no_large_write_of_a_busy_set() {
+    for (mut callers, writers) in callers_with_large_commands() {
+        let load = offers(&callers.members()[..writers], 90, MILLISECOND * 2600);
+        callers.world.plan.durations.steady_sync = Some(MILLISECOND * 60);
+        callers.run(SECOND, &load);
+        callers.world.plan.durations.steady_sync = Some(MILLISECOND * 900);
+        let tally = callers.run(SECOND * 8, &load);
+        assert!(tally.slowest_answer > MILLISECOND * 1700, "{tally:?}");
+        assert_eq!(callers.world.checker.busy, 0, "{tally:?}");
+    }
+}
+
+/// That looks like slow disks at first.
+#[test]
+fn a_link_that_narrows_under_large_writes_carries_what_it_can() {
+    for (mut callers, writers) in callers_with_large_commands() {
+        let load = offers(&callers.members()[..writers], 60, TIMEOUT);
+        callers.world.plan.durations.steady_sync = Some(MILLISECOND * 60);
+        callers.run(SECOND, &load);
+        callers.world.plan.durations.steady_sync = None;
+        callers.world.network.byte_takes = SECOND / (20 * 40_000);
+        callers.run(SECOND * 25, &load);
+        assert_answers(&mut callers, &load, 20, 70);
+    }
+}
+
+#[test]
+fn narrow_links_answer_the_large_writes_that_they_carry() {
+    for (mut callers, writers) in callers_with_large_commands() {
+        callers.world.network.byte_takes = SECOND / (20 * 40_000);
+        let overload = offers(&callers.members()[..writers], 60, TIMEOUT);
+        callers.run(SECOND * 15, &overload);
+        assert_answers(&mut callers, &overload, 20, 70);
+    }
+}
+
 /// Some of these writes time out without any limit too.
 #[test]
 fn slow_disks_make_no_write_busy_that_barely_fits_its_timeout() {

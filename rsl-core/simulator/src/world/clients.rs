@@ -189,6 +189,19 @@ impl World<'_> {
         self.envelope(pid, payload, way)
     }
 
+    /// Like [`request`](Self::request), with a payload of at least `length` bytes.
+    #[cfg(test)]
+    pub(crate) fn padded_request(
+        &mut self,
+        pid: ProcessId,
+        way: Way,
+        length: usize,
+    ) -> Result<Option<Bytes>, Violation> {
+        let mut payload = self.payload();
+        payload.resize(payload.len().max(length), b'x');
+        self.envelope(pid, payload, way)
+    }
+
     /// Draws the payload of a new request, and advances `self.requests` to its token.
     fn payload(&mut self) -> Vec<u8> {
         self.requests += 1;

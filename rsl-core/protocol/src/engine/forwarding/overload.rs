@@ -132,8 +132,10 @@ impl Limit {
     fn estimate_window(&self, cx: &Context, trip: Trip) -> u64 {
         let members = cx.peers.len() as u64 + 1;
         let writes = trip.own_writes.max(trip.requests / members);
-        let window =
-            (u128::from(writes) * self.bounds.target.as_micros()).div_ceil(trip.took.as_micros().max(1));
+        let work = u128::from(writes) * self.bounds.target.as_micros();
+        let took = trip.took.as_micros().max(1);
+        // A small window must be able to grow, and to shrink to the one write that measures the base.
+        let window = if trip.took > self.bounds.target { work / took } else { work.div_ceil(took) };
         u64::try_from(window).unwrap_or(u64::MAX).max(1)
     }
 

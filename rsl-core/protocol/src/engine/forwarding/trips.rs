@@ -15,6 +15,8 @@ use crate::wire::Vote;
 const SMALL_BYTES: usize = 32 << 10;
 /// A batch that waits in no queue is in the vote after the one in flight, at the latest.
 const VOTES_WITHOUT_QUEUE: u32 = 2;
+/// A commit that is this many times slower than the one before, also for its size, shows slow disks.
+const SLOWDOWN: u128 = 4;
 
 /// The state of things when a batch was sent.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +38,8 @@ struct Sent {
     writes: u64,
     bytes: usize,
     start: Start,
+    /// The value of `Trips::committed_bytes`, unless the member was limiting its writes.
+    committed_bytes: Option<u64>,
     /// The batch is committed with this decree at the latest.
     decree: Option<Decree>,
 }
@@ -61,11 +65,28 @@ struct OwnWrites {
 #[derive(Debug)]
 struct Probe {
     sent_at: Instant,
-    /// The limit has left one request under way. That counts as small, because a commit cannot be smaller.
+    /// The batch is this member's only uncommitted write, and each vote since has had at most one request for
+    /// each member. That counts as small whatever its size, because no limit can make a commit smaller.
     is_minimal: bool,
     /// The votes with requests that were committed since, and their size.
     votes: u32,
     bytes: usize,
+}
+
+/// How long a batch has waited for its commit, and the size of the votes that were committed meanwhile.
+#[derive(Clone, Copy, Debug)]
+struct Commit {
+    took: Duration,
+    bytes: u64,
+}
+
+impl Commit {
+    /// More load makes commits slower only by making them larger.
+    fn is_slowdown_after(self, earlier: Commit) -> bool {
+        let earlier_bytes = u128::from(earlier.bytes);
+        let bytes = u128::from(self.bytes).max(earlier_bytes);
+        self.took.as_micros() * earlier_bytes > SLOWDOWN * earlier.took.as_micros() * bytes
+    }
 }
 
 /// A completed trip.
@@ -97,6 +118,9 @@ pub(super) struct Trips {
     paused_for: Duration,
     paused_since: Option<Instant>,
     probe: Option<Probe>,
+    /// The size of the votes that were committed while a write was under way.
+    committed_bytes: u64,
+    last_commit: Option<Commit>,
     base: Duration,
     last: Option<Trip>,
 }
@@ -116,8 +140,8 @@ impl Trips {
         self.last
     }
 
-    /// How long a commit takes without a queue. Only a small batch that waits behind no other raises it, so
-    /// an overload does not. Any quicker commit lowers it.
+    /// How long a commit takes without a queue. Only a small batch that waits behind no other raises it, or a
+    /// sudden slowdown, so an overload does not. Any quicker commit lowers it.
     pub(super) const fn base(&self) -> Duration {
         self.base
     }
@@ -144,7 +168,7 @@ impl Trips {
         let writes = requests.len() as u64;
         let bytes = requests.iter().map(Bytes::len).sum();
         self.sent_bytes += bytes;
-        let is_minimal = is_limiting && self.under_way == 0 && writes == 1;
+        let is_minimal = self.sent.is_empty() && writes == 1;
         let is_small = self.sent_bytes <= SMALL_BYTES || is_minimal;
         if is_small && (self.sent.is_empty() || !is_limiting) {
             self.probe.get_or_insert(Probe { sent_at: cx.now, is_minimal, votes: 0, bytes: 0 });
@@ -160,7 +184,8 @@ impl Trips {
             applied_requests: self.applied_requests,
             paused_for: self.paused_by(cx.now),
         };
-        self.sent.push_back(Sent { number, writes, bytes, start, decree: None });
+        let committed_bytes = if is_limiting { None } else { Some(self.committed_bytes) };
+        self.sent.push_back(Sent { number, writes, bytes, start, committed_bytes, decree: None });
     }
 
     /// Records the decree of a batch. The primary proposes batches in order, so this also settles the earlier
@@ -195,12 +220,14 @@ impl Trips {
         if self.under_way == 0 || vote.request_count() == 0 {
             return;
         }
+        self.committed_bytes += vote.encoded().len() as u64;
         // When the disks become slow under load, only the first slow vote is small, and it may be another
         // member's. So the probe need not be in the vote.
         if let Some(probe) = &mut self.probe {
             probe.votes += 1;
             probe.bytes += vote.encoded().len();
-            let is_small = probe.bytes <= SMALL_BYTES || (probe.is_minimal && vote.request_count() == 1);
+            probe.is_minimal &= vote.request_count() as usize <= cx.peers.len() + 1;
+            let is_small = probe.bytes <= SMALL_BYTES || probe.is_minimal;
             if probe.votes <= VOTES_WITHOUT_QUEUE && is_small {
                 self.base = self.base.max(cx.now.since(probe.sent_at));
             } else {
@@ -215,13 +242,31 @@ impl Trips {
     fn take_committed(&mut self, cx: &Context) -> Option<OwnWrites> {
         let is_committed = |batch: &mut Sent| batch.decree.is_some_and(|decree| decree <= cx.passed);
         let mut own = None;
-        while let Some(Sent { writes, bytes, start, .. }) = self.sent.pop_front_if(is_committed) {
+        let mut newest = None;
+        while let Some(Sent { writes, bytes, start, committed_bytes, .. }) =
+            self.sent.pop_front_if(is_committed)
+        {
             self.sent_bytes -= bytes;
             own = OwnWrites::join(own, Some(OwnWrites { writes, oldest: start, newest: start }));
             self.base = self.base.min(cx.now.since(start.at));
             self.probe = None;
+            let took = cx.now.since(start.at);
+            newest = committed_bytes.map(|before| Commit { took, bytes: self.committed_bytes - before });
+        }
+        if own.is_some() {
+            self.note_commit(newest);
         }
         own
+    }
+
+    /// A busy set has no small commit, so only the change shows that its disks have become slow.
+    fn note_commit(&mut self, commit: Option<Commit>) {
+        if let (Some(earlier), Some(commit)) = (self.last_commit, commit)
+            && commit.is_slowdown_after(earlier)
+        {
+            self.base = self.base.max(commit.took);
+        }
+        self.last_commit = commit;
     }
 
     fn add_committed(&mut self, cx: &Context, requests: u64, own: Option<OwnWrites>) {

@@ -73,6 +73,8 @@ pub(super) struct Callers {
     pub(super) world: World<'static>,
     /// The time that one command takes at each member.
     pub(super) apply_takes: [Duration; 3],
+    /// The least length of a command.
+    pub(super) command_len: usize,
     /// The decree that each member is applying.
     applying: [Decree; 3],
     /// The open attempts at each member by their tokens, each with its beginning.
@@ -91,6 +93,7 @@ impl Callers {
         let mut callers = Callers {
             world: World::new(plan, Trace::new(None)),
             apply_takes: [apply_takes; 3],
+            command_len: 0,
             applying: Default::default(),
             open: Default::default(),
             retries: VecDeque::new(),
@@ -138,7 +141,7 @@ impl Callers {
     /// Begins one attempt. A member that is down has no callers.
     pub(super) fn write(&mut self, offer: Offer) {
         let Some(pid) = self.world.pid_of(offer.node) else { return };
-        let request = self.world.request(pid, Way::Anywhere(offer.timeout)).unwrap();
+        let request = self.world.padded_request(pid, Way::Anywhere(offer.timeout), self.command_len).unwrap();
         self.world.forward(pid, request.expect("the service needs no clocks"), offer.timeout);
         self.open[offer.node].insert(self.world.requests, (self.world.now, offer));
     }
