@@ -3,7 +3,6 @@
 //! order of the answers.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -12,24 +11,21 @@ use std::time::{Duration, Instant};
 
 use compat_tests::managed::{self, Runtime};
 use compat_tests::{native, windows};
-use migration::exec_log::{self, History};
-use migration::host::ports::{self, PortLease};
-use migration::host::{Cluster, Control, HostSettings, Member, Template};
+use migration::host::ports;
+use migration::host::{Control, Member, Template};
 use rsl_core::net::tls::Thumbprint;
 use serde_json::Value;
 use tempfile::TempDir;
-use test_support::until_ok;
 
-const READY_TIMEOUT: Duration = Duration::from_secs(120);
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+use crate::set::{ANSWER_TIMEOUT, Plan, Set};
+
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[test]
 #[cfg(unix)]
 fn a_rust_service_over_ipv6() {
     let template = rust().with_arguments(["--admin", "--pipelining"]);
-    Set::new(template, true, tempfile::tempdir().unwrap()).operate();
+    Operator::new(template, true, tempfile::tempdir().unwrap()).operate();
 }
 
 #[test]
@@ -44,13 +40,13 @@ fn a_rust_service_with_tls() {
         ["--ssl-thumbs", &accepted, "--ssl-certificates", &source].map(str::to_owned).into()
     };
     let (as_member, as_operator) = (options("member"), options("operator"));
-    let mut set = Set::new(template, false, base);
-    assert!(set.refused(&["checkpoint"], &[]).contains("it uses TLS"));
-    set.options = as_member;
-    assert!(set.refused(&["checkpoint"], &[]).contains("URI:rsl:admin"));
-    assert!(set.refused(&["member", "remove"], &["1"]).contains("URI:rsl:admin"));
-    set.options = as_operator;
-    set.operate();
+    let mut operator = Operator::new(template, false, base);
+    assert!(operator.refused(&["checkpoint"], &[]).contains("it uses TLS"));
+    operator.options = as_member;
+    assert!(operator.refused(&["checkpoint"], &[]).contains("URI:rsl:admin"));
+    assert!(operator.refused(&["member", "remove"], &["1"]).contains("URI:rsl:admin"));
+    operator.options = as_operator;
+    operator.operate();
 }
 
 #[test]
@@ -60,7 +56,7 @@ fn a_managed_service() {
     managed::build_framework(false).unwrap();
     let template =
         Template::parse(&format!("env RSL_ADMIN=socket {}", Runtime::mono().host_template())).unwrap();
-    Set::new(template, false, tempfile::tempdir().unwrap()).operate();
+    Operator::new(template, false, tempfile::tempdir().unwrap()).operate();
 }
 
 /// The members and the tool run under Wine, and meet at named pipes.
@@ -70,66 +66,67 @@ fn a_managed_service() {
 fn windows_service_without_tls() {
     let rsl = windows::built("rsl.exe").unwrap();
     let template = Template::parse(&windows::host_template(&rsl, "replica --admin socket")).unwrap();
-    let mut set = Set::new(template, false, tempfile::tempdir().unwrap());
-    set.tool = Box::new(move || windows::wine(&rsl));
-    let directory = set.base.path().join("1");
+    let mut operator = Operator::new(template, false, tempfile::tempdir().unwrap());
+    operator.tool = Box::new(move || windows::wine(&rsl));
+    let directory = operator.set.path("1");
     let name = directory.to_str().unwrap();
-    set.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
-    assert_eq!(set.run(&["checkpoint", name])["member"], "1");
-    set.cluster.kill(0);
+    operator.set.wait_for_primary();
+    assert_eq!(operator.run(&["checkpoint", name])["member"], "1");
+    operator.set.cluster.kill(0);
     assert!(directory.join("admin.sock").is_file());
-    let why = set.run(&["member", "list", name])["error"].to_string();
+    let why = operator.run(&["member", "list", name])["error"].to_string();
     assert!(why.contains("its replica must run"), "{why}");
-    set.cluster.restart(0, READY_TIMEOUT).unwrap();
-    set.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
-    assert_eq!(set.run(&["member", "list", name])["primary"], "1");
-    set.operate();
+    operator.set.restart(0);
+    operator.set.wait_for_primary();
+    assert_eq!(operator.run(&["member", "list", name])["primary"], "1");
+    operator.operate();
 }
 
 #[test]
 fn administration_is_off_by_default() {
-    let mut set = Set::new(rust(), false, tempfile::tempdir().unwrap());
-    assert!(set.refused(&["checkpoint"], &[]).contains("administration is off"));
-    assert_eq!(set.done(&["member", "list"], &[])["members"][0]["id"], "1");
+    let mut operator = Operator::new(rust(), false, tempfile::tempdir().unwrap());
+    assert!(operator.refused(&["checkpoint"], &[]).contains("administration is off"));
+    assert_eq!(operator.done(&["member", "list"], &[])["members"][0]["id"], "1");
 }
 
 /// Its state may hold changes that are not replicated yet. It copies what a new member starts from.
 #[test]
 #[cfg(unix)]
 fn a_primary_with_voting_peers_does_not_save_unasked() {
-    let mut set = Set::founded_by(2, rust().with_arguments(["--admin"]), false, tempfile::tempdir().unwrap());
-    let primary = set.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
-    let dirs = [primary, 1 - primary].map(|place| set.base.path().join(&set.members[place].id));
+    let mut operator =
+        Operator::founded_by(2, rust().with_arguments(["--admin"]), false, tempfile::tempdir().unwrap());
+    let primary = operator.set.wait_for_primary();
+    let dirs = [primary, 1 - primary].map(|place| operator.set.dir(place));
     let has_checkpoint = |dir: &PathBuf| {
         dir.read_dir().unwrap().any(|file| file.unwrap().path().extension().is_some_and(|end| end == "codex"))
     };
     // As on another machine.
-    let (socket, hidden) = (dirs[1].join("admin.sock"), set.base.path().join("hidden"));
+    let (socket, hidden) = (dirs[1].join("admin.sock"), operator.set.path("hidden"));
     std::fs::rename(&socket, &hidden).unwrap();
-    let new = format!("3@{}", set.address(2));
-    assert!(set.refused(&["checkpoint"], &[]).contains("on the machine of a secondary"));
+    let new = format!("3@{}", operator.address(2));
+    assert!(operator.refused(&["checkpoint"], &[]).contains("on the machine of a secondary"));
     assert!(!dirs.iter().any(has_checkpoint));
-    set.done(&["member", "add"], &[&new]);
+    operator.done(&["member", "add"], &[&new]);
     std::fs::rename(&hidden, &socket).unwrap();
-    assert_eq!(set.cluster.status(primary).unwrap()["saves"], 0);
+    assert_eq!(operator.set.cluster.status(primary).unwrap()["saves"], 0);
     assert!(dirs.iter().all(has_checkpoint), "the secondary has saved, and the primary has copied");
-    let primary = set.done(&["member", "list"], &[])["primary"].clone();
-    assert_eq!(set.done(&["checkpoint"], &["--on", primary.as_str().unwrap()])["member"], primary);
+    let primary = operator.done(&["member", "list"], &[])["primary"].clone();
+    assert_eq!(operator.done(&["checkpoint"], &["--on", primary.as_str().unwrap()])["member"], primary);
 }
 
 #[test]
 #[cfg(unix)]
 fn under_a_legacy_primary_a_backup_works_and_other_commands_refuse_at_once() {
-    let mut set = beside_legacy(1, &["--admin"]);
-    let answer = set.cluster.control(1).unwrap().ask("replicate-random 20 32", ANSWER_TIMEOUT).unwrap();
+    let mut operator = beside_legacy(1, &["--admin"]);
+    let answer = operator.set.ask(1, "replicate-random 20 32");
     assert_eq!(answer["executed"], 20);
-    let backup = set.base.path().join("backup");
-    let copied = set.done(&["backup"], &[backup.to_str().unwrap()]);
+    let backup = operator.set.path("backup");
+    let copied = operator.done(&["backup"], &[backup.to_str().unwrap()]);
     assert!(copied["member"] == "1" && copied["decree"].as_u64() >= answer["seq"].as_u64(), "{copied}");
-    assert_eq!(set.done(&["checkpoint"], &["--on", "1"])["member"], "1");
-    assert_eq!(set.done(&["member", "list"], &[])["primary"], "2");
-    assert_eq!(set.done(&["transfer"], &["2"])["primary"], "2");
-    let new = format!("3@{}", set.address(2));
+    assert_eq!(operator.done(&["checkpoint"], &["--on", "1"])["member"], "1");
+    assert_eq!(operator.done(&["member", "list"], &[])["primary"], "2");
+    assert_eq!(operator.done(&["transfer"], &["2"])["primary"], "2");
+    let new = format!("3@{}", operator.address(2));
     for (name, arguments) in [
         (&["transfer"][..], &["1"][..]),
         (&["member", "add"], &[&new]),
@@ -137,7 +134,7 @@ fn under_a_legacy_primary_a_backup_works_and_other_commands_refuse_at_once() {
         (&["member", "remove"], &["1"]),
         (&["checkpoint"], &["--on", "2"]),
     ] {
-        let why = set.refused(name, arguments);
+        let why = operator.refused(name, arguments);
         assert!(why.contains("runs the legacy library") && !why.contains("after "), "{name:?}: {why}");
     }
 }
@@ -153,21 +150,12 @@ fn a_legacy_successor_and_a_closed_secondary_are_refused_at_once() {
 
 /// A set of one of ours and a legacy member, in which the one at `place` leads.
 #[cfg(unix)]
-fn beside_legacy(place: usize, arguments: &[&str]) -> Set {
+fn beside_legacy(place: usize, arguments: &[&str]) -> Operator {
     let legacy = Template::rsl_legacy_model(&native::rsl().unwrap());
     let mixed = rust().with_arguments(arguments.iter().copied()).mixed_with(vec![legacy]);
-    let mut set = Set::founded_by(2, mixed, false, tempfile::tempdir().unwrap());
-    let mut asked = None::<Instant>;
-    set.until("the member leads", |set| {
-        let leads = set.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap() == Some(place);
-        // Asking is easily lost [HARD-332].
-        if !leads && asked.is_none_or(|at| at.elapsed() > Duration::from_secs(2)) {
-            asked = Some(Instant::now());
-            set.cluster.control(place).unwrap().ask("promote", ANSWER_TIMEOUT).unwrap();
-        }
-        leads
-    });
-    set
+    let mut operator = Operator::founded_by(2, mixed, false, tempfile::tempdir().unwrap());
+    operator.set.promote(place);
+    operator
 }
 
 fn rust() -> Template {
@@ -184,59 +172,43 @@ fn certificate(base: &TempDir, name: &str, uri: Option<&str>) -> String {
     Thumbprint::sha1(certificate.der()).to_string()
 }
 
-/// Five hosts, of which the first have founded a set. The others wait.
-struct Set {
-    cluster: Cluster,
-    members: Vec<Member>,
+/// Runs `rsl` commands against five hosts, of which the first have founded a set. The others wait.
+struct Operator {
+    set: Set,
     /// The place of the member that commands name.
     named: usize,
     /// Of every command.
     options: Vec<String>,
     /// Gives the command that starts `rsl`.
     tool: Box<dyn Fn() -> Command>,
-    base: TempDir,
-    leases: Vec<PortLease>,
+    _base: TempDir,
 }
 
-impl Set {
-    fn new(template: Template, ipv6: bool, base: TempDir) -> Set {
-        Set::founded_by(1, template, ipv6, base)
+impl Operator {
+    fn new(template: Template, ipv6: bool, base: TempDir) -> Operator {
+        Operator::founded_by(1, template, ipv6, base)
     }
 
-    fn founded_by(count: usize, template: Template, ipv6: bool, base: TempDir) -> Set {
-        let leases = ports::lease(11).unwrap();
-        let member = |(id, lease): (u32, &PortLease)| {
-            let member = Member::on_loopback(id.to_string(), lease.first());
-            let address = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, lease.first());
-            if ipv6 { Member { address, host_name: Some("::1".to_owned()), ..member } } else { member }
-        };
-        let members: Vec<Member> = (1..=5).zip(&leases).map(member).collect();
-        let settings = |(member, control): (&Member, &PortLease)| HostSettings {
-            member: member.clone(),
-            dir: base.path().join(&member.id),
-            version: 6,
-            members: if members[..count].contains(member) {
-                members[..count].to_vec()
-            } else {
-                vec![member.clone()]
-            },
-            control_port: control.first(),
-            log_dir: base.path().to_owned(),
-            extra: (!members[..count].contains(member)).then(|| "--new-api".to_owned()).into_iter().collect(),
-        };
-        let cluster = Cluster::start(
-            &template,
-            members.iter().zip(&leases[5..]).map(settings).collect(),
-            READY_TIMEOUT,
-        )
-        .unwrap();
+    fn founded_by(count: usize, template: Template, ipv6: bool, base: TempDir) -> Operator {
+        let mut plan = Plan::with_ids(base.path(), &["1", "2", "3", "4", "5"], &[]);
+        if ipv6 {
+            plan = plan.over_ipv6();
+        }
+        let (founders, others) = plan.hosts.split_at_mut(count);
+        for host in founders {
+            host.members.truncate(count);
+        }
+        for host in others {
+            host.members = vec![host.member.clone()];
+            host.extra.push("--new-api".to_owned());
+        }
         let tool = Box::new(|| Command::new(native::rsl().unwrap()));
-        Set { cluster, members, named: 0, options: Vec::new(), tool, base, leases }
+        Operator { set: plan.start(&template), named: 0, options: Vec::new(), tool, _base: base }
     }
 
     /// The host and the packet port.
     fn address(&self, place: usize) -> String {
-        let member = &self.members[place];
+        let member = &self.set.members[place];
         let port = member.address.port();
         if member.host_name.is_some() { format!("[::1]:{port}") } else { member.address.to_string() }
     }
@@ -246,7 +218,7 @@ impl Set {
         let mut command = (self.tool)();
         let mut child = command.args(words).arg("--json").stdout(Stdio::piped()).spawn().unwrap();
         while child.try_wait().unwrap().is_none() {
-            self.cluster.watch().unwrap();
+            self.set.cluster.watch().unwrap();
             std::thread::sleep(POLL_INTERVAL);
         }
         let output = child.wait_with_output().unwrap();
@@ -286,30 +258,19 @@ impl Set {
             .join(" ")
     }
 
-    /// Also supervises the processes.
-    #[track_caller]
-    fn until(&mut self, what: &str, mut holds: impl FnMut(&mut Set) -> bool) {
-        until_ok(|| {
-            if holds(self) {
-                return Ok(());
-            }
-            self.cluster.watch().unwrap();
-            Err(what)
-        });
-    }
-
     fn operate(mut self) {
-        let load = Load::start(self.leases[5..10].iter().map(PortLease::first).collect());
+        let control_ports = self.set.cluster.hosts().iter().map(|host| host.settings().control_port);
+        let load = Load::start(control_ports.collect());
         self.change_members(&load);
-        let backup = self.base.path().join("my backup");
+        let backup = self.set.path("my backup");
         let calls = load.stop();
         self.done(&["backup"], &[backup.to_str().unwrap()]);
-        let primary = self.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
-        let state = self.cluster.status(primary).unwrap();
-        (0..5).for_each(|place| self.cluster.kill(place));
+        let primary = self.set.wait_for_primary();
+        let state = self.set.cluster.status(primary).unwrap();
+        self.set.kill_all();
         self.check(&calls);
 
-        let (into, members) = (self.base.path().join("restored"), self.members[..3].to_vec());
+        let (into, members) = (self.set.path("restored"), self.set.members[..3].to_vec());
         let words = [
             "restore",
             backup.to_str().unwrap(),
@@ -321,24 +282,25 @@ impl Set {
         assert_eq!(self.run(&words)["ok"], true);
         assert!(self.run(&words)["error"].as_str().unwrap().contains("not empty"));
         for (place, member) in members.iter().enumerate() {
-            let settings = self.cluster.settings_mut(place);
+            let settings = self.set.cluster.settings_mut(place);
             (settings.dir, settings.members, settings.extra) =
                 (into.join(&member.id), members.clone(), Vec::new());
-            self.cluster.restart(place, READY_TIMEOUT).unwrap();
+            self.set.restart(place);
         }
-        let primary = self.cluster.wait_primary(ELECTION_TIMEOUT, || false).unwrap().unwrap();
-        let restored = self.cluster.status(primary).unwrap();
+        let primary = self.set.wait_for_primary();
+        let restored = self.set.cluster.status(primary).unwrap();
         assert_eq!([&restored["count"], &restored["hash"]], [&state["count"], &state["hash"]]);
     }
 
     fn change_members(&mut self, load: &Load) {
-        let serves = |set: &mut Set| {
+        let serves = |operator: &mut Operator| {
             let before = load.answered.load(Ordering::SeqCst);
-            set.until("the set serves", |_| load.answered.load(Ordering::SeqCst) > before + 5);
+            operator.set.until("the set serves", |_| load.answered.load(Ordering::SeqCst) > before + 5);
         };
-        let entry = |set: &Set, place: usize| format!("{}@{}", place + 1, set.address(place));
+        let entry = |operator: &Operator, place: usize| format!("{}@{}", place + 1, operator.address(place));
         serves(self);
-        let (unused, learn) = (self.leases[10].first(), self.members[1].learn_address().port());
+        let lease = ports::lease(1).unwrap();
+        let (unused, learn) = (lease[0].first(), self.set.members[1].learn_address().port());
         let host = self.address(1).rsplit_once(':').unwrap().0.to_owned();
         assert!(
             self.refused(&["member", "add"], &[&format!("2@{host}:{unused}")]).contains("does not answer")
@@ -369,7 +331,7 @@ impl Set {
         }
         assert_eq!(self.listed(), "3 4 5");
         self.done(&["transfer"], &["5"]);
-        self.cluster.kill(2);
+        self.set.cluster.kill(2);
         assert!(
             self.refused(&["member", "remove"], &["4"]).contains("no majority: member 3 does not answer")
         );
@@ -379,11 +341,7 @@ impl Set {
     /// All replicas tell one history. It has each request at most once, and each acknowledged one after all
     /// that were answered before it began.
     fn check(&self, calls: &[Call]) {
-        let mut history = History::default();
-        for host in self.cluster.hosts() {
-            let text = std::fs::read_to_string(host.settings().exec_log()).unwrap();
-            history.add(host.id(), &exec_log::parse(&text).unwrap()).unwrap();
-        }
+        let history = self.set.history();
         let places: BTreeMap<&str, usize> =
             history.rows().enumerate().map(|(place, row)| (row.head.as_str(), place)).collect();
         assert_eq!(places.len(), history.len(), "a request was executed twice");

@@ -2,23 +2,16 @@
 //! is gone. Killing replicas after that loses no request.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use test_support::until_ok;
 
-use crate::fixture::{ANSWER_TIMEOUT, Plan, RETRY_TIMEOUT, RSL, Set, check_upgrade, has_line, legacy, ours};
+use crate::fixture::{ANSWER_TIMEOUT, Plan, RSL, Set, check_upgrade, has_line, legacy, ours};
 
-/// Replicates requests. The primary may be deposed meanwhile.
-fn replicate(set: &mut Set, requests: u32) {
-    let deadline = Instant::now() + RETRY_TIMEOUT;
-    let command = format!("replicate-random {requests} 100 32 10000");
-    loop {
-        let primary = set.wait_for_primary();
-        match set.try_ask(primary, &command) {
-            Ok(answer) if answer["executed"] == requests => return,
-            answer => assert!(Instant::now() < deadline, "{answer:?}"),
-        }
-    }
+/// Replicates requests, once the election after a start or a kill has ended.
+fn replicate(set: &mut Set, requests: u64) {
+    set.wait_for_settled_primary();
+    set.replicate(&format!("replicate-random {requests} 100 32 10000"), requests);
 }
 
 /// [V7-2] [V7-3] [V7-8] [V7-10] [V7-22]
@@ -100,7 +93,8 @@ fn founders_that_strand_nobody_are_silent() {
         (ours().mixed_with(vec![legacy()]), &[]),
     ] {
         let mut set = Plan::new(3, options).start(&template);
-        replicate(&mut set, 50);
+        // The idle primary of a new service proposes no decree, so nothing shows that its election is over.
+        set.replicate_with_retries("replicate-random 50 100 32 10000", 50);
         set.agreed(0);
         for place in 0..3 {
             let printed = set.printed(place);

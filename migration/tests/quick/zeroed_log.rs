@@ -5,28 +5,18 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 use test_support::until_ok;
 
-use crate::fixture::{Plan, RETRY_TIMEOUT, RSL, Set, State, legacy, newest_log, ours};
+use crate::fixture::{Plan, RSL, Set, State, legacy, newest_log, ours};
 
 /// Replicates `requests` requests, and returns the state that all replicas then reach.
-fn replicate(set: &mut Set, requests: u32) -> State {
-    let deadline = Instant::now() + RETRY_TIMEOUT;
-    loop {
-        let primary = set.wait_for_primary();
-        let before = set.agreed_on(|_| true);
-        let command = format!("replicate-random {requests} 100 16");
-        let answer = set.ask(primary, &command);
-        if answer["executed"] == requests {
-            let after = set.agreed_on(|_| true);
-            assert_eq!(after.0, before.0.map(|count| count + u64::from(requests)));
-            return after;
-        }
-        // Another replica deposed the primary. Try again.
-        assert!(Instant::now() < deadline, "{answer}");
-    }
+fn replicate(set: &mut Set, requests: u64) -> State {
+    let before = set.agreed_on(|_| true);
+    set.replicate(&format!("replicate-random {requests} 100 16"), requests);
+    let after = set.agreed_on(|_| true);
+    assert_eq!(after.0, before.0.map(|count| count + requests));
+    after
 }
 
 fn ends_with_zeroes(log: &Path, count: usize) -> bool {
@@ -38,6 +28,7 @@ fn ends_with_zeroes(log: &Path, count: usize) -> bool {
 fn a_killed_replica_with_a_zeroed_log_goes_back_to_the_old_library() {
     let mut set = Plan::new(3, &["--zeroed-log"]).version(4).start(&ours());
     let dirs = set.dirs();
+    set.wait_for_settled_primary();
     replicate(&mut set, 300);
     // A log in which records have piled up is written without zeroes for a while. One request at a time
     // brings them back.
@@ -49,6 +40,7 @@ fn a_killed_replica_with_a_zeroed_log_goes_back_to_the_old_library() {
     set.kill_all();
     assert!(dirs.iter().all(|dir| ends_with_zeroes(&newest_log(dir), 4096)));
     set.restart_all();
+    set.wait_for_settled_primary();
     let before = replicate(&mut set, 200);
     set.kill_all();
 
@@ -63,5 +55,6 @@ fn a_killed_replica_with_a_zeroed_log_goes_back_to_the_old_library() {
         set.restart(place);
     }
     set.agreed_on(|state| *state == before);
+    set.wait_for_settled_primary();
     replicate(&mut set, 100);
 }

@@ -54,7 +54,7 @@ fn a_vote_outstanding_too_long_kills_the_model_and_not_ours() {
     let Err(HostError::Ended { status, .. }) = watch(&mut set, EXIT_TIMEOUT) else { panic!("it lives") };
     assert_eq!(status.code(), Some(1));
     let settings = set.cluster.host(primary).settings().clone();
-    drop(set.cluster);
+    set.kill_all();
     // Background threads copy its output to the file, and may lag.
     let printed = || std::fs::read_to_string(settings.output()).unwrap();
     let deadline = Instant::now() + RETRY_TIMEOUT;

@@ -12,7 +12,8 @@ use anyhow::{Context as _, Result, ensure};
 use compat_support::ports::lease;
 
 use super::Program;
-use super::checked_load::{Load, Set};
+use super::checked_load::{Clients, Load};
+use super::cluster::Cluster;
 use super::history::History;
 use super::member::Member;
 
@@ -32,12 +33,12 @@ const SETTINGS: [&str; 9] = [
 ];
 /// Every write is repeated until it is answered. Hundreds of unknown outcomes would make the search of the
 /// history endless.
-const LOAD: Load = Load { settings: &SETTINGS, first_writer: 1, pause: Duration::from_millis(100) };
+const LOAD: Load = Load { first_writer: 1, pause: Duration::from_millis(100) };
 /// The cost of a write is measured over this much processor time of the members, in ticks of 10 ms.
 const MEASURED_TICKS: u64 = 100;
 
 /// Something that happens to a set, and how often in a whole run. The function gets the number of the event.
-type Event = (&'static str, u32, fn(&Set<'_>, u32) -> Result<()>);
+type Event = (&'static str, u32, fn(&Cluster<'_>, u32) -> Result<()>);
 
 /// The stages of a round. The events of one stage run beside each other.
 const STAGES: [&[Event]; 3] = [
@@ -47,36 +48,36 @@ const STAGES: [&[Event]; 3] = [
 ];
 
 /// Member 0 leads before a round.
-fn hand_over(set: &Set<'_>, number: u32) -> Result<()> {
+fn hand_over(set: &Cluster<'_>, number: u32) -> Result<()> {
     set.lead(usize::from(number.is_multiple_of(2))).map(drop)
 }
 
 /// The member does not lead, or each event would wait for an election.
-fn reconnect(set: &Set<'_>, _: u32) -> Result<()> {
+fn reconnect(set: &Cluster<'_>, _: u32) -> Result<()> {
     set.lead(1)?;
     let member = set.member(0);
     ensure!(member.insist("disconnect")? > 0, "member 0 has no connection");
     member.insist("read 0").map(drop)
 }
 
-fn restart(set: &Set<'_>, _: u32) -> Result<()> {
+fn restart(set: &Cluster<'_>, _: u32) -> Result<()> {
     set.member(2).kill()?;
     set.restart(2)?;
     set.member(2).insist("read 0").map(drop)
 }
 
-fn cancel(set: &Set<'_>, _: u32) -> Result<()> {
+fn cancel(set: &Cluster<'_>, _: u32) -> Result<()> {
     (0..2).try_for_each(|id| set.member(id).insist("cancel").map(drop))
 }
 
 /// Each member has an id and ports of its own.
-fn come_and_go(set: &Set<'_>, number: u32) -> Result<()> {
+fn come_and_go(set: &Cluster<'_>, number: u32) -> Result<()> {
     let (id, ports, directory) = (3 + number as usize, lease(1)?, set.directory.join("guest"));
     let address = format!("127.0.0.1:{}", ports[0].first());
     let guest =
-        Member::spawn(&set.programs[1], (id, format!("address={address}")), &directory, &SETTINGS, None)?;
+        Member::spawn(set.programs[1], (id, format!("address={address}")), &directory, &SETTINGS, None)?;
     guest.insist("run")?;
-    let others = format!("members {}", Member::list(&set.ports));
+    let others = format!("members {}", set.list());
     set.member(1).insist(&format!("{others},{id}@{address}"))?;
     guest.insist("read 0")?;
     set.member(1).insist(&others)?;
@@ -118,8 +119,8 @@ fn files(directory: &Path) -> Result<(u64, u64)> {
     Ok(sum)
 }
 
-fn measure(set: &Set<'_>) -> Result<Sample> {
-    let (leader, members) = (set.lead(0)?, [0, 1, 2].map(|id| set.member(id)));
+fn measure(set: &Cluster<'_>) -> Result<Sample> {
+    let (leader, members) = (set.lead(0)?, set.members());
     let used = || members.iter().map(|member| ticks(member)).collect::<Result<Vec<_>>>();
     let (before, mut writes) = (used()?, 0);
     while used()?.iter().sum::<u64>() < before.iter().sum::<u64>() + MEASURED_TICKS {
@@ -135,10 +136,8 @@ fn measure(set: &Set<'_>) -> Result<Sample> {
             let value = status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
             value.and_then(|value| value.parse().ok()).with_context(|| format!("no {name} in {status}"))
         };
-        let (descriptors, (files, bytes)) = (
-            std::fs::read_dir(process.join("fd"))?.count() as u64,
-            files(&set.directory.join(id.to_string()))?,
-        );
+        let (descriptors, (files, bytes)) =
+            (std::fs::read_dir(process.join("fd"))?.count() as u64, files(&set.directory_of(id))?);
         let cost = (after[id] - before[id]) * 10_000 / writes;
         sample[id] = [field("RssAnon:")?, descriptors, field("Threads:")?, files, bytes >> 10, cost];
     }
@@ -162,7 +161,7 @@ fn growth(samples: &[Sample]) -> Vec<String> {
 }
 
 /// Runs this percentage of one round's events of one kind.
-fn repeat(set: &Set<'_>, (name, all, event): Event, round: u32, percent: u32) -> Result<()> {
+fn repeat(set: &Cluster<'_>, (name, all, event): Event, round: u32, percent: u32) -> Result<()> {
     let (count, begun) = ((all * percent).div_ceil(100 * ROUNDS), Instant::now());
     (0..count)
         .try_for_each(|index| event(set, round * count + index))
@@ -176,8 +175,9 @@ pub(super) fn run(programs: &[Program; 3], percent: u32) -> Result<()> {
     let directory = tempfile::Builder::new().prefix("rsl-ageing-").tempdir()?.keep();
     println!("files and logs are in {}", directory.display());
     let (history, number, mut samples) = (History::default(), AtomicU64::new(0), Vec::new());
-    let set = Set::start(programs, (directory.clone(), LOAD), (&history, &number), None)?;
-    set.under_load(|| {
+    let set = Cluster::start(programs.each_ref(), &directory, &SETTINGS, None)?;
+    let clients = Clients::new(&set, LOAD, &history, &number);
+    clients.under_load(|| {
         set.lead(0)?;
         for round in 0..ROUNDS {
             for stage in STAGES {
@@ -191,7 +191,7 @@ pub(super) fn run(programs: &[Program; 3], percent: u32) -> Result<()> {
                         .try_for_each(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
                 })?;
             }
-            set.progress(None)?;
+            clients.progress(None)?;
             let sample = measure(&set)?;
             println!("round {round}: {sample:?}");
             samples.push(sample);

@@ -2,17 +2,15 @@
 //! be linearizable. Each write has another amount, so one that is applied twice gives a sum that no order of
 //! the calls explains.
 
-use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
-use compat_support::ports::{PortLease, lease};
 
 use super::Program;
+use super::cluster::Cluster;
 use super::history::{Call, History};
-use super::member::{Failure, Member, PAUSE, STEP_TIMEOUT, locked};
+use super::member::{Failure, PAUSE, STEP_TIMEOUT};
 use super::store::{Add, KEYS};
 
 /// Logs are deleted soon, and a member that differs stops.
@@ -29,23 +27,20 @@ const WRITERS: u16 = 4;
 /// What each member answers between two faults: so many writes, and so many reads.
 const CALLS: u64 = 15;
 
-/// The settings of the members, and their clients.
+/// How the clients call.
 #[derive(Clone, Copy)]
 pub(super) struct Load {
-    pub(super) settings: &'static [&'static str],
     pub(super) first_writer: u16,
     /// Between two calls of a client.
     pub(super) pause: Duration,
 }
 
-const LOAD: Load = Load { settings: &SETTINGS, first_writer: 0, pause: PAUSE };
+const LOAD: Load = Load { first_writer: 0, pause: PAUSE };
 
-pub(super) struct Set<'a> {
-    pub(super) programs: &'a [Program; 3],
-    pub(super) ports: Vec<PortLease>,
-    pub(super) directory: PathBuf,
+/// The writers and readers of a cluster, which record their calls.
+pub(super) struct Clients<'a> {
+    cluster: &'a Cluster<'a>,
     load: Load,
-    running: Mutex<Vec<Arc<Member>>>,
     history: &'a History,
     /// The last number of any request.
     number: &'a AtomicU64,
@@ -54,35 +49,15 @@ pub(super) struct Set<'a> {
     is_over: AtomicBool,
 }
 
-impl<'a> Set<'a> {
-    pub(super) fn start(
-        programs: &'a [Program; 3],
-        (directory, load): (PathBuf, Load),
-        (history, number): (&'a History, &'a AtomicU64),
-        restore: Option<&Path>,
-    ) -> Result<Set<'a>> {
-        let ports = lease(3)?;
-        let start =
-            |id| Member::start(&programs[id], (id, &ports), &directory, load.settings, restore).map(Arc::new);
-        let running = Mutex::new((0..3).map(start).collect::<Result<_>>()?);
+impl<'a> Clients<'a> {
+    pub(super) fn new(
+        cluster: &'a Cluster<'a>,
+        load: Load,
+        history: &'a History,
+        number: &'a AtomicU64,
+    ) -> Clients<'a> {
         let (answered, is_over) = Default::default();
-        Ok(Set { programs, ports, directory, load, running, history, number, answered, is_over })
-    }
-
-    pub(super) fn member(&self, id: usize) -> Arc<Member> {
-        Arc::clone(&locked(&self.running)[id])
-    }
-
-    pub(super) fn restart(&self, id: usize) -> Result<()> {
-        let member =
-            Member::start(&self.programs[id], (id, &self.ports), &self.directory, self.load.settings, None)?;
-        locked(&self.running)[id] = Arc::new(member);
-        Ok(())
-    }
-
-    pub(super) fn lead(&self, id: usize) -> Result<Arc<Member>> {
-        let member = self.member(id);
-        member.insist(&format!("lead {id}")).map(|_| member)
+        Clients { cluster, load, history, number, answered, is_over }
     }
 
     /// The keys of a client's calls, until the load is over.
@@ -103,7 +78,7 @@ impl<'a> Set<'a> {
             let line = format!("write {client} {} {key} {amount} 0", if client == 0 { 0 } else { amount });
             let mut before = None;
             for id in members.by_ref().take_while(|_| !self.is_over.load(Ordering::SeqCst)) {
-                match self.member(id).call(&line) {
+                match self.cluster.member(id).call(&line) {
                     Ok(sum) => {
                         before = Some(sum);
                         self.answered[id][0].fetch_add(1, Ordering::SeqCst);
@@ -120,7 +95,7 @@ impl<'a> Set<'a> {
     fn read_all(&self, id: usize, client: u16) {
         for key in self.keys(client) {
             let began = self.history.now();
-            if let Ok(sum) = self.member(id).call(&format!("read {key}")) {
+            if let Ok(sum) = self.cluster.member(id).call(&format!("read {key}")) {
                 self.history.record(client, began, Call::Read { key, sum });
                 self.answered[id][1].fetch_add(1, Ordering::SeqCst);
             }
@@ -154,7 +129,7 @@ impl<'a> Set<'a> {
             result
         })?;
         for (id, key) in (0..3).flat_map(|id| (0..KEYS).map(move |key| (id, key))) {
-            let (began, sum) = (self.history.now(), self.member(id).insist(&format!("read {key}"))?);
+            let (began, sum) = (self.history.now(), self.cluster.member(id).insist(&format!("read {key}"))?);
             self.history.record(WRITERS, began, Call::Read { key, sum });
         }
         Ok(())
@@ -162,35 +137,31 @@ impl<'a> Set<'a> {
 
     /// Kills a member as the leader. Then it stays away until it needs the checkpoint of another language.
     fn harm(&self, id: usize) -> Result<()> {
-        println!("the {} member leads, and is killed", self.programs[id].language);
-        self.lead(id)?;
+        println!("the {} member leads, and is killed", self.cluster.programs[id].language);
+        self.cluster.lead(id)?;
         self.progress(None)?;
-        self.member(id).kill()?;
+        self.cluster.member(id).kill()?;
         self.progress(Some(id))?;
-        self.restart(id)?;
+        self.cluster.restart(id)?;
         self.progress(None)?;
 
         println!("it stays away until it has to copy a state");
         for _ in 0..5 {
-            self.member(id).kill()?;
-            let leader = self.lead((id + 1) % 3)?;
+            self.cluster.member(id).kill()?;
+            let leader = self.cluster.lead((id + 1) % 3)?;
             for _ in 0..3 {
                 // It changes no sum, so the history need not know it.
                 leader.insist("write 0 0 0 0 1100000")?;
-                self.lead((id + 1) % 3)?.insist("checkpoint")?;
+                self.cluster.lead((id + 1) % 3)?.insist("checkpoint")?;
             }
-            self.restart(id)?;
+            self.cluster.restart(id)?;
             self.progress(None)?;
             // The others delete their logs in the background, and may still have had them.
-            if self.member(id).insist("run")? > 1 {
+            if self.cluster.member(id).insist("run")? > 1 {
                 return Ok(());
             }
         }
         Err(anyhow!("it has never copied a state"))
-    }
-
-    pub(super) fn end(&self) -> Result<()> {
-        (0..3).try_for_each(|id| self.member(id).end())
     }
 }
 
@@ -199,15 +170,17 @@ pub(super) fn run(programs: &[Program; 3]) -> Result<()> {
     let directory = tempfile::Builder::new().prefix("rsl-languages-").tempdir()?.keep();
     println!("files and logs are in {}", directory.display());
     let (history, number, backup) = (History::default(), AtomicU64::new(0), directory.join("backup"));
-    let set = Set::start(programs, (directory.join("first"), LOAD), (&history, &number), None)?;
-    set.under_load(|| (0..3).try_for_each(|id| set.harm(id)))?;
+    let first = Cluster::start(programs.each_ref(), &directory.join("first"), &SETTINGS, None)?;
+    let clients = Clients::new(&first, LOAD, &history, &number);
+    clients.under_load(|| (0..3).try_for_each(|id| clients.harm(id)))?;
 
     println!("each member restores a backup of the C# one");
-    set.lead(2)?.insist(&format!("backup {}", backup.display()))?;
-    set.end()?;
-    let set = Set::start(programs, (directory.join("restored"), LOAD), (&history, &number), Some(&backup))?;
-    set.under_load(|| Ok(()))?;
-    set.end()?;
+    first.lead(2)?.insist(&format!("backup {}", backup.display()))?;
+    first.end()?;
+    let restored =
+        Cluster::start(programs.each_ref(), &directory.join("restored"), &SETTINGS, Some(&backup))?;
+    Clients::new(&restored, LOAD, &history, &number).under_load(|| Ok(()))?;
+    restored.end()?;
     println!("{} calls are linearizable", history.check(&directory));
     Ok(std::fs::remove_dir_all(directory)?)
 }

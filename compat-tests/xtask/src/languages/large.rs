@@ -14,15 +14,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use compat_support::ports::{PortLease, lease};
 
 use super::Program;
+use super::cluster::Cluster;
 use super::member::Member;
 
 const ENTRY_LEN: u64 = 100;
@@ -89,25 +89,21 @@ fn processor_time(member: &Member) -> Result<f64> {
     Ok(stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e9)
 }
 
-/// Three members, of which the first leads.
-struct Set<'a> {
-    program: &'a Program,
-    settings: &'a [&'a str],
-    ports: Vec<PortLease>,
-    members: Vec<Member>,
+/// A filled state in a cluster whose first member leads.
+struct LargeState<'a> {
+    cluster: Cluster<'a>,
     entries: u64,
     /// The memory of a member without a state, and what the state has added at the leader, in MiB.
     base_memory: f64,
     state_memory: f64,
-    directory: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
-impl<'a> Set<'a> {
-    fn filled(program: &'a Program, settings: &'a [&'a str], mebibytes: u64) -> Result<Set<'a>> {
-        let (directory, ports) = (tempfile::tempdir()?, lease(3)?);
-        let start = |id| Member::start(program, (id, &ports), directory.path(), settings, None);
-        let members = (0..3).map(start).collect::<Result<Vec<_>>>()?;
-        let leader = &members[0];
+impl<'a> LargeState<'a> {
+    fn filled(program: &'a Program, settings: &'a [&'a str], mebibytes: u64) -> Result<LargeState<'a>> {
+        let directory = tempfile::tempdir()?;
+        let cluster = Cluster::start([program; 3], directory.path(), settings, None)?;
+        let leader = &cluster.member(0);
         leader.insist("read")?;
         leader.insist("lead 0")?;
         let (base_memory, mut entries) = (memory(leader, "VmRSS")?, 0);
@@ -115,11 +111,7 @@ impl<'a> Set<'a> {
             entries = leader.insist(&format!("write {entries} {FILL_STEP} 0"))?;
         }
         let state_memory = memory(leader, "VmRSS")? - base_memory;
-        Ok(Set { program, settings, ports, members, entries, base_memory, state_memory, directory })
-    }
-
-    fn directory_of(&self, id: usize) -> PathBuf {
-        self.directory.path().join(id.to_string())
+        Ok(LargeState { cluster, entries, base_memory, state_memory, _directory: directory })
     }
 
     fn over_state(&self, member: &Member, name: &str) -> Result<f64> {
@@ -128,7 +120,8 @@ impl<'a> Set<'a> {
 
     /// The highest share of a processor that a member uses during this time.
     fn busiest(&self, time: Duration) -> Result<f64> {
-        let used = || self.members.iter().map(processor_time).collect::<Result<Vec<_>>>();
+        let used =
+            || self.cluster.members().iter().map(|member| processor_time(member)).collect::<Result<Vec<_>>>();
         let before = used()?;
         sleep(time);
         let shares = used()?.into_iter().zip(before).map(|(now, before)| (now - before) / time.as_secs_f64());
@@ -157,7 +150,7 @@ impl<'a> Set<'a> {
     fn under_load<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, [u128; 2])> {
         let is_over = &AtomicBool::new(false);
         thread::scope(|scope| {
-            let writers = [0, 1].map(|id| scope.spawn(move || self.write(&self.members[id], is_over)));
+            let writers = [0, 1].map(|id| scope.spawn(move || self.write(&self.cluster.member(id), is_over)));
             let result = work();
             is_over.store(true, Ordering::Relaxed);
             let [leader, follower] = writers.map(|writer| writer.join().expect("a writer does not panic"));
@@ -173,14 +166,16 @@ impl<'a> Set<'a> {
         until("the checkpoints", || {
             for (seen, id) in seen.iter_mut().zip(1..) {
                 seen.extend(
-                    files_in(&self.directory_of(id), ".codex")?.into_iter().filter(|(decree, _)| *decree > 0),
+                    files_in(&self.cluster.directory_of(id), ".codex")?
+                        .into_iter()
+                        .filter(|(decree, _)| *decree > 0),
                 );
             }
             Ok(seen.iter().map(BTreeMap::len).sum::<usize>() >= CHECKPOINTS)
         })?;
         let ratio = |(seen, id): (&BTreeMap<u64, u64>, usize)| {
             let (first, last) = (*seen.keys().next()?, *seen.keys().next_back()?);
-            let files = files_in(&self.directory_of(id), ".log").ok()?;
+            let files = files_in(&self.cluster.directory_of(id), ".log").ok()?;
             // The newest file has no known end and is left out, so the ratio is rather too high.
             let part = |pair: &[(u64, u64)]| {
                 let [(from, size), (to, _)] = *pair else { return 0.0 };
@@ -192,16 +187,16 @@ impl<'a> Set<'a> {
         Ok(seen.iter().zip(1..).filter_map(ratio).fold(0.0, f64::max))
     }
 
-    /// Starts the last member again. Returns it, and the seconds until it has answered a read.
-    fn start_last(&self) -> Result<(Member, f64)> {
+    /// Starts the last member again. Returns the seconds until it has answered a read.
+    fn start_last(&self) -> Result<f64> {
         let begun = Instant::now();
-        let member =
-            Member::start(self.program, (2, &self.ports), self.directory.path(), self.settings, None)?;
+        self.cluster.restart(2)?;
+        let member = self.cluster.member(2);
         until("a member to serve", || {
             ensure!(!member.has_ended(), "the member has ended");
             Ok(member.call("read").is_ok())
         })?;
-        Ok((member, begun.elapsed().as_secs_f64()))
+        Ok(begun.elapsed().as_secs_f64())
     }
 }
 
@@ -215,30 +210,33 @@ fn files_in(directory: &Path, suffix: &str) -> Result<Vec<(u64, u64)>> {
     Ok(files)
 }
 
-fn measure(mut set: Set<'_>) -> Result<String> {
-    set.settle()?;
-    let digest = if !set.settings.contains(&UNCHECKED) {
-        let micros = (0..3).map(|_| set.members[1].insist("digest")).collect::<Result<Vec<_>>>()?;
+fn measure(state: &LargeState<'_>) -> Result<String> {
+    state.settle()?;
+    let digest = if !state.cluster.settings.contains(&UNCHECKED) {
+        let micros = (0..3).map(|_| state.cluster.member(1).insist("digest")).collect::<Result<Vec<_>>>()?;
         let best = micros.into_iter().min().unwrap_or_default();
-        format!("{:.2}", (set.entries * ENTRY_LEN) as f64 / 1e3 / best as f64)
+        format!("{:.2}", (state.entries * ENTRY_LEN) as f64 / 1e3 / best as f64)
     } else {
         String::new()
     };
-    let (saved, [at_leader, at_follower]) = set.under_load(|| set.watch_checkpoints())?;
-    set.settle()?;
-    let mut shares = IDLE_PERIODS.into_iter().map(|time| set.busiest(time)).collect::<Result<Vec<_>>>()?;
+    let (saved, [at_leader, at_follower]) = state.under_load(|| state.watch_checkpoints())?;
+    state.settle()?;
+    let mut shares = IDLE_PERIODS.into_iter().map(|time| state.busiest(time)).collect::<Result<Vec<_>>>()?;
     shares.sort_by(f64::total_cmp);
     let idle = 100.0 * shares[shares.len() / 2];
     let most = |name| {
-        set.members.iter().try_fold(0.0, |most, member| set.over_state(member, name).map(|it| it.max(most)))
+        state
+            .cluster
+            .members()
+            .iter()
+            .try_fold(0.0, |most, member| state.over_state(member, name).map(|it| it.max(most)))
     };
     let (at_rest, at_peak): (f64, f64) = (most("VmRSS")?, most("VmHWM")?);
-    set.members[2].kill()?;
-    let (member, restart) = set.start_last()?;
-    member.kill()?;
-    fs::remove_dir_all(set.directory_of(2))?;
-    let ((member, join), [at_join, _]) = set.under_load(|| set.start_last())?;
-    set.members[2] = member;
+    state.cluster.member(2).kill()?;
+    let restart = state.start_last()?;
+    state.cluster.member(2).kill()?;
+    fs::remove_dir_all(state.cluster.directory_of(2))?;
+    let (join, [at_join, _]) = state.under_load(|| state.start_last())?;
     Ok(format!(
         "{at_leader} | {at_follower} | {at_join} | {idle:.2} | {saved:.1} | {at_rest:.2} | {at_peak:.2} | {digest} | {restart:.1} | {join:.1}"
     ))
@@ -253,18 +251,19 @@ fn signal(member: &Member, name: &str) -> Result<()> {
 
 /// Freezes a member until the others have deleted the logs that it needs. Its memory then peaks while it
 /// loads a copy.
-fn measure_copy(set: &Set<'_>) -> Result<String> {
-    let (late, leader) = (&set.members[2], set.directory_of(0));
-    set.settle()?;
+fn measure_copy(state: &LargeState<'_>) -> Result<String> {
+    let (late, leader) = (&state.cluster.member(2), state.cluster.directory_of(0));
+    state.settle()?;
     let run = late.insist("run")?;
     signal(late, "-STOP")?;
-    let have_no_first_log = || [&leader, &set.directory_of(1)].iter().all(|it| !it.join("0.log").exists());
-    let deleted = set.under_load(|| until("the first log to go", || Ok(have_no_first_log())));
+    let have_no_first_log =
+        || [&leader, &state.cluster.directory_of(1)].iter().all(|it| !it.join("0.log").exists());
+    let deleted = state.under_load(|| until("the first log to go", || Ok(have_no_first_log())));
     signal(late, "-CONT")?;
     deleted?;
     until("the copy", || Ok(late.insist("run")? > run))?;
     late.insist("read")?;
-    Ok(format!("| | | | | | {:.2} | | |", set.over_state(late, "VmHWM")?))
+    Ok(format!("| | | | | | {:.2} | | |", state.over_state(late, "VmHWM")?))
 }
 
 impl LargeArgs {
@@ -284,12 +283,12 @@ impl LargeArgs {
                 self.sizes.iter().flat_map(|size| self.variants.iter().map(move |it| (size, it)))
             {
                 let row = match variant {
-                    Variant::Defaults => measure(Set::filled(program, &[], size)?),
-                    Variant::Snapshot => measure(Set::filled(program, &["snapshot"], size)?),
-                    Variant::Unchecked => measure(Set::filled(program, &[UNCHECKED], size)?),
+                    Variant::Defaults => measure(&LargeState::filled(program, &[], size)?),
+                    Variant::Snapshot => measure(&LargeState::filled(program, &["snapshot"], size)?),
+                    Variant::Unchecked => measure(&LargeState::filled(program, &[UNCHECKED], size)?),
                     Variant::Copy => {
                         let settings = [UNCHECKED, "max_logs=1", "max_checkpoints=1"];
-                        measure_copy(&Set::filled(program, &settings, size)?)
+                        measure_copy(&LargeState::filled(program, &settings, size)?)
                     }
                 }?;
                 println!("| {} | {size} | {variant:?} | {row} |", program.language);

@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use compat_support::ports::PortLease;
 
 use super::Program;
 
@@ -48,24 +47,6 @@ impl Drop for Member {
 }
 
 impl Member {
-    /// Starts the member with this index in `ports`, which is also its id.
-    pub(super) fn start(
-        program: &Program,
-        (id, ports): (usize, &[PortLease]),
-        directory: &Path,
-        settings: &[&str],
-        restore: Option<&Path>,
-    ) -> Result<Member> {
-        Member::spawn(program, (id, format!("members={}", Member::list(ports))), directory, settings, restore)
-    }
-
-    /// The members with these ports, as the setting `members` has them.
-    pub(super) fn list(ports: &[PortLease]) -> String {
-        let members: Vec<_> =
-            (0..).zip(ports).map(|(id, port)| format!("{id}@127.0.0.1:{}", port.first())).collect();
-        members.join(",")
-    }
-
     /// `place` is the setting `members` of a founder, or the `address` of a member that joins.
     pub(super) fn spawn(
         program: &Program,

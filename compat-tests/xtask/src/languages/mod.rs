@@ -21,6 +21,7 @@
 
 mod ageing;
 mod checked_load;
+mod cluster;
 #[path = "../../../../rsl-core/tests/checked_load/history.rs"]
 mod history;
 mod large;

@@ -8,10 +8,9 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use compat_support::native::{Build, Language};
-use compat_support::ports::lease;
 
 use super::Program;
-use super::member::Member;
+use super::cluster::Cluster;
 
 const LEADER: usize = 0;
 const FOLLOWER: usize = 1;
@@ -69,23 +68,18 @@ pub(crate) fn run(library: &Path, counts: &Path) -> Result<()> {
 }
 
 fn run_set(program: &Program, directory: &Path, steps: &[Step]) -> Result<()> {
-    let ports = lease(3)?;
-    let start = |id| Member::start(program, (id, &ports), directory, &[], None);
-    let mut members = (0..3).map(start).collect::<Result<Vec<_>>>()?;
+    let set = Cluster::start([program; 3], directory, &[], None)?;
     for &(id, call, count) in OF_BOTH.iter().chain(steps) {
         for _ in 0..count {
-            let value = members[id].insist(call)?;
+            let value = set.member(id).insist(call)?;
             ensure!(value > 0 || !call.starts_with("load"), "`{call}` has written nothing");
         }
     }
-    members[2].end()?;
-    members[2] = start(2)?;
-    members[2].insist("read 0")?;
+    set.member(2).end()?;
+    set.restart(2)?;
+    set.member(2).insist("read 0")?;
     // A process that is killed writes no counts.
-    for member in &members {
-        member.end()?;
-    }
-    Ok(())
+    set.end()
 }
 
 #[cfg(all(test, target_os = "linux"))]
