@@ -8,9 +8,9 @@ use crate::net::tls::fixture::Place;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Polls a call once, so that it begins.
+/// Polls a call once, so that it begins. The replica's threads can answer within that poll, so something must
+/// keep the call from ending.
 pub(super) fn begin(call: Pin<&mut impl Future>) {
-    // A fast set may answer within the poll only if the runtime has other threads, and these tests have none.
     assert!(call.poll(&mut Context::from_waker(Waker::noop())).is_pending());
 }
 
@@ -56,16 +56,20 @@ async fn three<A: Application + Default>(directory: &Path, steps_down_in_place: 
 async fn a_read_sees_no_state_of_a_later_run() {
     let directory = Place::new();
     let set = three::<SlowCount>(&directory.0, false).await;
-    let primary = &set[leader(&set).await];
-    for _ in 0..20 {
-        primary.write(&1).await.unwrap();
+    // These writes outlast an election, and after them no founder stands against the primary [V7-57].
+    for number in 1..=20 {
+        set[0].write_once_anywhere(RequestId { client: 1, number }, &1, TEST_TIMEOUT).await.unwrap();
     }
-    let (mut read, mut ready) = (pin!(primary.read(|count| count.0)), pin!(primary.ready()));
-    begin(read.as_mut());
-    begin(ready.as_mut());
-    primary.ready().await.unwrap();
+    let primary = &set[leader(&set).await];
     let mut progress = primary.watch();
     let run = progress.borrow().run;
+    let (mut read, mut ready) = (pin!(primary.read(|count| count.0)), pin!(primary.ready()));
+    // The pause keeps the answers back until both calls have begun.
+    primary.inner.replica.pause();
+    begin(read.as_mut());
+    begin(ready.as_mut());
+    primary.inner.replica.resume();
+    primary.ready().await.unwrap();
     primary.transfer_leadership().await;
     progress.wait_for(|progress| progress.run != run).await.unwrap();
     assert_eq!(primary.members().len(), 3);

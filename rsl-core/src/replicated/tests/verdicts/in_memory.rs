@@ -193,6 +193,14 @@ async fn the_setting_of_a_withdrawn_build_exempts_no_member_from_the_digests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_whose_digest_fails_is_not_ready_and_holds_the_version_back() {
     let mut set = InMemory::start(3, OLD).await;
+    // The version waits for a match with a digest in the log. Without one, it may rise before the first
+    // digest of the last member has failed.
+    let has_matched = |member| {
+        findings(set.at(member))
+            .service
+            .is_some_and(|report| report.reproduced > Some(crate::types::Decree::ZERO))
+    };
+    until(|| (0..3).all(has_matched)).await;
     for member in [0, 1] {
         set.install(member, NEW).await;
     }
