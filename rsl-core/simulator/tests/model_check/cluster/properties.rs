@@ -5,7 +5,8 @@
 use rsl_core_protocol::engine::Role;
 use stateright::Property;
 
-use super::{Bounds, Cluster, State};
+use super::{Bounds, Cluster, State, place};
+use crate::settings::id;
 
 type P = Property<Cluster>;
 
@@ -17,6 +18,16 @@ impl Cluster {
     fn is_first_term(&self, state: &State) -> bool {
         let first = self.locals(&self.first().0.nodes)[0].promised;
         self.locals(&state.nodes).iter().all(|local| local.promised == first)
+    }
+
+    /// Whether the member has started an election, and has promised no other ballot since.
+    fn stands(&self, state: &State, member: u64) -> bool {
+        self.locals(&state.nodes)[place(member)].promised.member == id(member)
+    }
+
+    /// Whether some replica is in the last configuration.
+    fn has_changed(&self, state: &State) -> bool {
+        self.locals(&state.nodes).iter().any(|local| local.configuration as usize == self.sets.len())
     }
 
     pub(super) fn rules_and_goals(&self) -> Vec<P> {
@@ -49,6 +60,12 @@ impl Cluster {
         if self.bounds.closes > 0 {
             properties.extend(fast_failover(self.bounds));
         }
+        if self.bounds.changes > 0 && self.bounds.rounds > 1 {
+            properties.extend(elections_and_a_change());
+        }
+        if self.bounds.changes > 0 && self.bounds.lost_disks > 0 {
+            properties.extend(a_loss_and_a_change());
+        }
         // The bounds must be wide enough for what a check is about.
         let Bounds { rounds, requests, changes, lost_disks, lost_logs, .. } = self.bounds;
         let sometimes = [
@@ -77,20 +94,39 @@ impl Cluster {
                     model.some_replica(state, |facts| facts.has_lost && facts.is_sound())
                 }),
             ),
-            (
-                changes > 0,
-                P::sometimes("the set changes", |model, state| {
-                    model
-                        .locals(&state.nodes)
-                        .iter()
-                        .any(|local| local.configuration as usize == model.sets.len())
-                }),
-            ),
+            (changes > 0, P::sometimes("the set changes", Cluster::has_changed)),
         ];
         properties
             .extend(sometimes.into_iter().filter_map(|(applies, property)| applies.then_some(property)));
         properties
     }
+}
+
+/// For a first set of three members.
+fn elections_and_a_change() -> Vec<P> {
+    vec![
+        P::sometimes("two candidates meet an undecided change", |model, state| {
+            let stands = |member| model.stands(state, member);
+            stands(2) && stands(3) && state.left.changes == 0 && !model.has_changed(state)
+        }),
+        // Each election raises the number of the ballot by one, and so does the change.
+        P::sometimes("a member has seen two elections and the change", |model, state| {
+            let first = model.locals(&model.first().0.nodes)[0].promised;
+            let mut locals = model.locals(&state.nodes).into_iter();
+            locals.any(|local| local.configuration > 1 && local.promised.id == first.id + 3)
+        }),
+    ]
+}
+
+fn a_loss_and_a_change() -> Vec<P> {
+    vec![
+        P::sometimes("a loss meets an undecided change", |model, state| {
+            state.left.lost_disks == 0 && state.left.changes == 0 && !model.has_changed(state)
+        }),
+        P::sometimes("a loss meets the new set", |model, state| {
+            state.left.lost_disks == 0 && model.has_changed(state)
+        }),
+    ]
 }
 
 fn leases() -> Vec<P> {
