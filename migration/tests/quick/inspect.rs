@@ -3,9 +3,15 @@
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Command, Output};
+use std::sync::Arc;
 
-use rsl_core::format::{Identity, Record};
-use rsl_core::types::{Ballot, Decree, DirectoryId, MemberId, ProtocolVersion, SetClaim, SetId, SetProposal};
+use migration::inspect::inspect_json;
+use migration::inspect::restart::Members;
+use rsl_core::format::{CheckpointHeader, Identity, Record};
+use rsl_core::types::{
+    Ballot, Configuration, Decree, DirectoryId, MemberId, MemberSet, Node, ProtocolVersion, SetClaim, SetId,
+    SetProposal,
+};
 use rsl_core::wire::{Header, Vote, VoteContent};
 use serde_json::Value;
 
@@ -69,6 +75,88 @@ fn damage_is_named() {
     let output = rsl(&["verify", "--json"], &dir.path().join("3.codex"));
     let value: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!((output.status.code(), &value["ok"]), (Some(1), &false.into()));
+}
+
+/// What `inspect --json` says of a single file.
+fn inspected_file(name: &str, bytes: &[u8]) -> Value {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join(name);
+    std::fs::write(&path, bytes).unwrap();
+    serde_json::from_slice(&inspect_json(&path, &Members::Assumed, Vec::new()).unwrap().1).unwrap()
+}
+
+/// A vote of version 4 for decree 4, which proposes a set of one member.
+fn change_of_members() -> Vote {
+    let id = MemberId::from_number(1);
+    let host_name = "host".into();
+    let node = Node { id, ip: Ipv4Addr::LOCALHOST, rsl_port: 1, learn_port: 2, app_port: 0, host_name };
+    let members = Arc::new(MemberSet { nodes: vec![node], cookie: "".into() });
+    let header = Header::new(ProtocolVersion::V4, id, Decree(4), 1, Ballot::new(1, id));
+    Vote::new(header, &VoteContent { reconfiguration: Some(members), ..VoteContent::default() }).unwrap()
+}
+
+/// A damaged header is shown with the values that it stores, or with the field at which it ends [STOR-32].
+#[test]
+fn damaged_checkpoint_headers_are_shown_as_stored() {
+    let next_vote = change_of_members();
+    let members = Arc::clone(next_vote.reconfiguration().unwrap());
+    let header = CheckpointHeader {
+        version: ProtocolVersion::V4,
+        member: MemberId::from_number(1),
+        executed: Decree(3),
+        promised: next_vote.ballot(),
+        configuration: Some(Configuration { number: 1, initial_decree: Decree(1), members }),
+        state_saved: false,
+        size: 1024,
+        block_size: 512,
+        next_vote,
+    };
+    let with = |offset: usize, bytes: &[u8]| {
+        let mut file = header.encode().unwrap().to_vec();
+        file[offset..offset + bytes.len()].copy_from_slice(bytes);
+        inspected_file("3.codex", &file)
+    };
+    // The header length is at 2, the promise at 86, the state flag at 250, and the next vote at 263.
+    let problems: [(usize, &[u8], &str); 11] = [
+        (0, &[9], "unknown version 9"),
+        (2, &[5, 0], "header: version and length at offset 0 needs 6 bytes, 5 are left"),
+        (2, &[6, 0], "header: checksum at offset 6 needs 8 bytes, 0 are left"),
+        (2, &[250, 0], "header: state saved at offset 250 needs 1 bytes, 0 are left"),
+        (2, &[251, 0], "header: size at offset 251 needs 8 bytes, 0 are left"),
+        (2, &[3, 1], "header: checksum block size at offset 259 needs 4 bytes, 0 are left"),
+        (86, &[0], "max ballot 0.1 is below the next vote's 1.1"),
+        (251, &[1], "the file has 1024 bytes, the header says 1025"),
+        (259, &[1], "blocks of 513 bytes"),
+        (263 + 6, &[0; 8], "at 263: the next vote has a wrong checksum"),
+        (263 + 18, &[3], "at 263: a Prepare in place of the next vote"),
+    ];
+    for (offset, bytes, problem) in problems {
+        assert_eq!(with(offset, bytes)["problems"], serde_json::json!([format!("3.codex: {problem}")]));
+    }
+    for (offset, field, value) in
+        [(6, "checksum", 7), (250, "stateSaved", 7), (259, "checksumBlockSize", 519)]
+    {
+        assert_eq!(with(offset, &[7])["files"]["3.codex"]["checkpoint"][field], value);
+    }
+}
+
+/// The undefined bytes after the ids of a record are counted, even if its vote does not decode [STOR-34].
+#[test]
+fn bytes_after_ids_are_counted() {
+    let mut record = Vec::new();
+    Record::Vote(change_of_members()).append_to(&mut record).unwrap();
+    // The ids of the sender, of the ballot's owner and of the proposed member.
+    for id in [20, 100, 171] {
+        record[id + 63] = 1;
+    }
+    let message =
+        |record: &[u8]| inspected_file("4.log", record)["files"]["4.log"]["messages"][0]["msg"].take();
+    let shown = message(&record);
+    assert_eq!((&shown["nonzeroGarbageAfterNul"], &shown["isReconfiguration"]), (&3.into(), &1.into()));
+    // The member's host name is now longer than the vote.
+    record[171 + 64 + 9] = 1;
+    let shown = message(&record);
+    assert_eq!((&shown["nonzeroGarbageAfterNul"], &shown["isReconfiguration"]), (&3.into(), &Value::Null));
 }
 
 /// The exit codes and output of `inspect --json`, `inspect` and `verify --json`.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use rsl_core::format;
 use rsl_core::types::{Decree, MemberSet};
-use rsl_core::wire::{Checksum, Message, Vote};
+use rsl_core::wire::{Checksum, Vote};
 
 use crate::tool::inspect::checkpoint::CheckpointView;
 use crate::tool::inspect::log::{Body, Entry, Found};
@@ -33,7 +34,7 @@ impl Show for Votes {
     }
     fn entry(&mut self, entry: &Entry) -> std::io::Result<()> {
         if let Found::Record(record) = &entry.found
-            && let Body::Message(Message::Vote(vote)) = &record.body
+            && let Body::Decoded(format::Record::Vote(vote)) = &record.body
         {
             let Decree(decree) = vote.decree();
             self.0.insert(decree, value_hash(vote));

@@ -1,4 +1,4 @@
-//! Parses a checkpoint file, even a damaged one: header fields, next vote and body blocks.
+//! Examines a checkpoint file, even a damaged one: header fields, next vote and body blocks.
 //!
 //! Fields are reported as stored. Other modules decide how a replica would treat them.
 
@@ -8,14 +8,14 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use rsl_core::format::{PAGE, round_to_page};
-use rsl_core::storage::StoredPosition;
-use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, ProtocolVersion};
-use rsl_core::wire::codec::Reader;
-use rsl_core::wire::{
-    Checksum, CookieLimit, DecodeError, MessageId, PREFIX_SIZE, RawHeader, Vote, member_set_size,
-    message_checksum,
+use rsl_core::format::{
+    BLOCK_CHECKSUM, BodyError, BodyLayout, HeaderFields, HeaderPrefix, PAGE, SavedFields, header_len,
+    round_to_page, unverified_next_vote,
 };
+use rsl_core::storage::StoredPosition;
+use rsl_core::types::{Ballot, Decree, ProtocolVersion};
+use rsl_core::wire::codec::Reader;
+use rsl_core::wire::{Checksum, DecodeError, RawHeader, Vote, message_checksum};
 
 use super::app::Payload;
 use super::log::{ChecksumState, count_garbage_in_ids, kind};
@@ -23,8 +23,6 @@ use super::store;
 
 /// Headers above this many bytes are not read.
 const LARGEST_HEADER: u64 = 256 << 20;
-/// The size in bytes of the checksum after each block.
-const CHECKSUM_LEN: u64 = 8;
 /// The read size in bytes for checksumming a block.
 const READ_SIZE: u64 = 1 << 20;
 
@@ -44,38 +42,6 @@ pub struct Checkpoint {
     pub vote_offset: u64,
     /// The next vote, or what is wrong with it.
     pub next_vote: Result<NextVote, VoteError>,
-}
-
-/// The header fields of version 3 and later.
-#[derive(Clone, Debug)]
-pub struct HeaderFields {
-    /// Unused, 0.
-    pub checksum: u64,
-    /// The member that wrote the file.
-    pub member: MemberId,
-    /// The last decree included in the state.
-    pub last_executed: Decree,
-    /// Highest ballot promised or accepted.
-    pub max_ballot: Ballot,
-    /// Number of the state's configuration.
-    pub configuration_number: u32,
-    /// First decree of that configuration.
-    pub initial_decree: Decree,
-    /// Its members.
-    pub members: MemberSet,
-    /// The fields that version 4 added.
-    pub saved: Option<SavedFields>,
-}
-
-/// The header fields of version 4 and later.
-#[derive(Clone, Copy, Debug)]
-pub struct SavedFields {
-    /// 0 if the body holds no state.
-    pub state_saved: u8,
-    /// Size of the file.
-    pub size: u64,
-    /// The block size in bytes, including the checksum. 0 means a raw body without blocks.
-    pub block_size: u32,
 }
 
 /// The vote in a header.
@@ -149,11 +115,11 @@ impl Checkpoint {
         if size < PAGE {
             return Err(HeaderError::TooShort(size));
         }
-        let page = read_range(&mut file, 0..PAGE)?;
-        let mut prefix = Reader::new(&page);
-        let version = prefix.u16("version")?;
-        let version = ProtocolVersion::from_number(version).ok_or(HeaderError::UnknownVersion(version))?;
-        let said_length = prefix.u32("header length")?;
+        let HeaderPrefix { version, length: said_length } =
+            HeaderPrefix::decode(&read_range(&mut file, 0..PAGE)?).map_err(|error| match error {
+                DecodeError::UnknownVersion(number) => HeaderError::UnknownVersion(number),
+                error => HeaderError::Field(error),
+            })?;
         let padded_len = round_to_page(said_length.into());
         if said_length == 0 || padded_len > u64::from(u32::MAX) {
             return Err(HeaderError::BadLength(said_length));
@@ -168,10 +134,9 @@ impl Checkpoint {
         // Decode only the bytes within the stored header length.
         let header = bytes.slice(..said_length as usize);
         let mut reader = Reader::new(&header);
-        let fields =
-            version.has_configuration().then(|| HeaderFields::read(&mut reader, version)).transpose()?;
+        let fields = HeaderFields::read(&mut reader, version).map_err(with_shown_name)?;
         let vote_offset = reader.offset() as u64;
-        let next_vote = NextVote::read(&reader.rest(), &bytes, vote_offset, version, fields.as_ref());
+        let next_vote = NextVote::read(&reader.rest(), &bytes, vote_offset);
         Ok(Checkpoint { size, version, said_length, fields, vote_offset, next_vote })
     }
 
@@ -179,7 +144,7 @@ impl Checkpoint {
     #[must_use]
     pub fn decree(&self) -> Option<Decree> {
         match &self.fields {
-            Some(fields) => Some(fields.last_executed),
+            Some(fields) => Some(fields.executed),
             None => self.next_vote.as_ref().ok().map(|next| next.vote.decree().previous()),
         }
     }
@@ -188,7 +153,7 @@ impl Checkpoint {
     #[must_use]
     pub fn max_ballot(&self) -> Option<Ballot> {
         match &self.fields {
-            Some(fields) => Some(fields.max_ballot),
+            Some(fields) => Some(fields.promised),
             None => self.next_vote.as_ref().ok().map(|next| next.vote.ballot()),
         }
     }
@@ -212,56 +177,29 @@ impl Checkpoint {
     }
 }
 
-impl HeaderFields {
-    fn read(reader: &mut Reader<'_>, version: ProtocolVersion) -> Result<HeaderFields, DecodeError> {
-        reader.take("version and length", PREFIX_SIZE as u64)?;
-        Ok(HeaderFields {
-            checksum: reader.u64("checksum")?,
-            member: reader.member_id(version)?,
-            last_executed: Decree(reader.u64("last executed decree")?),
-            max_ballot: reader.ballot(version)?,
-            configuration_number: reader.u32("configuration number")?,
-            initial_decree: Decree(reader.u64("initial decree")?),
-            members: reader.member_set(version, CookieLimit::OwnLog)?,
-            saved: version.has_extended_checkpoint_header().then(|| SavedFields::read(reader)).transpose()?,
-        })
+/// Names a field that is cut off as the JSON output names it.
+fn with_shown_name(mut error: DecodeError) -> DecodeError {
+    if let DecodeError::Truncated { what, .. } = &mut error {
+        *what = match *what {
+            "state flag" => "state saved",
+            "file size" => "size",
+            "block size" => "checksum block size",
+            same => same,
+        };
     }
-
-    /// The encoded size of all header fields [STOR-32].
-    fn encoded_len(&self, version: ProtocolVersion) -> u64 {
-        let fixed = if self.saved.is_some() { 179 } else { 54 };
-        fixed + member_set_size(&self.members, version)
-    }
-}
-
-impl SavedFields {
-    fn read(reader: &mut Reader<'_>) -> Result<SavedFields, DecodeError> {
-        Ok(SavedFields {
-            state_saved: reader.u8("state saved")?,
-            size: reader.u64("size")?,
-            block_size: reader.u32("checksum block size")?,
-        })
-    }
+    error
 }
 
 impl NextVote {
-    /// Parses the next vote. `after_fields` is the header from the vote on. `bytes` is the
+    /// Examines the next vote. `after_fields` is the header from the vote on. `bytes` is the
     /// whole header, padded to whole pages.
-    fn read(
-        after_fields: &Bytes,
-        bytes: &Bytes,
-        offset: u64,
-        version: ProtocolVersion,
-        fields: Option<&HeaderFields>,
-    ) -> Result<NextVote, VoteError> {
-        let raw = RawHeader::decode(after_fields)?;
-        if raw.id != MessageId::Vote as u16 {
-            return Err(VoteError::Kind(kind(&raw)));
-        }
-        let vote = Vote::decode_own(after_fields)?;
+    fn read(after_fields: &Bytes, bytes: &Bytes, offset: u64) -> Result<NextVote, VoteError> {
+        let (raw, vote) = unverified_next_vote(after_fields).map_err(|error| match error {
+            DecodeError::UnknownId(id) => VoteError::Kind(kind(id)),
+            error => VoteError::Malformed(error),
+        })?;
         let length = u64::from(raw.length);
-        let header_len =
-            round_to_page(round_to_page(length) + fields.map_or(0, |fields| fields.encoded_len(version)));
+        let header_len = header_len(offset, &vote);
         let tail_start = offset + round_to_page(length);
         let tail = tail_start..header_len.max(tail_start);
         let count_nonzero = |range: Range<u64>| {
@@ -305,20 +243,20 @@ pub fn blocks(path: &Path, start: u64, block_size: u32) -> io::Result<Vec<Block>
     let mut found = Vec::new();
     let mut offset = start;
     // Each iteration consumes file bytes, so the file size bounds the loop.
-    while block_len > CHECKSUM_LEN && offset + CHECKSUM_LEN < size {
+    while block_len > BLOCK_CHECKSUM && offset + BLOCK_CHECKSUM < size {
         let end = (offset + block_len).min(size);
         let mut sum = Checksum::new();
         let mut position = offset;
-        while position < end - CHECKSUM_LEN {
-            let piece_end = (position + READ_SIZE).min(end - CHECKSUM_LEN);
+        while position < end - BLOCK_CHECKSUM {
+            let piece_end = (position + READ_SIZE).min(end - BLOCK_CHECKSUM);
             sum.update(&read_range(&mut file, position..piece_end)?);
             position = piece_end;
         }
-        let stored = read_range(&mut file, end - CHECKSUM_LEN..end)?;
+        let stored = read_range(&mut file, end - BLOCK_CHECKSUM..end)?;
         let stored = stored.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
         found.push(Block {
             offset,
-            data_len: end - CHECKSUM_LEN - offset,
+            data_len: end - BLOCK_CHECKSUM - offset,
             checksum_ok: sum.value() == stored,
         });
         offset = end;
@@ -345,7 +283,7 @@ impl BodyReader {
     pub fn open(path: &Path, start: u64, block_size: u32) -> io::Result<BodyReader> {
         let file = File::open(path)?;
         let size = file.metadata()?.len();
-        let block_len = (u64::from(block_size) > CHECKSUM_LEN).then_some(block_size.into());
+        let block_len = (u64::from(block_size) > BLOCK_CHECKSUM).then_some(block_size.into());
         Ok(BodyReader { file, position: start, size, start, block_len })
     }
 
@@ -356,8 +294,8 @@ impl BodyReader {
         match self.block_len {
             None => total,
             Some(block_len) => {
-                total / block_len * (block_len - CHECKSUM_LEN)
-                    + (total % block_len).saturating_sub(CHECKSUM_LEN)
+                total / block_len * (block_len - BLOCK_CHECKSUM)
+                    + (total % block_len).saturating_sub(BLOCK_CHECKSUM)
             }
         }
     }
@@ -367,7 +305,7 @@ impl BodyReader {
         let Some(block_len) = self.block_len else { return self.size.saturating_sub(position) };
         let block_start = self.start + (position - self.start) / block_len * block_len;
         let block_end = (block_start + block_len).min(self.size);
-        block_end.saturating_sub(CHECKSUM_LEN).saturating_sub(position)
+        block_end.saturating_sub(BLOCK_CHECKSUM).saturating_sub(position)
     }
 }
 
@@ -375,7 +313,7 @@ impl Read for BodyReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.data_left_in_block(self.position) == 0 && self.block_len.is_some() {
             // At the end of a block's data, skip the checksum.
-            self.position = self.position.saturating_add(CHECKSUM_LEN).min(self.size).max(self.start);
+            self.position = self.position.saturating_add(BLOCK_CHECKSUM).min(self.size).max(self.start);
         }
         let available = self.data_left_in_block(self.position);
         let length = buffer.len().min(usize::try_from(available).unwrap_or(usize::MAX));
@@ -437,7 +375,7 @@ impl CheckpointView {
         view.problems = checkpoint.problems(name);
         if let Ok(next) = &checkpoint.next_vote {
             let block_size = checkpoint.block_size();
-            if checkpoint.saved().is_some() && is_block_size(block_size) && block_size > 0 {
+            if BodyLayout::new(next.header_len, block_size).is_ok_and(|layout| layout.has_blocks()) {
                 view.blocks = Some(blocks(path, next.header_len, block_size)?);
             }
             if checkpoint.state_saved() {
@@ -456,13 +394,6 @@ impl CheckpointView {
         view.checkpoint = Some(checkpoint);
         Ok(view)
     }
-}
-
-/// Largest block that is accepted [HARD-54].
-const LARGEST_BLOCK: u32 = 64 << 20;
-
-fn is_block_size(block_size: u32) -> bool {
-    block_size <= LARGEST_BLOCK && u64::from(block_size).is_multiple_of(PAGE)
 }
 
 impl Checkpoint {
@@ -501,15 +432,16 @@ impl Checkpoint {
                 .push(format!("the file ends at {}, within the header of {}", self.size, next.header_len));
         }
         if let Some(saved) = self.saved() {
-            let block_len = u64::from(saved.block_size);
-            if !is_block_size(saved.block_size) {
-                problems.push(format!("blocks of {block_len} bytes"));
-            } else if block_len > 0 && saved.size != self.size {
-                problems.push(format!("the file has {} bytes, the header says {}", self.size, saved.size));
-            } else if block_len > 0
-                && (1..=CHECKSUM_LEN).contains(&(self.size.saturating_sub(next.header_len) % block_len))
-            {
-                problems.push("the last block is too short for its checksum".into());
+            match BodyLayout::new(next.header_len, saved.block_size) {
+                Err(_) => problems.push(format!("blocks of {} bytes", saved.block_size)),
+                Ok(layout) if layout.has_blocks() && saved.size != self.size => {
+                    problems
+                        .push(format!("the file has {} bytes, the header says {}", self.size, saved.size));
+                }
+                Ok(layout) if matches!(layout.data_len(self.size), Err(BodyError::ShortBlock(_))) => {
+                    problems.push("the last block is too short for its checksum".into());
+                }
+                Ok(_) => {}
             }
         }
         problems

@@ -6,8 +6,9 @@
 //! JSON numbers as floating point, so a number too large for that gets an extra field with its 16
 //! hex digits.
 
+use rsl_core::format;
 use rsl_core::types::{Ballot, MemberSet, ProtocolVersion};
-use rsl_core::wire::{Message, MessageId, RawHeader, Vote};
+use rsl_core::wire::{MessageId, RawHeader, Vote};
 use serde_json::{Map, Value, json};
 
 use super::log::{Body, ChecksumState, Entry, Found, Record};
@@ -123,11 +124,11 @@ pub(super) fn insert_checks(fields: &mut Fields, checksum: ChecksumState, garbag
 fn record_message(record: &Record) -> Fields {
     let mut fields = header(&record.raw, record.version);
     match &record.body {
-        Body::Message(Message::Vote(vote)) => insert_vote(&mut fields, vote),
-        Body::Message(Message::Prepare(prepare)) => {
+        Body::Decoded(format::Record::Vote(vote)) => insert_vote(&mut fields, vote),
+        Body::Decoded(format::Record::Prepare(prepare)) => {
             fields.insert("cookie".into(), hex::encode(&prepare.cookie).into());
         }
-        Body::Message(_) | Body::WrongKind | Body::Malformed(_) | Body::NotListed => {}
+        Body::Decoded(_) | Body::WrongKind | Body::Malformed(_) | Body::NotListed => {}
     }
     insert_checks(&mut fields, record.checksum, record.garbage_in_ids);
     fields

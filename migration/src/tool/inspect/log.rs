@@ -10,8 +10,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use rsl_core::format::{PAGE, round_to_page};
-use rsl_core::wire::{CHECKSUM_FROM, Checksum, DecodeError, Message, MessageId, RawHeader, Vote};
+use rsl_core::format::{self, PAGE, RecordId, record_head, round_to_page};
+use rsl_core::wire::{CHECKSUM_FROM, Checksum, DecodeError, MessageId, RawHeader, Vote, string_id_fields};
 
 /// Records longer than this many bytes are checksummed but not decoded.
 const MAX_DECODED_LEN: u64 = 256 << 20;
@@ -20,11 +20,6 @@ const READ_SIZE: u64 = 1 << 20;
 /// [`PAGE`] as a `usize`.
 const PAGE_LEN: usize = 512;
 const _: () = assert!(PAGE_LEN as u64 == PAGE);
-
-/// The size of a member id that is stored as a string, and where a message header has its two ids.
-const ID_LEN: usize = 64;
-const SENDER_OFFSET: usize = 20;
-const BALLOT_OWNER_OFFSET: usize = 100;
 
 /// A contiguous range of a log file.
 #[derive(Debug)]
@@ -94,10 +89,9 @@ pub struct Record {
 
 /// The message of a record.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "one of them is in memory at a time, and in a box")]
 pub enum Body {
     /// The decoded message.
-    Message(Message),
+    Decoded(format::Record),
     /// A type of message that does not belong in a log [STOR-11].
     WrongKind,
     /// The fields do not decode.
@@ -227,7 +221,7 @@ impl LogWalker {
         let computed = rsl_core::wire::message_checksum(&bytes);
         let checksum = ChecksumState::of(raw.header.checksum, computed);
         let garbage_in_ids = count_garbage_in_ids(&bytes, &raw);
-        Ok(Record { raw, version, checksum, body: decode(&bytes, raw.id), padding_zero, garbage_in_ids })
+        Ok(Record { raw, version, checksum, body: decode(&bytes, &raw), padding_zero, garbage_in_ids })
     }
 
     fn checksum(&mut self, range: Range<u64>) -> io::Result<u64> {
@@ -270,8 +264,7 @@ impl LogWalker {
             for page_start in (0..piece.len() / PAGE_LEN).map(|page| page * PAGE_LEN) {
                 let page = piece.slice(page_start..page_start + PAGE_LEN);
                 let offset = position + page_start as u64;
-                if let Ok(raw) = RawHeader::decode(&page)
-                    && is_logged(raw.id)
+                if let Ok((raw, _)) = record_head(&page)
                     && round_to_page(raw.length.into()) <= self.size - offset
                 {
                     let checksummed = offset + CHECKSUM_FROM as u64..offset + u64::from(raw.length);
@@ -297,25 +290,9 @@ impl Iterator for LogWalker {
     }
 }
 
-/// Whether a record of this id belongs in a log [STOR-11].
-#[must_use]
-pub fn is_logged(id: u16) -> bool {
-    matches!(
-        MessageId::from_number(id),
-        Some(MessageId::Vote | MessageId::Prepare | MessageId::ReconfigurationDecision)
-    )
-}
-
-fn decode(bytes: &Bytes, id: u16) -> Body {
-    if !is_logged(id) {
-        return Body::WrongKind;
-    }
-    let message = if id == MessageId::Vote as u16 {
-        Vote::decode_own(bytes).map(Message::Vote)
-    } else {
-        Message::decode(bytes)
-    };
-    message.map_or_else(Body::Malformed, Body::Message)
+fn decode(message: &Bytes, raw: &RawHeader) -> Body {
+    let Some(id) = RecordId::of(raw.id) else { return Body::WrongKind };
+    format::Record::decode_unverified(id, raw.header, message).map_or_else(Body::Malformed, Body::Decoded)
 }
 
 /// Whether every byte is zero.
@@ -326,45 +303,12 @@ pub fn is_zero(bytes: &[u8]) -> bool {
 
 /// Counts the non-zero bytes after the terminators of the 64-byte ids in a message.
 #[must_use]
-pub fn count_garbage_in_ids(message: &[u8], raw: &RawHeader) -> u64 {
-    let version = raw.header.version;
-    if !version.has_string_ids() {
-        return 0;
-    }
-    let mut offsets = vec![SENDER_OFFSET, BALLOT_OWNER_OFFSET];
-    if raw.id == MessageId::Vote as u16 {
-        offsets.extend(member_offsets(message, version.base_size()).unwrap_or_default());
-    }
-    let ids = offsets.into_iter().filter_map(|offset| message.get(offset..offset + ID_LEN));
-    ids.map(nonzero_after_terminator).sum()
+pub fn count_garbage_in_ids(message: &Bytes, raw: &RawHeader) -> u64 {
+    string_id_fields(message, raw).iter().map(|id| nonzero_after_terminator(id)).sum()
 }
 
 fn nonzero_after_terminator(id: &[u8]) -> u64 {
     id.iter().skip_while(|&&byte| byte != 0).filter(|&&byte| byte != 0).count() as u64
-}
-
-/// The offsets of the member ids in a vote that changes the members. `None` for any other vote.
-fn member_offsets(vote: &[u8], header_len: usize) -> Option<Vec<usize>> {
-    let u16_at = |offset: usize| Some(u16::from_le_bytes(*vote.get(offset..)?.first_chunk()?));
-
-    // The body has the cookie after four bytes with its length, the reconfiguration flag, two bytes with the
-    // number of members, and the members.
-    let cookie_len = u32::from_le_bytes(*vote.get(header_len..)?.first_chunk()?) as usize;
-    let flag_offset = header_len + 4 + cookie_len;
-    if *vote.get(flag_offset)? == 0 {
-        return None;
-    }
-    let count_offset = flag_offset + 1;
-    let mut member_offset = count_offset + 2;
-
-    let mut offsets = Vec::new();
-    for _ in 0..u16_at(count_offset)? {
-        offsets.push(member_offset);
-        // A member has its id, eight bytes of address and ports, and its host name after two bytes of length.
-        let name_len_offset = member_offset + ID_LEN + 8;
-        member_offset = name_len_offset + 2 + usize::from(u16_at(name_len_offset)?);
-    }
-    Some(offsets)
 }
 
 impl Entry {
@@ -376,7 +320,7 @@ impl Entry {
             Found::Record(record) => return record.problem(),
             Found::Torn { raw, needed } => format!(
                 "the file ends inside the record {} {} (length {}): the record takes {needed} bytes, {} are there",
-                kind(raw),
+                kind(raw.id),
                 raw.header.position(),
                 raw.length,
                 self.len
@@ -391,7 +335,7 @@ impl Entry {
 
 impl Record {
     fn problem(&self) -> Option<String> {
-        let what = kind(&self.raw);
+        let what = kind(self.raw.id);
         let position = self.raw.header.position();
         match (&self.body, self.checksum) {
             (Body::WrongKind, _) => Some(format!("{what} {position} does not belong in a log")),
@@ -400,13 +344,13 @@ impl Record {
             (Body::Malformed(error), ChecksumState::Ok) => {
                 Some(format!("{what} {position} is malformed: {error}"))
             }
-            (Body::Message(_) | Body::NotListed, ChecksumState::Ok) => None,
+            (Body::Decoded(_) | Body::NotListed, ChecksumState::Ok) => None,
         }
     }
 }
 
 /// The name of the message id.
 #[must_use]
-pub fn kind(raw: &RawHeader) -> String {
-    MessageId::from_number(raw.id).map_or_else(|| format!("message id {}", raw.id), |id| format!("{id:?}"))
+pub fn kind(id: u16) -> String {
+    MessageId::from_number(id).map_or_else(|| format!("message id {id}"), |id| format!("{id:?}"))
 }

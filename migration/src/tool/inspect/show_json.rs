@@ -114,11 +114,11 @@ fn fields(checkpoint: &Checkpoint, view: &CheckpointView) -> Value {
         out.insert("marshalLen".into(), checkpoint.said_length.into());
         out.insert("checksum".into(), fields.checksum.into());
         out.insert("memberId".into(), fields.member.to_string().into());
-        out.insert("lastExecutedDecree".into(), fields.last_executed.0.into());
-        out.insert("maxBallot".into(), ballot(fields.max_ballot));
-        out.insert("configurationNumber".into(), fields.configuration_number.into());
-        out.insert("initialDecree".into(), fields.initial_decree.0.into());
-        out.insert("memberSet".into(), member_set(&fields.members, version));
+        out.insert("lastExecutedDecree".into(), fields.executed.0.into());
+        out.insert("maxBallot".into(), ballot(fields.promised));
+        out.insert("configurationNumber".into(), fields.configuration.number.into());
+        out.insert("initialDecree".into(), fields.configuration.initial_decree.0.into());
+        out.insert("memberSet".into(), member_set(&fields.configuration.members, version));
         if let Some(saved) = &fields.saved {
             out.insert("stateSaved".into(), saved.state_saved.into());
             out.insert("size".into(), saved.size.into());

@@ -2,8 +2,9 @@
 
 use std::io::{self, Write};
 
-use rsl_core::types::{MemberSet, ProtocolVersion};
-use rsl_core::wire::{Message, Vote};
+use rsl_core::format;
+use rsl_core::types::{Configuration, MemberSet, ProtocolVersion};
+use rsl_core::wire::Vote;
 
 use super::app::{Payload, state_json};
 use super::checkpoint::{Checkpoint, CheckpointView, NextVote};
@@ -45,10 +46,10 @@ impl<W: Write> ShowText<W> {
         }
         if let Some(fields) = &checkpoint.fields {
             self.pair("written by", fields.member)?;
-            self.pair("max ballot", fields.max_ballot)?;
-            let number = fields.configuration_number;
-            self.pair("configuration", format!("{number}, from decree {} on", fields.initial_decree))?;
-            self.members(&fields.members, checkpoint.version)?;
+            self.pair("max ballot", fields.promised)?;
+            let Configuration { number, initial_decree, members } = &fields.configuration;
+            self.pair("configuration", format!("{number}, from decree {initial_decree} on"))?;
+            self.members(members, checkpoint.version)?;
         }
         match &checkpoint.next_vote {
             Ok(next) => self.next_vote(next),
@@ -155,7 +156,7 @@ impl<W: Write> Show for ShowText<W> {
             entry.offset,
             entry.len,
             version,
-            kind(raw),
+            kind(raw.id),
             header.decree.0,
             header.ballot.to_string(),
             header.configuration,
@@ -164,7 +165,7 @@ impl<W: Write> Show for ShowText<W> {
             writeln!(self.out, "  {:>12} {:>9}  ! {problem}", "", "")?;
         }
         if let Found::Record(record) = &entry.found
-            && let Body::Message(Message::Vote(vote)) = &record.body
+            && let Body::Decoded(format::Record::Vote(vote)) = &record.body
             && let Some(members) = vote.reconfiguration()
         {
             self.members(members, vote.version())?;
@@ -205,9 +206,9 @@ impl<W: Write> Show for ShowText<W> {
 
 fn record_contents(record: &Record) -> String {
     let mut what = match &record.body {
-        Body::Message(Message::Vote(vote)) => contents(vote),
-        Body::Message(Message::Prepare(prepare)) => cookie(&prepare.cookie),
-        Body::Message(_) | Body::WrongKind | Body::Malformed(_) => String::new(),
+        Body::Decoded(format::Record::Vote(vote)) => contents(vote),
+        Body::Decoded(format::Record::Prepare(prepare)) => cookie(&prepare.cookie),
+        Body::Decoded(_) | Body::WrongKind | Body::Malformed(_) => String::new(),
         Body::NotListed => "too large to be listed".into(),
     };
     if !record.padding_zero {

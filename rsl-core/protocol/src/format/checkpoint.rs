@@ -9,7 +9,8 @@ use super::record::{PAGE, round_to_page};
 use crate::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
 use crate::wire::codec::{Reader, put_ballot, put_member_id};
 use crate::wire::{
-    CookieLimit, DecodeError, EncodeError, RawHeader, Vote, encode_member_set, member_set_size,
+    CookieLimit, DecodeError, EncodeError, MessageId, PREFIX_SIZE, RawHeader, Vote, encode_member_set,
+    member_set_size,
 };
 
 /// The header of a checkpoint file. The application's bytes follow it [STOR-32].
@@ -35,6 +36,43 @@ pub struct CheckpointHeader {
     pub block_size: u32,
     /// The log entry for the first decree after the checkpoint, in its original protocol version.
     pub next_vote: Vote,
+}
+
+/// The first two fields of a checkpoint file, as they are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeaderPrefix {
+    /// The version of the header.
+    pub version: ProtocolVersion,
+    /// The length of the header. In versions 1 and 2, this is the length of the next vote.
+    pub length: u32,
+}
+
+/// The fields between the prefix and the next vote, as they are stored. Versions 1 and 2 have none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeaderFields {
+    /// Unused, 0.
+    pub checksum: u64,
+    /// The replica that produced the file.
+    pub member: MemberId,
+    /// The checkpoint holds the state after this decree.
+    pub executed: Decree,
+    /// The highest ballot that the writer had promised or accepted.
+    pub promised: Ballot,
+    /// The configuration in effect for the saved state.
+    pub configuration: Configuration,
+    /// The fields that version 4 adds.
+    pub saved: Option<SavedFields>,
+}
+
+/// The header fields of version 4 and later, as they are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SavedFields {
+    /// 0 if the body holds no state.
+    pub state_saved: u8,
+    /// The size of the whole file in bytes.
+    pub size: u64,
+    /// The size of the blocks in the body, or 0 if the body is not divided into blocks.
+    pub block_size: u32,
 }
 
 /// Why a checkpoint header is invalid [STOR-37].
@@ -91,6 +129,61 @@ pub enum HeaderEncodeError {
 /// block size.
 const V4_FIELDS: u64 = 1 + 8 + 4;
 
+impl HeaderPrefix {
+    /// Decodes the start of a checkpoint file. The length is not checked.
+    ///
+    /// # Errors
+    /// If the version is unknown, or the bytes end early.
+    pub fn decode(bytes: &Bytes) -> Result<HeaderPrefix, DecodeError> {
+        let mut reader = Reader::new(bytes);
+        let number = reader.u16("version")?;
+        let version = ProtocolVersion::from_number(number).ok_or(DecodeError::UnknownVersion(number))?;
+        Ok(HeaderPrefix { version, length: reader.u32("header length")? })
+    }
+}
+
+impl HeaderFields {
+    /// Reads the fields of a header of `version`, and checks none of their values. `reader` must be at the
+    /// start of the file, and is left at the next vote [STOR-32].
+    ///
+    /// # Errors
+    /// If a field cannot be decoded.
+    pub fn read(
+        reader: &mut Reader<'_>,
+        version: ProtocolVersion,
+    ) -> Result<Option<HeaderFields>, DecodeError> {
+        if !version.has_configuration() {
+            return Ok(None);
+        }
+        reader.skip("version and length", PREFIX_SIZE as u64)?;
+        let checksum = reader.u64("checksum")?;
+        let member = reader.member_id(version)?;
+        let executed = Decree(reader.u64("last executed decree")?);
+        let promised = reader.ballot(version)?;
+        let number = reader.u32("configuration number")?;
+        let initial_decree = Decree(reader.u64("initial decree")?);
+        // A cookie in the replica's own log may be longer than a peer accepts [HARD-511].
+        let members = Arc::new(reader.member_set(version, CookieLimit::OwnLog)?);
+        let configuration = Configuration { number, initial_decree, members };
+        let saved =
+            version.has_extended_checkpoint_header().then(|| SavedFields::read(reader)).transpose()?;
+        Ok(Some(HeaderFields { checksum, member, executed, promised, configuration, saved }))
+    }
+}
+
+impl SavedFields {
+    /// The values that a reader assumes before version 4.
+    const ASSUMED: SavedFields = SavedFields { state_saved: 1, size: 0, block_size: 0 };
+
+    fn read(reader: &mut Reader<'_>) -> Result<SavedFields, DecodeError> {
+        Ok(SavedFields {
+            state_saved: reader.u8("state flag")?,
+            size: reader.u64("file size")?,
+            block_size: reader.u32("block size")?,
+        })
+    }
+}
+
 impl CheckpointHeader {
     /// Returns the header version to write under protocol `version`. In versions 1 and 2, `next_vote` itself
     /// serves as the header. If that vote has a later version, the later version is returned, so that readers
@@ -116,11 +209,9 @@ impl CheckpointHeader {
         if (page.len() as u64) < PAGE {
             return Err(HeaderError::Short { needed: PAGE, present: page.len() as u64 });
         }
-        let mut reader = Reader::new(page);
-        let number = reader.u16("version")?;
-        let version = ProtocolVersion::from_number(number).ok_or(DecodeError::UnknownVersion(number))?;
-        let length = if version.has_configuration() {
-            u64::from(reader.u32("header length")?)
+        let prefix = HeaderPrefix::decode(page)?;
+        let length = if prefix.version.has_configuration() {
+            u64::from(prefix.length)
         } else {
             round_to_page(u64::from(RawHeader::decode(page)?.length))
         };
@@ -140,45 +231,27 @@ impl CheckpointHeader {
     /// # Errors
     /// If the header is invalid [STOR-37].
     pub fn decode(bytes: &Bytes) -> Result<CheckpointHeader, HeaderError> {
+        let version = HeaderPrefix::decode(bytes)?.version;
         let mut reader = Reader::new(bytes);
-        let number = reader.u16("version")?;
-        let version = ProtocolVersion::from_number(number).ok_or(DecodeError::UnknownVersion(number))?;
-        if !version.has_configuration() {
+        let Some(fields) = HeaderFields::read(&mut reader, version)? else {
             return CheckpointHeader::from_vote(decode_next_vote(bytes)?);
-        }
-        reader.u32("header length")?;
-        reader.u64("header checksum")?;
-        let member = reader.member_id(version)?;
-        let executed = Decree(reader.u64("last executed decree")?);
-        let promised = reader.ballot(version)?;
-        let number = reader.u32("configuration number")?;
-        let initial_decree = Decree(reader.u64("initial decree")?);
-        // A cookie in the replica's own log may be longer than a peer accepts [HARD-511].
-        let members = Arc::new(reader.member_set(version, CookieLimit::OwnLog)?);
-        let mut state_saved = true;
-        let mut size = 0;
-        let mut block_size = 0;
-        if version.has_extended_checkpoint_header() {
-            state_saved = reader.u8("state flag")? != 0;
-            size = reader.u64("file size")?;
-            block_size = reader.u32("block size")?;
-        }
+        };
+        let saved = fields.saved.unwrap_or(SavedFields::ASSUMED);
         // This only validates the block size.
-        BodyLayout::new(0, block_size)?;
+        BodyLayout::new(0, saved.block_size)?;
         let next_vote = decode_next_vote(&reader.rest())?;
-        if promised < next_vote.ballot() {
+        if fields.promised < next_vote.ballot() {
             return Err(HeaderError::LowPromise);
         }
-        let configuration = Some(Configuration { number, initial_decree, members });
         Ok(CheckpointHeader {
             version,
-            member,
-            executed,
-            promised,
-            configuration,
-            state_saved,
-            size,
-            block_size,
+            member: fields.member,
+            executed: fields.executed,
+            promised: fields.promised,
+            configuration: Some(fields.configuration),
+            state_saved: saved.state_saved != 0,
+            size: saved.size,
+            block_size: saved.block_size,
             next_vote,
         })
     }
@@ -202,8 +275,7 @@ impl CheckpointHeader {
     /// The size of the header. The body starts there [STOR-32].
     #[must_use]
     pub fn encoded_len(&self) -> u64 {
-        let vote = round_to_page(self.next_vote.encoded().len() as u64);
-        round_to_page(vote + self.fields_len())
+        header_len(self.fields_len(), &self.next_vote)
     }
 
     /// The size of all header fields that precede `next_vote`.
@@ -284,12 +356,26 @@ impl CheckpointHeader {
     }
 }
 
+/// The size of a checkpoint header that has `next_vote` at the offset `vote_offset` [STOR-32].
+#[must_use]
+pub fn header_len(vote_offset: u64, next_vote: &Vote) -> u64 {
+    round_to_page(round_to_page(next_vote.encoded().len() as u64) + vote_offset)
+}
+
+/// Decodes the next vote of a checkpoint from the start of `bytes`, without verifying its checksum.
+///
+/// # Errors
+/// [`DecodeError::UnknownId`] for a message of another kind, and those of [`Vote::decode_own`].
+pub fn unverified_next_vote(bytes: &Bytes) -> Result<(RawHeader, Vote), DecodeError> {
+    let raw = RawHeader::decode(bytes)?;
+    if raw.id != MessageId::Vote as u16 {
+        return Err(DecodeError::UnknownId(raw.id));
+    }
+    Ok((raw, Vote::decode_own(bytes)?))
+}
+
 /// Decodes the vote at the start of `bytes`, and verifies its checksum [STOR-36].
 fn decode_next_vote(bytes: &Bytes) -> Result<Vote, HeaderError> {
-    let raw = RawHeader::decode(bytes)?;
-    if raw.id != crate::wire::MessageId::Vote as u16 {
-        return Err(DecodeError::UnknownId(raw.id).into());
-    }
-    let vote = Vote::decode_own(bytes)?;
+    let (_, vote) = unverified_next_vote(bytes)?;
     if vote.checksum_is_valid() { Ok(vote) } else { Err(HeaderError::NextVote) }
 }

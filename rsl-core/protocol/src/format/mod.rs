@@ -25,7 +25,10 @@ mod scan;
 mod stream;
 
 pub use body::{BLOCK_CHECKSUM, BLOCK_SIZE, Block, BodyError, BodyLayout};
-pub use checkpoint::{CheckpointHeader, HeaderEncodeError, HeaderError};
+pub use checkpoint::{
+    CheckpointHeader, HeaderEncodeError, HeaderError, HeaderFields, HeaderPrefix, SavedFields, header_len,
+    unverified_next_vote,
+};
 pub use defunct::{decode_defunct, encode_defunct};
 pub use journal::{BLOCK_ALIGNMENT, JournalBlock, JournalEntry, JournalKey, JournalMark};
 pub use journal::{FileNote, journal_id};

@@ -174,13 +174,30 @@ impl Record {
         if expected != found {
             return Err(RecordError::BadChecksum { expected, found });
         }
+        Record::decode_body(id, raw.header, &message, source).map_err(RecordError::Body)
+    }
+
+    /// Like [`Record::decode_own`], but does not verify the checksum, so that a tool can show a damaged
+    /// record. `message` must end where the record's length field says, and `id` and `header` are its own.
+    ///
+    /// # Errors
+    /// If a field after the header cannot be decoded.
+    pub fn decode_unverified(id: RecordId, header: Header, message: &Bytes) -> Result<Record, DecodeError> {
+        Record::decode_body(id, header, message, Source::OwnLog)
+    }
+
+    fn decode_body(
+        id: RecordId,
+        header: Header,
+        message: &Bytes,
+        source: Source,
+    ) -> Result<Record, DecodeError> {
         match id {
-            RecordId::Vote if source == Source::OwnLog => Vote::decode_own(&message).map(Record::Vote),
-            RecordId::Vote => Vote::decode(&message).map(Record::Vote),
-            RecordId::Decision => Ok(Record::Decision(raw.header)),
-            RecordId::Prepare => decode_prepare(raw.header, &message).map(Record::Prepare),
+            RecordId::Vote if source == Source::OwnLog => Vote::decode_own(message).map(Record::Vote),
+            RecordId::Vote => Vote::decode(message).map(Record::Vote),
+            RecordId::Decision => Ok(Record::Decision(header)),
+            RecordId::Prepare => decode_prepare(header, message).map(Record::Prepare),
         }
-        .map_err(RecordError::Body)
     }
 }
 
@@ -202,6 +219,19 @@ pub enum RecordId {
     Decision,
 }
 
+impl RecordId {
+    /// The kind of the records with this message id. `None` if such messages never appear in a log [STOR-11].
+    #[must_use]
+    pub fn of(message_id: u16) -> Option<RecordId> {
+        match MessageId::from_number(message_id)? {
+            MessageId::Vote => Some(RecordId::Vote),
+            MessageId::Prepare => Some(RecordId::Prepare),
+            MessageId::ReconfigurationDecision => Some(RecordId::Decision),
+            _ => None,
+        }
+    }
+}
+
 /// Reads the header of the record at the start of `bytes`, which need not contain the whole record. Readers
 /// of logs and catch-up streams first read one page and call this function. The header's length field,
 /// rounded up by [`round_to_page`], then gives the size of the whole record.
@@ -210,11 +240,6 @@ pub enum RecordId {
 /// [`RecordError::Header`] and [`RecordError::NotLogged`].
 pub fn record_head(bytes: &Bytes) -> Result<(RawHeader, RecordId), RecordError> {
     let raw = RawHeader::decode(bytes).map_err(RecordError::Header)?;
-    let id = match MessageId::from_number(raw.id) {
-        Some(MessageId::Vote) => RecordId::Vote,
-        Some(MessageId::Prepare) => RecordId::Prepare,
-        Some(MessageId::ReconfigurationDecision) => RecordId::Decision,
-        _ => return Err(RecordError::NotLogged(raw.id)),
-    };
+    let id = RecordId::of(raw.id).ok_or(RecordError::NotLogged(raw.id))?;
     Ok((raw, id))
 }

@@ -7,6 +7,7 @@
 //! | `traits.rs` | what holds for each kind of message |
 //! | `vote.rs` | the Vote message, which keeps its encoded bytes |
 //! | `header.rs` | the header of every message |
+//! | `id_fields.rs` | the stored form of the member ids in a message, for tools |
 //! | `announcement.rs` | the trailer in which a replica describes itself |
 //! | `statement.rs` | the part of that trailer by which members check each other |
 //! | `lane_trailer.rs` | the trailer in which a learner offers a lane |
@@ -37,6 +38,7 @@ mod earlier;
 mod encode;
 mod error;
 mod header;
+mod id_fields;
 mod lane_trailer;
 pub mod learn;
 mod message;
@@ -64,6 +66,7 @@ pub use earlier::{Follows, Parcel, Pulse};
 pub use encode::message_checksum;
 pub use error::{DecodeError, EncodeError};
 pub use header::{CHECKSUM_FROM, MAGIC, PREFIX_SIZE, RawHeader};
+pub use id_fields::string_id_fields;
 pub use lane_trailer::{
     LANE_TRAILER, lane_trailer, may_be_lane_trailer, offer_lane, offered_lane, read_lane_trailer,
 };

@@ -76,7 +76,7 @@ pub(super) fn open_checkpoint(path: &Path, is_reference_host: bool) -> Result<Lo
     if next.vote.link().is_some() {
         return Err(refused("the next vote is of version 7, which legacy does not read".into()));
     }
-    let members = checkpoint.fields.as_ref().map(|fields| &fields.members);
+    let members = checkpoint.fields.as_ref().map(|fields| &fields.configuration.members);
     if has_long_cookie(&next.vote) || members.is_some_and(|set| set.cookie.len() > MAX_MEMBER_SET_COOKIE) {
         return Err(refused("a member set with a cookie that legacy does not read".into()));
     }
@@ -129,7 +129,7 @@ pub(super) fn open_checkpoint(path: &Path, is_reference_host: bool) -> Result<Lo
         configuration: checkpoint
             .fields
             .as_ref()
-            .map(|fields| (fields.configuration_number, fields.members.nodes.len())),
+            .map(|fields| (fields.configuration.number, fields.configuration.members.nodes.len())),
         next_len: round_to_page(next.vote.encoded().len() as u64),
     })
 }

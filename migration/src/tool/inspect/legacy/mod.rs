@@ -10,12 +10,11 @@ use std::io;
 
 use legacy_model::restart::{Crash, Files, Kind, Loaded, Restart, Stop};
 pub use legacy_model::restart::{LogRange, State};
-use rsl_core::format::{LEGACY_GUARD_FILE, round_to_page};
+use rsl_core::format::{self, LEGACY_GUARD_FILE, RecordId, round_to_page};
 use rsl_core::types::ProtocolVersion;
-use rsl_core::wire::Message;
 
 use super::dir::WorkingDir;
-use super::log::{Body, ChecksumState, Entry, Found, LogWalker, Record, is_logged};
+use super::log::{Body, ChecksumState, Entry, Found, LogWalker, Record};
 pub(crate) use checkpoint::is_host_directory;
 use checkpoint::{Refusal, crashes_legacy, has_long_cookie, open_checkpoint};
 
@@ -160,11 +159,11 @@ impl Files for Reader<'_> {
             };
             // Legacy asserts that the record has the size that its decoded message implies.
             let (kind, implied_len) = match &record.body {
-                Body::Message(Message::Vote(vote)) => (Kind::of_vote(vote), entry.len),
-                Body::Message(message @ Message::Prepare(_)) => {
-                    (Kind::Prepare, round_to_page(message.encoded_len()))
+                Body::Decoded(format::Record::Vote(vote)) => (Kind::of_vote(vote), entry.len),
+                Body::Decoded(prepare @ format::Record::Prepare(_)) => (Kind::Prepare, prepare.padded_len()),
+                Body::Decoded(decision @ format::Record::Decision(_)) => {
+                    (Kind::Decision, decision.padded_len())
                 }
-                Body::Message(decision) => (Kind::Decision, round_to_page(decision.encoded_len())),
                 // Of these the reader passes only a record that is too large to decode. It counts as an
                 // ordinary vote.
                 Body::NotListed | Body::WrongKind | Body::Malformed(_) => (Kind::Vote(None), entry.len),
@@ -204,12 +203,12 @@ fn read_as_legacy<'a>(entry: &'a Entry, next: Option<&io::Result<Entry>>, bytes_
             (_, ChecksumState::Bad | ChecksumState::Zero) => Reading::Fails(why),
             (Body::Malformed(error), ChecksumState::Ok) if crashes_legacy(error) => Reading::Dies(why),
             (Body::Malformed(_), ChecksumState::Ok) => Reading::Fails(why),
-            (Body::Message(Message::Vote(vote)), ChecksumState::Ok) if has_long_cookie(vote) => {
+            (Body::Decoded(format::Record::Vote(vote)), ChecksumState::Ok) if has_long_cookie(vote) => {
                 Reading::Fails("a member set with a cookie that legacy does not read".into())
             }
-            (Body::Message(_) | Body::NotListed, ChecksumState::Ok) => Reading::Record(record),
+            (Body::Decoded(_) | Body::NotListed, ChecksumState::Ok) => Reading::Record(record),
         },
-        Found::Torn { raw, .. } if !is_logged(raw.id) => Reading::Fails(why),
+        Found::Torn { raw, .. } if RecordId::of(raw.id).is_none() => Reading::Fails(why),
         // The length rounds up to zero in 32 bits, so legacy reads the rest of the file into its
         // default buffer.
         Found::Torn { raw, .. }
