@@ -251,6 +251,9 @@ impl OpenJournal {
     /// Switches to the next journal file if the current one is full.
     fn rotate(&self, JournalFiles { journal, releasing }: &mut JournalFiles) {
         rotate_journal(journal, &self.directory, &mut WorkerReleaser { journal: self, releasing });
+        if crate::CHECKS_INVARIANTS {
+            journal.check_invariants();
+        }
         self.number.store(journal.number(), Ordering::Release);
     }
 }

@@ -17,6 +17,7 @@
 //! | `preallocation.rs` | [`Preallocation`]: preallocated space after the records of a log |
 //! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
 //! | `log_index.rs` | [`LogIndex`]: the position of each vote, for reading and serving the log |
+//! | `log_writer/invariants.rs`, `log_index/invariants.rs` | what must hold for the two, for tests |
 //! | `older_logs.rs` | the logs before those of a restart, for learners |
 //! | `partial_copy.rs` | continues the copy of a checkpoint that has broken off |
 //! | `checkpoint_writer.rs` | saves or copies a checkpoint and publishes it under its final name |

@@ -1,6 +1,8 @@
 //! An index of the file offset of each log entry. It is shared by the log writer, the server on the learn
 //! port, and the code that reads committed entries back from disk [STOR-27] [STOR-28].
 
+mod invariants;
+
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -4,6 +4,8 @@
 //! preallocated zeroes, each record is a batch of its own. With a *journal*, which several replicas share,
 //! the log is written without a sync, and the journal's commit makes the records durable.
 
+mod invariants;
+
 use std::borrow::Cow;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -8,8 +8,10 @@ use parking_lot::Mutex;
 use rsl_core_node::files::{Releaser, open_journal, rotate_journal};
 use rsl_core_node::start::StartJournal;
 use rsl_core_protocol::format::{JournalKey, JournalMark};
+use rsl_core_protocol::types::Decree;
 use rsl_core_storage::{
-    Directory, Disk, EarlierRuns, FullJournal, Journal, LockError, LogWriteError, LogWriter, SpareJournal,
+    Directory, Disk, EarlierRuns, FullJournal, Journal, LockError, LogWriteError, LogWriter, MemDisk,
+    SpareJournal,
 };
 
 use super::process::JOURNAL;
@@ -19,11 +21,22 @@ use crate::plan::Plan;
 pub(crate) struct SimLog {
     log: LogWriter,
     journal: Option<(Arc<SimJournal>, JournalKey)>,
+    /// The disk on which the files are checked. `None` for a legacy replica, whose restart is known to leave
+    /// stale bytes in its log [HARD-367].
+    checked_disk: Option<MemDisk>,
+    /// The name of the log with which the process began.
+    first: Decree,
 }
 
 impl SimLog {
-    pub(crate) const fn new(log: LogWriter, journal: Option<(Arc<SimJournal>, JournalKey)>) -> SimLog {
-        SimLog { log, journal }
+    pub(crate) fn new(
+        log: LogWriter,
+        journal: Option<(Arc<SimJournal>, JournalKey)>,
+        checked_disk: Option<MemDisk>,
+    ) -> SimLog {
+        log.check_invariants();
+        let first = log.index().files().last().expect("a replica has a log").name;
+        SimLog { log, journal, checked_disk, first }
     }
 
     pub(crate) const fn writer(&mut self) -> &mut LogWriter {
@@ -32,8 +45,25 @@ impl SimLog {
 
     /// Makes the appended records durable.
     pub(crate) fn flush(&mut self) -> Result<(), LogWriteError> {
+        self.log.check_invariants();
+        let written = self.write();
+        self.log.check_invariants();
+        if written.is_ok()
+            && let Some(disk) = &self.checked_disk
+        {
+            self.log.check_files(disk, self.first);
+            if let Some((journal, _)) = &self.journal {
+                journal.journal.lock().check_files(disk);
+            }
+        }
+        written
+    }
+
+    fn write(&mut self) -> Result<(), LogWriteError> {
         let Some((journal, key)) = &self.journal else { return self.log.flush() };
         self.log.flush_into(&mut journal.journal.lock(), *key)?;
+        self.log.check_invariants();
+        self.log.check_journaled(&journal.journal.lock(), *key);
         journal
             .commit()
             .map_err(|error| LogWriteError { path: PathBuf::new(), reason: error.to_string() })?;
@@ -44,6 +74,9 @@ impl SimLog {
     /// Closes the log in an orderly stop.
     pub(crate) fn close(&mut self, directory: &Directory) -> io::Result<()> {
         self.log.close()?;
+        if let Some(disk) = &self.checked_disk {
+            self.log.check_closed(disk);
+        }
         let Some((journal, key)) = &self.journal else { return Ok(()) };
         directory.leave_journal()?;
         journal.end_run(*key);
@@ -79,6 +112,7 @@ impl SimJournal {
         let mut releaser = self.releaser.lock();
         journal.commit()?;
         rotate_journal(&mut journal, Path::new(JOURNAL), &mut *releaser);
+        journal.check_invariants();
         releaser.failure.take().map_or(Ok(()), Err)
     }
 }

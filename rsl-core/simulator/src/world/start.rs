@@ -22,7 +22,7 @@ use rsl_core_node::{Action, AnyNode, NodeEvent, NodeSettings, OtherCore, Restori
 use rsl_core_protocol::engine::{Parameters, Recovered, StopReason};
 use rsl_core_protocol::format::{LEGACY_GUARD_FILE, Promise, copy_mark};
 use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
-use rsl_core_storage::{Disk, Note, RestoreError};
+use rsl_core_storage::{Disk, MemDisk, Note, RestoreError};
 
 /// The settings for the files of a node.
 pub(crate) fn file_settings(plan: &Plan, member: MemberId) -> FileSettings {
@@ -126,11 +126,13 @@ impl Start<'_> {
             now,
             &mut actions,
         );
+        let checked_disk = (!node.is_legacy()).then(|| MemDisk::clone(self.disk));
+        let log = SimLog::new(started.log, started.journal, checked_disk);
         let process = Process {
             mailbox,
             relearns: is_gap(started.recovered.relearn),
             is_repaired: self.has_forgotten(&started.recovered),
-            ..Process::new(node, machine, started.files, SimLog::new(started.log, started.journal), clock)
+            ..Process::new(node, machine, started.files, log, clock)
         };
         Ok((process, actions))
     }

@@ -68,7 +68,14 @@ impl Device for JournalDevice {
 
 impl Journaled for Log {
     fn add_to(&self, journal: &mut Journal, key: JournalKey) {
-        self.append_waiting(|files| files.flush_into(journal, key));
+        self.append_waiting(|files| {
+            files.flush_into(journal, key)?;
+            if crate::CHECKS_INVARIANTS {
+                files.check_invariants();
+                files.check_journaled(journal, key);
+            }
+            Ok(())
+        });
     }
 
     fn committed(&self, result: Result<(), &io::Error>) {

@@ -339,6 +339,9 @@ impl Log {
 
         let started = self.shared.clock.now();
         let appended = Appended::new(&self.files, &mut writer.log_writer, batches.drain(..));
+        if crate::CHECKS_INVARIANTS {
+            writer.log_writer.check_invariants();
+        }
         writer.appended = Some(appended.and_then(|batches| {
             let has_records = batches.through().is_some();
             if has_records {
@@ -363,6 +366,9 @@ impl Log {
         if appended.is_ok() {
             // If the records went into a journal, they enter the log's index only now.
             writer.log_writer.journaled();
+        }
+        if crate::CHECKS_INVARIANTS {
+            writer.log_writer.check_invariants();
         }
         drop(writer);
 

@@ -32,6 +32,11 @@ impl JournaledLog {
         *self.file.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
+    /// Whether a sync of this handle is a sync of `file`.
+    pub(crate) fn is_around(&self, file: &Arc<dyn DiskFile>) -> bool {
+        self.file().is_ok_and(|own| Arc::ptr_eq(&own, file))
+    }
+
     fn file(&self) -> io::Result<Arc<dyn DiskFile>> {
         let file = self.file.lock().unwrap_or_else(PoisonError::into_inner).clone();
         file.ok_or_else(|| io::Error::other("the log is closed"))

@@ -7,6 +7,7 @@
 //! | file | job |
 //! |---|---|
 //! | `writer.rs` | commits blocks and changes files |
+//! | `writer/invariants.rs` | what must hold for the writer, for tests |
 //! | `reader.rs` | reads the files, and tells an interrupted write from damage |
 //! | `recovery.rs` | repeats the writes that the logs of a directory lack |
 //! | `repair.rs` | sets a damaged journal aside, and marks the directories that needed it |

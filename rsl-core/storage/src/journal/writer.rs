@@ -1,6 +1,8 @@
 //! Writes the journal. Each commit appends one block, and the writer switches to another file when the
 //! current file is full.
 
+mod invariants;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};

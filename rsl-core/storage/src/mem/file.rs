@@ -70,6 +70,13 @@ fn write(content: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
 }
 
 impl Content {
+    /// Whether a power failure would leave the file as it is.
+    pub(crate) fn is_durable(&self) -> bool {
+        let keeps_bytes =
+            |change: &Change| matches!(change, Change::Resize(size) if *size == self.durable.len() as u64);
+        self.unsynced.iter().all(keeps_bytes) && self.live.len() == self.durable.len()
+    }
+
     /// Simulates a power failure: keeps only the unsynced changes that `failure` chooses.
     pub(super) fn survive(&mut self, path: &Path, failure: &mut dyn PowerFailure) {
         self.lost = 0;

@@ -43,6 +43,8 @@ impl Member {
     fn write(&mut self, journal: &mut Journal, decree: u64, new_log: bool) {
         self.log.append(&vote(decree, 1), new_log.then_some(Decree(decree))).unwrap();
         self.log.flush_into(journal, self.key).unwrap();
+        self.log.check_invariants();
+        self.log.check_journaled(journal, self.key);
     }
 }
 
@@ -71,6 +73,11 @@ fn a_power_failure_loses_nothing_that_was_committed() {
             members.iter_mut().for_each(|member| member.log.journaled());
             if journal.is_full() {
                 spare = Some(journal.switch(spare.take()).unwrap().release().unwrap());
+            }
+            journal.check_invariants();
+            journal.check_files(&disk);
+            for member in &members {
+                member.log.check_files(&disk, Decree::ZERO);
             }
         }
         assert!(journal.number() > first + 2, "several files were used");

@@ -17,7 +17,9 @@ fn append(writer: &mut LogWriter, records: &[Record]) {
     for record in records {
         writer.append(record, None).unwrap();
     }
+    writer.check_invariants();
     writer.flush().unwrap();
+    writer.check_invariants();
 }
 
 /// All records of a log file.
@@ -98,6 +100,7 @@ fn a_failed_write_is_final() {
         restored.log.append(&vote(5, 1), Some(Decree(5))).unwrap();
         disk.fail_after(Some(failing));
         let error = restored.log.flush().unwrap_err();
+        restored.log.check_invariants();
         disk.fail_after(None);
         let after = disk.changes();
         assert_eq!(restored.log.flush(), Err(error.clone()));
@@ -161,6 +164,7 @@ fn trimming_keeps_what_is_served() {
     sending.file.read_at(sending.offset, &mut bytes).unwrap();
     assert_eq!(bytes, log(&[vote(1, 1)]));
     index.trim(Decree(99));
+    index.check_invariants();
     assert_eq!(index.files().len(), 1, "at least one log stays");
 }
 
@@ -253,6 +257,8 @@ proptest! {
                 break;
             }
             restored.log.flush().unwrap();
+            restored.log.check_invariants();
+            restored.log.check_files(&disk, Decree::ZERO);
             durable = written.len();
         }
         let left = disk.after_power_failure(|_, unsynced| cut.index(unsynced + 1));
@@ -280,7 +286,8 @@ proptest! {
 fn a_gap_is_a_broken_belief() {
     let disk = disk();
     let (_directory, mut restored) = restored(&disk);
-    append(&mut restored.log, &[vote(0, 1), vote(2, 1)]);
+    append(&mut restored.log, &[vote(0, 1)]);
+    append(&mut restored.log, &[vote(2, 1)]);
 }
 
 /// A copied checkpoint covers logs that the application has not executed yet [STOR-56] [STOR-57].

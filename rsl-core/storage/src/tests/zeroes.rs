@@ -20,7 +20,9 @@ fn append(writer: &mut LogWriter, records: &[Record]) {
     for record in records {
         writer.append(record, None).unwrap();
     }
+    writer.check_invariants();
     writer.flush().unwrap();
+    writer.check_invariants();
 }
 
 fn file(disk: &MemDisk, name: u64) -> Vec<u8> {
