@@ -10,8 +10,8 @@ const STUDENT: [f64; 14] =
 /// The geometric mean of the rounds. Unlike the arithmetic one, it does not depend on who is divided by whom.
 pub struct Ratio {
     mean: f64,
-    /// How far the confidence interval reaches above the mean, as a share of the mean. NaN with fewer than two
-    /// rounds.
+    /// How far the confidence interval reaches above the mean, as a share of the mean. NaN with fewer than
+    /// two rounds.
     error: f64,
 }
 

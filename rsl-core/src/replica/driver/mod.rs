@@ -276,8 +276,8 @@ impl Driver {
         outcome.stop
     }
 
-    /// Passes the result of a log write to the node, which acknowledges the entries. Returns the reason if that
-    /// stops the replica.
+    /// Passes the result of a log write to the node, which acknowledges the entries. Returns the reason if
+    /// that stops the replica.
     fn end_write(&mut self, result: Result<Written, LogWriteError>) -> Option<StopReason> {
         let stop = self.pass_to_node(NodeEvent::Written(result));
         if self.wake_ups.should_wake_after_write() {

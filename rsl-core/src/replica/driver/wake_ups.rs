@@ -1,6 +1,6 @@
 //! Lets a busy secondary wake its execution thread once for several decrees, because a wake-up costs more
-//! than a short decree does. That wake-up follows the acknowledgement of a write, so that it delays no commit.
-//! While a call, a read or a watcher waits at this member, each decree has its wake-up at once.
+//! than a short decree does. That wake-up follows the acknowledgement of a write, so that it delays no
+//! commit. While a call, a read or a watcher waits at this member, each decree has its wake-up at once.
 
 use std::time::Duration;
 
