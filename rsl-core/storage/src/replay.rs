@@ -350,6 +350,7 @@ impl<'a> Replay<'a> {
         {
             let next_vote = loaded.next_vote.clone();
             self.set_aside_superseded_logs(next_vote.decree());
+            self.require_not_refused(|checkpoint| self.redundant_logs.contains(&checkpoint.next()))?;
             self.require_appendable(next_vote.position())?;
             self.accepted = next_vote;
             self.pending_votes.clear();

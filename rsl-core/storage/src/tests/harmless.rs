@@ -49,6 +49,23 @@ fn a_refused_checkpoint_changes_no_file() {
     }
 }
 
+/// A start has created the log after the copied checkpoint 9, and the member has logged no vote at all.
+#[test]
+fn a_refused_checkpoint_keeps_its_empty_log() {
+    let disk = disk();
+    put_checkpoint(&disk, 1);
+    put_log(&disk, 2, &[]);
+    put_checkpoint(&disk, 9);
+    put_log(&disk, 10, &[]);
+    drop(open(&disk));
+    let before = contents(&disk);
+    let mut app = App { refuse_loads: 1, ..App::default() };
+    let error = restore_or_repair(&open(&disk), &settings(), &mut app).unwrap_err();
+    assert!(matches!(*error.reason, RestoreReason::Refused { .. }), "{error}");
+    assert_eq!((error.path, contents(&disk)), (path("9.codex"), before));
+    assert_eq!(start(&disk).0.unwrap().recovered.executed, Decree(9));
+}
+
 /// The decrees in the log have no gap, but only the copied checkpoint 6 shows which of them were chosen.
 #[test]
 fn a_refused_checkpoint_between_linked_votes_changes_no_file() {
