@@ -4,9 +4,9 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use rsl_core::node::replicated::{TIMEKEEPING, Time};
-use rsl_core::storage::Disk;
+use rsl_core::node::replicated::{TIMEKEEPING, Time, saved_by};
 use rsl_core::storage::tools::{ChosenVotes, RestorePoint};
+use rsl_core::storage::{CheckpointReader, Disk};
 use rsl_core::types::{CommandPosition, Decree, SetId};
 use rsl_core::wire::Vote;
 
@@ -20,7 +20,7 @@ pub(crate) struct Plan {
     pub(crate) point: RestorePoint,
     /// The time of `--until` was compared with the times at which the archiver received the entries.
     pub(crate) is_by_receipt: bool,
-    /// What is wrong with files that this restore does without.
+    /// What is wrong with files that this restore does without, and which build its base needs.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -49,7 +49,9 @@ pub(crate) fn plan(
         let source = Arc::<Outline>::clone(&outline);
         let point = RestorePoint::find_in(disk, &base, source, cut, TIMEKEEPING);
         let point = point.map_err(|why| NoPlan::Unreadable(why.to_string()))?;
-        let warnings = outline.problems.iter().cloned().chain(outline.note_on_index()).collect();
+        let mut warnings = outline.problems.clone();
+        warnings.extend(outline.note_on_index());
+        warnings.extend(note_on_newer_build(&**disk, &base));
         Ok(Plan { point, is_by_receipt, warnings })
     };
     // Only the reading of all files shows the last sound point, or another base that leads to the cut.
@@ -60,6 +62,19 @@ pub(crate) fn plan(
     planned.map_err(|(NoPlan::Refused(why) | NoPlan::Unreadable(why))| {
         let prefix = format!("{}: ", dir.display());
         format!("{prefix}{}", why.strip_prefix(&prefix).unwrap_or(&why))
+    })
+}
+
+/// Warns of a base that the service's earlier build refuses. The archive does not show whether the operator
+/// has gone back to that build [V7-63].
+fn note_on_newer_build(disk: &dyn Disk, base: &Path) -> Option<String> {
+    let version = saved_by(&mut CheckpointReader::open(disk, base).ok()?).ok()?;
+    (version > 0).then(|| {
+        format!(
+            "the base was saved during an upgrade of the service, so the new members need a build of version \
+             {version} or later. If you have gone back to the earlier build, remove the new directories, and \
+             restore with an older --base, which `rsl inspect` lists"
+        )
     })
 }
 

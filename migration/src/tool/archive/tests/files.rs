@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rsl_core::node::replicated::{Clients, Kind, Rules, Time};
 use rsl_core::storage::tools::{BackupFile, ChosenVotes as _};
-use rsl_core::storage::{Disk, MemDisk};
+use rsl_core::storage::{Disk, MemDisk, SAVED_BY};
 use rsl_core::types::{CommandPosition, SetId};
 
 use super::super::names::{Base, INDEX, segment_name};
@@ -165,6 +165,18 @@ fn the_index_is_rebuilt_from_the_files() {
     assert_eq!(restore(&disk, ""), "10 to 20.0");
     open(&disk).commit().unwrap();
     assert_eq!(disk.get(&path(INDEX)).unwrap(), index.as_bytes());
+}
+
+/// [V7-63]
+#[test]
+fn a_restore_warns_of_a_base_that_the_earlier_build_refuses() {
+    let disk = three_segments();
+    let mut store = open(&disk);
+    add_base(&mut store, 16, &[&SAVED_BY[..], &2_u32.to_le_bytes()].concat());
+    store.commit().unwrap();
+    let warnings = |base| plan(&shared(&disk), Path::new(DIR), None, base).unwrap().warnings.concat();
+    assert_has(&warnings(None), "need a build of version 2 or later");
+    assert_eq!(warnings(Some(Decree(10))), "");
 }
 
 #[test]
