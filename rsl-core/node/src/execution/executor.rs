@@ -47,13 +47,7 @@ impl Executor<'_> {
             }
             Step::ReadBack(first, last) => return self.read_back(first, last, disk, now),
             Step::Save(request, next) => return self.save(request, next, disk),
-            Step::Abandon(tokens, change) => {
-                let own = tokens.into_iter().filter(|token| *token != RequestToken::OTHER);
-                let aborts = own.map(|token| Notification::Abort(Cookie(token.0), Refused::ShuttingDown));
-                let change =
-                    change.map(|token| Notification::AbortChange(Cookie(token.0), Refused::ShuttingDown));
-                self.deliver(aborts.chain(change));
-            }
+            Step::Abandon(tokens, change) => self.abandon(tokens, change),
             Step::PrimaryRecovered => {
                 let _lock = self.state.callbacks.exclusive();
                 // The notification is skipped if the replica has lost leadership meanwhile [API-79].
@@ -88,9 +82,29 @@ impl Executor<'_> {
         }
     }
 
+    fn abandon(&self, tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
+        let own = tokens.into_iter().filter(|token| *token != RequestToken::OTHER);
+        let aborts = own.map(|token| Notification::Abort(Cookie(token.0), Refused::ShuttingDown));
+        let change = change.map(|token| Notification::AbortChange(Cookie(token.0), Refused::ShuttingDown));
+        self.deliver(aborts.chain(change));
+    }
+
+    /// Whether the state on disk has `decree` already. The highest decree stands for a missing state.
+    fn store_has(&self, decree: Decree) -> bool {
+        (decree..Decree(u64::MAX)).contains(&self.state.stored.skips_through())
+    }
+
     fn execute(&self, vote: &Vote, tokens: Vec<RequestToken>, change: Option<ChangeToken>) {
         let state = self.state;
         let decree = vote.decree();
+        // After `rsl vouch`, the set can give a new request a decree that it has lost and the store has not.
+        if !tokens.is_empty() && self.store_has(decree) {
+            self.fail(format!(
+                "the state is ahead of the log, and has other requests for decree {decree}. Keep that state, \
+                 because it may have requests that nobody else has (see docs/RECOVERY.md#a-refused-store)"
+            ));
+            return self.abandon(tokens, change);
+        }
         let save_state = self.execute_vote(vote, tokens, change);
         state.progress.remove_pending(1);
         if state.failure().is_some() {

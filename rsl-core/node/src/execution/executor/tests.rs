@@ -56,6 +56,21 @@ fn an_entry_that_was_not_committed_ends_the_replica() {
     assert!(matches!(host.1.take(), Some(StopReason::LogFailed(why)) if why.contains("another entry")));
 }
 
+#[test]
+fn a_new_request_in_a_decree_that_the_store_has_ends_the_replica() {
+    let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(1), 1, Ballot::EMPTY);
+    let content = VoteContent { requests: vec!["new".into()], ..VoteContent::default() };
+    let vote = Vote::new(header, &content).unwrap();
+    let host = Machine(vote.clone(), RefCell::default());
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+    state.stored.turn_on();
+    state.stored.skip_through(Decree(1));
+    let step = Step::Execute { vote, tokens: vec![RequestToken(7)], change: None, since: Instant(0) };
+    Executor { state: &state, host: &host, driver: &host }.perform(step, &host, Instant(0));
+    let reason = host.1.take();
+    assert!(matches!(reason, Some(StopReason::ApplicationFailed(why)) if why.contains("ahead of the log")));
+}
+
 /// Execution may be unable to reach the store's decree until the recipient has a state and votes [XFER-24].
 #[test]
 fn a_restarted_member_offers_a_store_that_is_ahead_of_its_execution() {
