@@ -1,5 +1,5 @@
 //! Takes a set of processes through a checkpoint, a restart, and a rolling upgrade and back, and notes its
-//! answers.
+//! answers. A service with several builds is rolled out build by build before the way back.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -44,6 +44,8 @@ pub(super) struct Exchange {
     pub(super) answer: String,
     /// The library of the member that has answered.
     pub(super) library: Release,
+    /// The build of the service at that member.
+    pub(super) build: u32,
 }
 
 /// A correct set may lose its leader during a write. The later answers then cannot be compared.
@@ -80,6 +82,7 @@ pub(super) fn run(service: &Service, old: &Program, new: &Program) -> Result<Vec
 struct Running {
     member: Member,
     library: Release,
+    build: u32,
 }
 
 struct Set<'a> {
@@ -89,6 +92,8 @@ struct Set<'a> {
     members: Vec<Running>,
     /// One for each member's replica, and then those for HTTP.
     leases: Vec<PortLease>,
+    /// The build of the service with which members start.
+    build: u32,
     round: usize,
     exchanges: Vec<Exchange>,
 }
@@ -101,7 +106,7 @@ impl<'a> Set<'a> {
                 pairs.iter().map(|first| lease_exactly(*first, PORT_TIMEOUT)).collect::<Result<_, _>>()?
             }
         };
-        Ok(Set { service, files, members: Vec::new(), leases, round: 0, exchanges: Vec::new() })
+        Ok(Set { service, files, members: Vec::new(), leases, build: 1, round: 0, exchanges: Vec::new() })
     }
 
     fn run(mut self, old: &Program, new: &Program) -> Result<Vec<Exchange>> {
@@ -114,6 +119,7 @@ impl<'a> Set<'a> {
         self.play_round("after a crash of all members")?;
 
         self.roll(new, "upgrade")?;
+        self.roll_out_builds(new)?;
         // The way back must load what the new library has saved.
         self.play_round_and_checkpoint("after the upgrade")?;
         self.roll(old, "way back")?;
@@ -137,6 +143,29 @@ impl<'a> Set<'a> {
         Ok(())
     }
 
+    /// Each build is rolled out when the set has the version of the one before.
+    fn roll_out_builds(&mut self, program: &Program) -> Result<()> {
+        let Some(last_build) = self.service.last_build else { return Ok(()) };
+        self.wait_for_version()?;
+        while self.build < last_build {
+            self.build += 1;
+            self.roll(program, &format!("build {}", self.build))?;
+            self.wait_for_version()?;
+        }
+        Ok(())
+    }
+
+    fn wait_for_version(&mut self) -> Result<()> {
+        let version = self.build.to_string();
+        let deadline = Instant::now() + TIMEOUT;
+        for index in 0..self.members.len() {
+            while self.read(index, "version")? != version {
+                pause_until(deadline, || format!("member {} does not get version {version}", index + 1))?;
+            }
+        }
+        Ok(())
+    }
+
     fn start(&mut self, index: usize, program: &Program) -> Result<()> {
         let count = self.service.members;
         let replica_ports: Vec<u16> = self.leases[..count].iter().map(PortLease::first).collect();
@@ -145,10 +174,10 @@ impl<'a> Set<'a> {
             Ports::Fixed { http, .. } => http.get(index).copied().unwrap_or_default(),
         };
         let mut command = program.new_command();
-        command.args(self.service.arguments(index, &replica_ports, http_port));
+        command.args(self.service.arguments(index, self.build, &replica_ports, http_port));
         command.envs(self.service.variables());
         let member = Member::start(command, &self.files_of(index), self.service.interface, http_port)?;
-        self.members.insert(index, Running { member, library: program.library });
+        self.members.insert(index, Running { member, library: program.library, build: self.build });
         Ok(())
     }
 
@@ -182,6 +211,7 @@ impl<'a> Set<'a> {
             request: request.to_owned(),
             answer: (self.service.comparable)(answer),
             library: self.members[index].library,
+            build: self.members[index].build,
         });
     }
 

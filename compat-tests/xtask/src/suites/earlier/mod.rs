@@ -5,8 +5,10 @@
 //! this library. The third is upgraded from the earlier library to this one, and goes back.
 
 mod course;
+mod expected;
 mod member;
 mod other_builds;
+mod overload;
 mod releases;
 mod rust_build;
 mod services;
@@ -16,47 +18,10 @@ use std::thread;
 use anyhow::{Result, ensure};
 
 use self::course::{Exchange, Program};
+use self::expected::{Expected, REORDERED_COMMAND, STALE_INDEX};
 use self::releases::{CURRENT, EARLIER, Release, V1_1, V1_2};
-use self::services::{CONVERSIONS, CSHARP_LEDGER, SKIPPED_FIELDS, Service};
+use self::services::{SKIPPED_FIELDS, Service};
 use crate::base::steps::{Outcome, Steps};
-
-/// A difference from release 1.1.0 that the changelog or its details in `docs/spec/releases.md` name. The
-/// check fails if it is absent.
-struct Expected {
-    services: &'static [&'static str],
-    /// Whether a later library has given the answer that is meant.
-    matches: fn(&Exchange) -> bool,
-    reason: &'static str,
-}
-
-const STALE_INDEX: Expected = Expected {
-    services: &[SKIPPED_FIELDS.name],
-    matches: |exchange| exchange.request == "find early" && exchange.answer == "false",
-    reason: "a load of `json_state!` keeps a skipped field from the factory",
-};
-
-const STALE_CACHE: Expected = Expected {
-    services: &[CSHARP_LEDGER.name],
-    matches: |exchange| exchange.request == "cache" && exchange.answer == "stale",
-    reason: "a load of `JsonState` keeps an ignored field of an object that an initializer has made",
-};
-
-const REORDERED_COMMAND: Expected = Expected {
-    services: &[SKIPPED_FIELDS.name, CONVERSIONS.name, CSHARP_LEDGER.name],
-    matches: |exchange| exchange.request.ends_with(" bob anna") && exchange.answer.parse::<u64>().is_ok(),
-    reason: "a write with a key takes a command whose list has another order for a repeat",
-};
-
-impl Expected {
-    fn of(service: &Service, old: Release) -> Vec<Expected> {
-        let applies = |expected: &Expected| old == V1_1 && expected.services.contains(&service.name);
-        [STALE_INDEX, STALE_CACHE, REORDERED_COMMAND].into_iter().filter(applies).collect()
-    }
-
-    fn covers(&self, difference: &Difference) -> bool {
-        difference.exchange.library != V1_1 && (self.matches)(&difference.exchange)
-    }
-}
 
 /// An answer that is not the one of the reference.
 struct Difference {
@@ -71,11 +36,14 @@ struct Comparison {
     differences: Vec<Difference>,
 }
 
-/// One step for each service, and one which shows that the check finds the fault of release 1.2.0.
+/// One step for each release and service, and one which shows that the check finds the fault of 1.2.0.
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("earlier releases: the fault of 1.2.0 is found", find_known_fault);
-    for service in &services::ALL {
-        steps.run(&format!("earlier releases: {}", service.name), || check(service));
+    for release in EARLIER {
+        for service in services::ALL.iter().filter(|service| release.is_at_least(service.since)) {
+            let name = format!("earlier releases, {}: {}", release.name, service.name);
+            steps.run(&name, || check(service, release));
+        }
     }
 }
 
@@ -84,19 +52,18 @@ fn find_known_fault() -> Result<Outcome> {
     let mut outcome = Outcome::none();
     for comparison in compare(&SKIPPED_FIELDS, V1_1, V1_2)? {
         let passes = judge(&comparison, &[REORDERED_COMMAND]);
-        let has_stale_index = comparison.differences.iter().any(|difference| STALE_INDEX.covers(difference));
+        let has_stale_index =
+            comparison.differences.iter().any(|difference| STALE_INDEX.covers(&difference.exchange));
         outcome = outcome.and(Outcome::check(!passes && has_stale_index));
     }
     Ok(outcome)
 }
 
-fn check(service: &Service) -> Result<Outcome> {
+fn check(service: &Service, release: Release) -> Result<Outcome> {
     let mut outcome = Outcome::none();
-    for release in EARLIER {
-        let expected = Expected::of(service, release);
-        for comparison in compare(service, release, CURRENT)? {
-            outcome = outcome.and(Outcome::check(judge(&comparison, &expected)));
-        }
+    let expected = Expected::of(service, release);
+    for comparison in compare(service, release, CURRENT)? {
+        outcome = outcome.and(Outcome::check(judge(&comparison, &expected)));
     }
     Ok(outcome)
 }
@@ -137,7 +104,7 @@ fn judge(comparison: &Comparison, expected: &[Expected]) -> bool {
     println!("{set}: {} of {answers} answers differ", differences.len());
     let mut is_sound = true;
     for expected in expected {
-        let count = differences.iter().filter(|difference| expected.covers(difference)).count();
+        let count = differences.iter().filter(|difference| expected.covers(&difference.exchange)).count();
         if count == 0 {
             println!("  MISSING is the expected difference that {}", expected.reason);
             is_sound = false;
@@ -146,8 +113,8 @@ fn judge(comparison: &Comparison, expected: &[Expected]) -> bool {
         }
     }
     for difference in differences {
-        if !expected.iter().any(|expected| expected.covers(difference)) {
-            let Exchange { stage, request, answer, library } = &difference.exchange;
+        if !expected.iter().any(|expected| expected.covers(&difference.exchange)) {
+            let Exchange { stage, request, answer, library, .. } = &difference.exchange;
             let reference = &difference.reference_answer;
             println!("  {stage}: `{request}` at {} gives `{answer}`, and not `{reference}`", library.name);
             is_sound = false;
@@ -166,6 +133,7 @@ mod tests {
             request: request.to_owned(),
             answer: answer.to_owned(),
             library,
+            build: 1,
         };
         let reference: Vec<_> =
             answers.iter().map(|(request, ..)| exchange(&(request, "true", V1_1))).collect();

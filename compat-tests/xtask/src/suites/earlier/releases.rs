@@ -17,8 +17,9 @@ pub(super) struct Release {
 
 pub(super) const V1_1: Release = Release { name: "1.1.0", commit: Some("67b4d860") };
 pub(super) const V1_2: Release = Release { name: "1.2.0", commit: Some("70dc3022") };
+pub(super) const V1_3: Release = Release { name: "1.3.0", commit: Some("7dfec82a") };
 pub(super) const CURRENT: Release = Release { name: "current", commit: None };
-pub(super) const EARLIER: [Release; 2] = [V1_1, V1_2];
+pub(super) const EARLIER: [Release; 3] = [V1_1, V1_2, V1_3];
 
 /// Everything that the check writes is below this directory.
 pub(super) fn directory() -> PathBuf {
@@ -37,6 +38,12 @@ impl Release {
     /// The directory for its `librsl.so`, and for the programs in other languages that use it.
     pub(super) fn output(self) -> PathBuf {
         directory().join("programs").join(self.name)
+    }
+
+    /// Whether it is this release or a later one.
+    pub(super) fn is_at_least(self, other: Release) -> bool {
+        self == CURRENT
+            || EARLIER.iter().skip_while(|release| **release != other).any(|release| *release == self)
     }
 
     /// The earlier releases whose examples are built against this library.

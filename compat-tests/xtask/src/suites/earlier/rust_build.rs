@@ -13,21 +13,23 @@ use anyhow::{Context as _, Result};
 use compat_support::native::{self, cargo, root};
 use toml::{Table, Value, toml};
 
-use super::releases::{CURRENT, EARLIER, Release, directory};
+use super::releases::{CURRENT, EARLIER, Release, V1_1, V1_3, directory};
 use crate::suites::examples::joint_lock;
 
 /// The examples that are projects of their own.
 const PROJECTS: [&str; 4] = ["http-store", "job-queue", "locks", "sqlite"];
-const LEDGER: &str = "compat-tests/earlier/rust/main.rs";
+/// The programs in `compat-tests/earlier/rust`: the name, the file, and the release whose interface it uses.
+const OWN_PROGRAMS: [(&str, &str, Release); 3] =
+    [("ledger", "main.rs", V1_1), ("overloaded", "overloaded.rs", V1_3), ("shop", "shop.rs", V1_3)];
 
 /// The example `name` of the release `examples`, after [`build`].
 pub(super) fn example(name: &str, examples: Release, library: Release) -> Command {
     Command::new(built().join(example_package(name, examples, library)))
 }
 
-/// The program of `compat-tests/earlier/rust`, after [`build`].
-pub(super) fn ledger(library: Release) -> Command {
-    Command::new(built().join(package_name("ledger", library)))
+/// One of the [`OWN_PROGRAMS`], after [`build`].
+pub(super) fn own_program(name: &str, library: Release) -> Command {
+    Command::new(built().join(package_name(name, library)))
 }
 
 /// Builds everything in Rust for this library, once in a process, and links `librsl.so` into its output.
@@ -47,7 +49,8 @@ pub(super) fn build(library: Release) -> Result<()> {
 
     let workspace = directory().join("workspaces").join(library.name);
     write_workspace(&workspace, library)?;
-    native::run(Command::new("rustfmt").args(["--check", "--edition=2024", LEDGER]).current_dir(root()))?;
+    let own_sources = OWN_PROGRAMS.map(|(_, file, _)| own_source(file));
+    native::run(Command::new("rustfmt").args(["--check", "--edition=2024"]).args(own_sources))?;
     let mut command = cargo();
     command.args(["build", "--quiet", "--bins", "--examples", "--target-dir"]).arg(directory().join("build"));
     // Clippy is the compiler, because `cargo clippy` would check all dependencies a second time.
@@ -71,6 +74,10 @@ fn built() -> PathBuf {
     directory().join("build/debug")
 }
 
+fn own_source(file: &str) -> PathBuf {
+    root().join("compat-tests/earlier/rust").join(file)
+}
+
 fn package_name(program: &str, library: Release) -> String {
     format!("{program}_on_{}", library.name).replace(['.', '-'], "_")
 }
@@ -89,7 +96,12 @@ fn read_manifest(directory: &Path) -> Result<Table> {
 }
 
 fn write_workspace(workspace: &Path, library: Release) -> Result<()> {
-    let mut packages = vec![shared_library_package(library)?, ledger_package(library)];
+    let mut packages = vec![shared_library_package(library)?];
+    for (name, file, interface) in OWN_PROGRAMS {
+        if library.is_at_least(interface) {
+            packages.push(own_package(name, file, library));
+        }
+    }
     for examples in library.runs_examples_of() {
         packages.push(counter_package(examples, library));
         for project in PROJECTS {
@@ -182,15 +194,14 @@ fn shared_library_package(library: Release) -> Result<Package> {
     Ok(Package { name, manifest })
 }
 
-fn ledger_package(library: Release) -> Package {
+fn own_package(name: &str, file: &str, library: Release) -> Package {
     let dependencies = toml! {
         serde = { version = "1", features = ["derive"] }
         serde_json = "1"
-        tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+        tokio = { version = "1", features = ["macros", "rt-multi-thread", "time"] }
         tracing-subscriber = { version = "0.3", default-features = false, features = ["fmt"] }
     };
-    let mut package =
-        Package::program(package_name("ledger", library), &root().join(LEDGER), dependencies, library);
+    let mut package = Package::program(package_name(name, library), &own_source(file), dependencies, library);
     package.manifest.extend(toml! { lints.rust.warnings = "deny" });
     package
 }

@@ -9,15 +9,15 @@ use compat_support::native::root;
 use super::course::Program;
 use super::member::Interface;
 use super::other_builds::Build;
-use super::releases::Release;
-use super::rust_build;
+use super::releases::{Release, V1_1, V1_3};
+use super::{overload, rust_build};
 
 /// Where the code of a service is. A path is below the top of the sources.
 #[derive(Clone, Copy)]
 enum Code {
     RustExample(&'static str),
-    /// The argument that chooses its state.
-    RustLedger(&'static str),
+    /// The name of a program in `compat-tests/earlier/rust`, and its first arguments.
+    OwnRust(&'static str, &'static [&'static str]),
     Native(&'static str),
     Mono(&'static str),
     Dotnet(&'static str),
@@ -54,6 +54,11 @@ pub(super) struct Service {
     code: Code,
     /// Whether each release has its own copy of the code. Otherwise the code is in the working tree.
     is_sample: bool,
+    /// The first release that can build it.
+    pub(super) since: Release,
+    /// Set if it has the builds from 1 to this one, whose numbers are their versions. It then answers the
+    /// request `version` with that of the set.
+    pub(super) last_build: Option<u32>,
     /// Whether it uses the callbacks, and so has the slow elections of the legacy library.
     is_ported: bool,
     pub(super) members: usize,
@@ -86,10 +91,10 @@ impl Service {
         };
         let command = match self.code {
             Code::RustExample(name) => rust_build::example(name, examples, library),
-            Code::RustLedger(state) => {
-                let mut ledger = rust_build::ledger(library);
-                ledger.arg(state);
-                ledger
+            Code::OwnRust(name, arguments) => {
+                let mut program = rust_build::own_program(name, library);
+                program.args(arguments);
+                program
             }
             Code::Native(file) => build_with(file, |build| build.native())?,
             Code::Mono(directory) => build_with(directory, |build| build.mono())?,
@@ -99,13 +104,14 @@ impl Service {
     }
 
     /// The arguments of the member with this index in `ports`.
-    pub(super) fn arguments(&self, index: usize, ports: &[u16], http_port: u16) -> Vec<String> {
+    pub(super) fn arguments(&self, index: usize, build: u32, ports: &[u16], http_port: u16) -> Vec<String> {
         let members: Vec<_> = (1..).zip(ports).map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
         let ports: Vec<_> = ports.iter().map(u16::to_string).collect();
         let text = self
             .arguments
             .replace("{index}", &index.to_string())
             .replace("{id}", &(index + 1).to_string())
+            .replace("{build}", &build.to_string())
             .replace("{members}", &members.join(","))
             .replace("{ports}", &ports.join(" "))
             .replace("{http}", &http_port.to_string());
@@ -131,6 +137,8 @@ const SAMPLE: Service = Service {
     name: "",
     code: Code::RustExample(""),
     is_sample: true,
+    since: V1_1,
+    last_build: None,
     is_ported: false,
     members: 3,
     ports: Ports::Leased,
@@ -161,6 +169,33 @@ const LEDGER: Service = Service {
     ..SAMPLE
 };
 
+const OVERLOADED: Service = Service {
+    since: V1_3,
+    // Otherwise a leader whose `apply` stalls hands over, which hides the outcome of writes.
+    arguments: "directory=data id={id} members={members} watch_execution=off",
+    // Two members are overloaded in turn, so in a mixed set both libraries are.
+    writes: |round| [1, 2].map(|turn| format!("overload {}", 100 * (2 * round + turn))).into(),
+    reads: &["show"],
+    probe: Some("show"),
+    comparable: overload::comparable,
+    ..LEDGER
+};
+
+/// Repeats the first write. The first checkpoint stores its answer, which so keeps the fields of build 1.
+pub(super) const FIRST_ORDER_AGAIN: &str = "buy key0.0 item0";
+pub(super) const LOG_HAS_DROPPED_VALUE: &str = "log has no field for";
+
+const SHOP: Service = Service {
+    since: V1_3,
+    last_build: Some(3),
+    arguments: "{build} directory=data id={id} members={members}",
+    // Each member takes a write, so during a rollout each build reads the commands of the other.
+    writes: |round| (0..3).map(|turn| format!("buy key{round}.{turn} item{turn}")).collect(),
+    reads: &["show", FIRST_ORDER_AGAIN, LOG_HAS_DROPPED_VALUE],
+    probe: Some("show"),
+    ..LEDGER
+};
+
 const HTTP_STORE: Service = Service {
     interface: Interface::Http,
     reads: &["GET /keys/first", "GET /keys/last", "GET /keys/gone"],
@@ -168,11 +203,14 @@ const HTTP_STORE: Service = Service {
     ..SAMPLE
 };
 
-pub(super) const SKIPPED_FIELDS: Service =
-    Service { name: "Rust ledger with skipped fields", code: Code::RustLedger("skipped"), ..LEDGER };
+pub(super) const SKIPPED_FIELDS: Service = Service {
+    name: "Rust ledger with skipped fields",
+    code: Code::OwnRust("ledger", &["skipped"]),
+    ..LEDGER
+};
 
 pub(super) const CONVERSIONS: Service =
-    Service { name: "Rust ledger with conversions", code: Code::RustLedger("converted"), ..LEDGER };
+    Service { name: "Rust ledger with conversions", code: Code::OwnRust("ledger", &["converted"]), ..LEDGER };
 
 pub(super) const CSHARP_LEDGER: Service = Service {
     name: "C# ledger",
@@ -181,9 +219,31 @@ pub(super) const CSHARP_LEDGER: Service = Service {
     ..LEDGER
 };
 
-pub(super) const ALL: [Service; 16] = [
+pub(super) const RUST_OVERLOADED: Service =
+    Service { name: "Rust overloaded", code: Code::OwnRust("overloaded", &[]), ..OVERLOADED };
+
+pub(super) const CPP_OVERLOADED: Service = Service {
+    name: "C++ overloaded",
+    code: Code::Native("compat-tests/earlier/cpp/overloaded.cc"),
+    ..OVERLOADED
+};
+
+pub(super) const CSHARP_OVERLOADED: Service = Service {
+    name: "C# overloaded",
+    code: Code::Dotnet("compat-tests/earlier/csharp/Overloaded"),
+    ..OVERLOADED
+};
+
+pub(super) const RUST_SHOP: Service = Service { name: "Rust shop", code: Code::OwnRust("shop", &[]), ..SHOP };
+
+pub(super) const CSHARP_SHOP: Service =
+    Service { name: "C# shop", code: Code::Dotnet("compat-tests/earlier/csharp/Shop"), ..SHOP };
+
+pub(super) const ALL: [Service; 21] = [
     SKIPPED_FIELDS,
     CONVERSIONS,
+    RUST_OVERLOADED,
+    RUST_SHOP,
     Service {
         name: "Rust http-store",
         code: Code::RustExample("http-store"),
@@ -230,6 +290,7 @@ pub(super) const ALL: [Service; 16] = [
         ..COUNTER
     },
     Service { name: "C++ ledger", code: Code::Native("compat-tests/earlier/cpp/ledger.cc"), ..LEDGER },
+    CPP_OVERLOADED,
     Service {
         name: "C++ store",
         code: Code::Native("compat-tests/cpp/samples/replicated/store.cc"),
@@ -265,6 +326,8 @@ pub(super) const ALL: [Service; 16] = [
         ..COUNTER
     },
     CSHARP_LEDGER,
+    CSHARP_OVERLOADED,
+    CSHARP_SHOP,
     Service {
         name: "C# KeyValue over HTTP",
         code: Code::Dotnet("csharp-bindings/Replicated/Samples/KeyValue"),

@@ -1,0 +1,81 @@
+//! The differences from earlier releases that are meant. `docs/internals/TESTING.md` says for each of them
+//! where users learn of it.
+
+use super::course::Exchange;
+use super::overload::SOME_ARE_BUSY;
+use super::releases::{Release, V1_1, V1_3};
+use super::services::{
+    CONVERSIONS, CPP_OVERLOADED, CSHARP_LEDGER, CSHARP_OVERLOADED, CSHARP_SHOP, FIRST_ORDER_AGAIN,
+    LOG_HAS_DROPPED_VALUE, RUST_OVERLOADED, RUST_SHOP, SKIPPED_FIELDS, Service,
+};
+
+/// A difference that the manual names. The check fails if it is absent.
+pub(super) struct Expected {
+    /// The release that gives the reference.
+    from: Release,
+    services: &'static [&'static str],
+    /// Whether a later library has given the answer that is meant.
+    matches: fn(&Exchange) -> bool,
+    pub(super) reason: &'static str,
+}
+
+pub(super) const STALE_INDEX: Expected = Expected {
+    from: V1_1,
+    services: &[SKIPPED_FIELDS.name],
+    matches: |exchange| exchange.request == "find early" && exchange.answer == "false",
+    reason: "a load of `json_state!` keeps a skipped field from the factory",
+};
+
+const STALE_CACHE: Expected = Expected {
+    from: V1_1,
+    services: &[CSHARP_LEDGER.name],
+    matches: |exchange| exchange.request == "cache" && exchange.answer == "stale",
+    reason: "a load of `JsonState` keeps an ignored field of an object that an initializer has made",
+};
+
+pub(super) const REORDERED_COMMAND: Expected = Expected {
+    from: V1_1,
+    services: &[SKIPPED_FIELDS.name, CONVERSIONS.name, CSHARP_LEDGER.name],
+    matches: |exchange| exchange.request.ends_with(" bob anna") && exchange.answer.parse::<u64>().is_ok(),
+    reason: "a write with a key takes a command whose list has another order for a repeat",
+};
+
+const BUSY: Expected = Expected {
+    from: V1_3,
+    services: &[RUST_OVERLOADED.name, CPP_OVERLOADED.name, CSHARP_OVERLOADED.name],
+    matches: |exchange| exchange.answer == SOME_ARE_BUSY,
+    reason: "an overloaded member refuses writes that would miss their timeout",
+};
+
+const DROPPED_VALUE: Expected = Expected {
+    from: V1_3,
+    services: &[RUST_SHOP.name, CSHARP_SHOP.name],
+    matches: |exchange| {
+        exchange.build == 3 && exchange.request == LOG_HAS_DROPPED_VALUE && exchange.answer == "true"
+    },
+    reason: "a build with `digest_since_version` raises an alert when it drops a value of a command",
+};
+
+const STORED_ANSWER: Expected = Expected {
+    from: V1_3,
+    services: &[CSHARP_SHOP.name],
+    matches: |exchange| {
+        exchange.build == 3
+            && exchange.request == FIRST_ORDER_AGAIN
+            && exchange.answer == "receipt 0 for item0"
+    },
+    reason: "a repeat gets its stored answer although that has a removed field",
+};
+
+impl Expected {
+    pub(super) fn of(service: &Service, old: Release) -> Vec<Expected> {
+        let all = [STALE_INDEX, STALE_CACHE, REORDERED_COMMAND, BUSY, DROPPED_VALUE, STORED_ANSWER];
+        let applies = |expected: &Expected| expected.from == old && expected.services.contains(&service.name);
+        all.into_iter().filter(applies).collect()
+    }
+
+    /// Whether it explains that this exchange differs from the reference.
+    pub(super) fn covers(&self, exchange: &Exchange) -> bool {
+        exchange.library != self.from && (self.matches)(exchange)
+    }
+}
