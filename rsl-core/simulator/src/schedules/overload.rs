@@ -248,6 +248,21 @@ fn slow_disks_cost_no_large_write_of_a_busy_set() {
     }
 }
 
+#[test]
+fn one_large_write_does_not_delay_the_limit_on_narrow_links() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, Duration::ZERO);
+        callers.world.network.byte_takes = SECOND / (CAPACITY * 5 * 150);
+        let overload = offers(&callers.members()[..1], CAPACITY * 15, TIMEOUT);
+        callers.command_len = 200_000;
+        callers.write(Offer { timeout: SECOND * 10, ..overload[0] });
+        callers.command_len = 0;
+        callers.run(SECOND, &[]);
+        callers.run(SECOND * 15, &overload);
+        assert_answers(&mut callers, &overload, CAPACITY * 5, 70);
+    }
+}
+
 /// That looks like slow disks at first.
 #[test]
 fn a_link_that_narrows_under_large_writes_carries_what_it_can() {

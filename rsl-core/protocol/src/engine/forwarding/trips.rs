@@ -65,8 +65,8 @@ struct OwnWrites {
 #[derive(Debug)]
 struct Probe {
     sent_at: Instant,
-    /// The batch is this member's only uncommitted write, and each vote since has had at most one request for
-    /// each member. That counts as small whatever its size, because no limit can make a commit smaller.
+    /// The limit has left one write under way, and each vote since has had at most one request for each
+    /// member. That counts as small whatever its size, because no limit can make a commit smaller.
     is_minimal: bool,
     /// The votes with requests that were committed since, and their size.
     votes: u32,
@@ -168,7 +168,8 @@ impl Trips {
         let writes = requests.len() as u64;
         let bytes = requests.iter().map(Bytes::len).sum();
         self.sent_bytes += bytes;
-        let is_minimal = self.sent.is_empty() && writes == 1;
+        // Outside a limit, one large write on a narrow link would raise the base for all the small ones.
+        let is_minimal = is_limiting && self.under_way == 0 && writes == 1;
         let is_small = self.sent_bytes <= SMALL_BYTES || is_minimal;
         if is_small && (self.sent.is_empty() || !is_limiting) {
             self.probe.get_or_insert(Probe { sent_at: cx.now, is_minimal, votes: 0, bytes: 0 });
