@@ -254,10 +254,10 @@ fn one_large_write_does_not_delay_the_limit_on_narrow_links() {
         let mut callers = Callers::new(&plan, Duration::ZERO);
         callers.world.network.byte_takes = SECOND / (CAPACITY * 5 * 150);
         let overload = offers(&callers.members()[..1], CAPACITY * 15, TIMEOUT);
-        callers.command_len = 200_000;
+        callers.command_len = 150_000;
         callers.write(Offer { timeout: SECOND * 10, ..overload[0] });
         callers.command_len = 0;
-        callers.run(SECOND, &[]);
+        callers.run(MILLISECOND * 20, &[]);
         callers.run(SECOND * 15, &overload);
         assert_answers(&mut callers, &overload, CAPACITY * 5, 70);
     }
