@@ -248,8 +248,9 @@ fn an_old_directory_is_exposed_after_it_has_forked_the_set() {
 /// loses its log again. The third exposes the other only now, so a majority has lost data, and has to wait.
 #[test]
 fn a_wiped_founder_is_exposed_after_it_has_caught_up() {
+    // About one run in ten with these faults has the right timing.
     let plan = Plan::new(14_001_136, Profile::Swarm);
-    reach(std::iter::once(plan), |world| {
+    reach((0..60).map(|seed| Plan { seed, ..plan.clone() }), |world| {
         let has_lost_again = world.nodes[0].soundness == Soundness::Lost;
         has_lost_again && world.is_exposed_late(1) && world.checker.excuses.contains(Excuse::NoMajority)
     });
