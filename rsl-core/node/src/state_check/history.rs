@@ -166,8 +166,9 @@ impl History {
         assert!(last >= passed, "the hash covers every chosen decree [V7-47]");
         // After a copy of a later checkpoint, the hash continues from there.
         assert!(last == passed || last == checkpoint, "the hash covers only chosen decrees [V7-47]");
-        let can_check_backlog = last > passed || last.0 - executed.0 < self.recent.len() as u64;
-        assert!(can_check_backlog, "a vote that is read back can be checked [V7-47]");
+        let unchecked_through = executed.max(checkpoint);
+        let can_check_backlog = last.0.saturating_sub(unchecked_through.0) < self.recent.len() as u64;
+        assert!(can_check_backlog, "a vote after the checkpoint can be checked when read back [V7-47]");
         assert!(self.recent.back().copied() == self.sums.after(last), "there is one hash of the history");
         assert!((self.sums.first()..=last).contains(&self.unchanged_from), "samples begin at a known hash");
         self.sums.check_invariants();
