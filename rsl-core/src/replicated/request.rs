@@ -87,7 +87,7 @@ impl Write for LimitedWriter<'_> {
         if total <= self.buffer.capacity() as u64 || self.may_grow(bytes.len()) {
             self.buffer.extend_from_slice(bytes);
         } else {
-            // The count goes on, so that a command that can never fit is `Invalid`, and not `Busy`.
+            // Keep counting, so that a command that can never fit is `Invalid`, and not `Busy`.
             self.discarded += bytes.len() as u64;
         }
         Ok(())
