@@ -243,16 +243,22 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::AtomicU32;
 
-    /// Progress reports are merged, but a decree that asks for a checkpoint is reported separately (see
-    /// `Event::Executed`). One wake-up serves many messages [HARD-358].
-    #[test]
-    fn progress_is_coalesced_and_wake_ups_are_shared() {
+    /// Connects the mailbox to a counter of its wake-ups.
+    fn count_wakes(mailbox: &Mailbox) -> Arc<AtomicU32> {
         let wakes = Arc::new(AtomicU32::new(0));
-        let mailbox = Mailbox::default();
         let counter = Arc::clone(&wakes);
         mailbox.connect(move || {
             counter.fetch_add(1, Ordering::Relaxed);
         });
+        wakes
+    }
+
+    /// Progress reports are merged, but a decree that asks for a checkpoint is reported separately (see
+    /// `Event::Executed`). One wake-up serves many messages [HARD-358].
+    #[test]
+    fn progress_is_coalesced_and_wake_ups_are_shared() {
+        let mailbox = Mailbox::default();
+        let wakes = count_wakes(&mailbox);
         for decree in 1..=5 {
             mailbox.executed(Decree(decree), decree == 3, true);
         }
@@ -275,12 +281,8 @@ mod tests {
     /// A request wakes only a loop that may have missed it.
     #[test]
     fn requests_wake_no_loop_that_is_awake() {
-        let wakes = Arc::new(AtomicU32::new(0));
         let mailbox = Mailbox::default();
-        let counter = Arc::clone(&wakes);
-        mailbox.connect(move || {
-            counter.fetch_add(1, Ordering::Relaxed);
-        });
+        let wakes = count_wakes(&mailbox);
         let wakes_after_request = || {
             mailbox.take();
             mailbox.wake_for_requests();
@@ -299,11 +301,7 @@ mod tests {
     fn nobody_waits_for_a_loop_that_is_not_there() {
         let mailbox = Mailbox::default();
         mailbox.executed(Decree(1), false, true);
-        let wakes = Arc::new(AtomicU32::new(0));
-        let counter = Arc::clone(&wakes);
-        mailbox.connect(move || {
-            counter.fetch_add(1, Ordering::Relaxed);
-        });
+        let wakes = count_wakes(&mailbox);
         assert_eq!(wakes.load(Ordering::Relaxed), 1);
         let (early, early_answer) = std::sync::mpsc::channel();
         mailbox.post(LoopMessage::Status(early));
