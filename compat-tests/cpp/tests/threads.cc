@@ -173,6 +173,8 @@ static void MainThread() {
         set[1].AttemptPromotion();
         return set[1].leads && !set[0].leads;
     }));
+    // A refused heartbeat can depose the primary before it has accepted a message of its successor.
+    CHECK(Eventually([&] { return set[0].Order().find("[accept]") != std::string::npos; }));
     set[0].ThreadOf({"stand", "primary", "accept", "secondary"});
 }
 

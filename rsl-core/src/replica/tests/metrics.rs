@@ -88,6 +88,9 @@ fn each_write_that_finds_the_queue_full_counts_once() {
     let before = count();
     recorder.block();
     replicate(leader, b"block", 2).unwrap();
+    // A request leaves the queue when its execution begins, so only the next one keeps the queue full.
+    until(|| leader.shared().request_queue.queued() == 0);
+    replicate(leader, b"stays", 4).unwrap();
 
     // Only a large request is refused before it is copied.
     let (timeout, large) = (std::time::Duration::from_secs(60), vec![0; 100_000]);
