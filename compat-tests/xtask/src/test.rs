@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use compat_support::{golden, native};
 
-use crate::base::cargo::{built_binary, cargo, quick_simulator_tests, simulator};
+use crate::base::cargo::{built_binary, cargo, simulator, simulator_test_programs, simulator_unit_tests};
 use crate::base::prerequisites;
 use crate::base::sources::{files, root};
 use crate::base::steps::{self, Outcome, Steps};
@@ -44,8 +44,8 @@ const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 /// Which steps to run.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Run what CI runs after the tests: the other seeds, and the checks of other features, the headers for
-    /// Windows, the installation, the examples and the manual.
+    /// Run what CI runs after the tests: the simulator's unit tests, the other seeds, and the checks of other
+    /// features, the headers for Windows, the installation, the examples and the manual.
     #[arg(long)]
     rest: bool,
     /// Run only the steps with this in their name, those of `--rest` too; may be repeated.
@@ -85,8 +85,8 @@ pub(crate) fn run(Args { rest, only }: Args) -> Result<bool> {
 fn run_tests(steps: &mut Steps) {
     // These steps only compute, and build outside of `target/debug`. So they can use the time in which the
     // others wait.
-    let mut computing =
-        Vec::from(quick_simulator_tests().map(|(name, tests)| (name.to_owned(), steps::when_idle(&tests))));
+    let programs = steps::when_idle(&simulator_test_programs());
+    let mut computing = vec![("model checks, tests of the simulator".to_owned(), programs)];
     computing.extend(simulations(|count| 0..count / SHARE_OF_SEEDS));
     steps.beside(computing, |steps| {
         check_sources(steps);
@@ -108,7 +108,10 @@ fn run_tests(steps: &mut Steps) {
 
 fn run_rest(steps: &mut Steps) {
     steps.run("library for the manual", || native::build_workspace().map(|()| Outcome::check(true)));
-    steps.beside(simulations(|count| count / SHARE_OF_SEEDS..count).collect(), |steps| {
+    let unit_tests = steps::when_idle(&simulator_unit_tests());
+    let mut computing = vec![("unit tests of the simulator".to_owned(), unit_tests)];
+    computing.extend(simulations(|count| count / SHARE_OF_SEEDS..count));
+    steps.beside(computing, |steps| {
         steps.run("headers for Windows", windows_headers::check_usual);
         check_features(steps);
         languages::add_guide_step(steps);

@@ -47,13 +47,18 @@ pub(crate) fn simulator_tests() -> Command {
     command
 }
 
-/// [`simulator_tests`] in two commands with their names.
-pub(crate) fn quick_simulator_tests() -> [(&'static str, Command); 2] {
-    let mut programs = cargo();
-    programs.args(["test", "--no-fail-fast"]).args(SIMULATOR).args(["--bins", "--test", "*"]);
-    let mut unit_tests = cargo();
-    unit_tests.arg("test").args(SIMULATOR).args(SIMULATOR_UNIT_TESTS);
-    [("model checks, tests of the simulator", programs), ("unit tests of the simulator", unit_tests)]
+/// [`simulator_tests`] without the unit tests.
+pub(crate) fn simulator_test_programs() -> Command {
+    let mut command = cargo();
+    command.args(["test", "--no-fail-fast"]).args(SIMULATOR).args(["--bins", "--test", "*"]);
+    command
+}
+
+/// `cargo test` for the [`SIMULATOR_UNIT_TESTS`].
+pub(crate) fn simulator_unit_tests() -> Command {
+    let mut command = cargo();
+    command.arg("test").args(SIMULATOR).args(SIMULATOR_UNIT_TESTS);
+    command
 }
 
 /// Builds the simulator and runs seeds.
