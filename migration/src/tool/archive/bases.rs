@@ -103,13 +103,17 @@ impl Bases {
         let is_due = |newest: &&Base| newest.taken + self.every <= now || newest.taken > now + LONGEST_PAUSE;
         let wanted = store.bases().last().filter(is_due).map(|newest| newest.decree.next());
         let needed = store.needed_base();
-        let Some(at_least) = needed.or(wanted) else {
+        let at_least = needed.or(wanted);
+        let can_be_taken = at_least.is_some_and(|at_least| self.known.is_worth_asking(view, at_least));
+        let is_hindered = self.copy_retry.is_some() || view.catching_up.is_some() || !may_copy;
+        self.progress.set_base_overdue(can_be_taken && is_hindered);
+        let Some(at_least) = at_least else {
             return Ok(State::Settled);
         };
         if view.members.is_empty() {
             return Ok(State::Busy);
         }
-        if !self.known.is_worth_asking(view, at_least) {
+        if !can_be_taken {
             return Ok(if needed.is_some() { State::NeedsCheckpoint } else { State::Settled });
         }
         if let Some(retry) = self.copy_retry.as_ref().filter(|retry| retry.is_pending()) {

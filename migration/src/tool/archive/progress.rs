@@ -24,6 +24,7 @@ pub(crate) struct Figures {
     decree: Decree,
     gaps: usize,
     has_base: bool,
+    is_base_overdue: bool,
     newest_base: Option<SystemTime>,
     source: Option<MemberId>,
     /// How many bytes of a base have arrived.
@@ -44,6 +45,11 @@ impl Figures {
             ),
             ("gaps", "The number of gaps after the oldest base", self.gaps as f64),
             ("needs_base", "1 while no base leads to the newest entry", f64::from(!self.has_base)),
+            (
+                "base_overdue",
+                "1 while a base is due, the set has something newer to copy, and the copy fails or has to wait",
+                f64::from(self.is_base_overdue),
+            ),
             (
                 "base_timestamp_seconds",
                 "When the newest base was taken; 0 without one",
@@ -119,6 +125,10 @@ impl Progress {
 
     pub(super) fn set_source(&self, source: Option<MemberId>) {
         self.figures.lock().source = source;
+    }
+
+    pub(super) fn set_base_overdue(&self, is_overdue: bool) {
+        self.figures.lock().is_base_overdue = is_overdue;
     }
 
     pub(super) fn set_copied(&self, bytes: Option<u64>) {
