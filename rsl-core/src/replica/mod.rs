@@ -90,7 +90,7 @@ pub use api::{
 pub use files::{BackupError, restore_directory, restore_with_token, write_backup};
 #[doc(hidden)]
 pub use files::{
-    Copying, PrivateDisk, check_backup_path, find_restore_point, make_private, receive_state,
+    Copying, NewDirectories, PrivateDisk, check_backup_path, find_restore_point, make_private, receive_state,
     restore_to_point, write_state_backup, write_unchecked_backup,
 };
 pub use shared::{Cookie, Grouping, PeerHealth, Refused, Span, Stats};

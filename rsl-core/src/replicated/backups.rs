@@ -17,7 +17,7 @@ use super::{Member, Position, Replicable, Replicated, Until, WriteError};
 use crate::node::replicated::Kind;
 use crate::node::{Recipient, WholeState};
 use crate::replica::{
-    BackupError, Replica, find_restore_point, restore_to_point, restore_with_token, write_backup,
+    BackupError, NewDirectories, Replica, find_restore_point, restore_with_token, write_backup,
     write_state_backup,
 };
 use crate::storage::tools::member_directory;
@@ -145,6 +145,8 @@ fn watch_checkpoint(replica: &Replica, decree: Decree, caller_gone: &mpsc::Recei
 /// backup and member list, and then started with the same [`Settings`](super::Settings). The new set gets a
 /// new identity, so that it cannot be confused with the old set.
 ///
+/// No replica starts on the directory until the restore is complete. After an interruption, repeat the call.
+///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
 pub fn restore_backup(
@@ -191,7 +193,8 @@ pub fn restore_backup_until(
     members: &[Member],
     token: &str,
 ) -> Result<Position, BackupError> {
+    let own = NewDirectories::reserve(&[&member_directory(directory, id)?])?;
     let point = find_restore_point(backup, logs, until)?;
-    restore_to_point(&point, &member_directory(directory, id)?, id, member_set(members), token)?;
+    own.restore_to_point(&point, &[id], member_set(members), token)?;
     Ok(point.cut())
 }

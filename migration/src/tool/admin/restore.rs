@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::error::ErrorKind;
-use rsl_core::replica::{BackupError, find_restore_point, restore_to_point, restore_with_token};
+use rsl_core::replica::{NewDirectories, find_restore_point};
 use rsl_core::storage::tools::{RestorePoint, Until, member_directory, restored_members};
 use rsl_core::storage::{CheckpointReader, Disk, ToolDisk};
-use rsl_core::types::{Decree, MemberId, MemberSet, Node, SetId};
+use rsl_core::types::{Decree, MemberId, Node};
 use serde_json::json;
 
 use super::{Done, escaped, finish, member_id};
@@ -28,8 +28,8 @@ use crate::tool::verify::unchecked_note;
 /// run the command for itself. The set begins when all its members run. Exit code 0: made; 1: not.
 ///
 /// Run the command as the user of the service. Under root, each new file gets the owner of its parent
-/// directory, and on Windows its permissions. After an interruption, repeat the command for each member that
-/// has no checkpoint (.codex) yet. No replica starts on such an incomplete directory.
+/// directory, and on Windows its permissions. Until a directory is complete, it has the file `restoring`, and
+/// no replica starts on it. After an interruption, repeat the command.
 ///
 /// From an archive, the set gets everything before --until, or else all of it, the last entry included. The
 /// command prints the --base and --until for the other machines. Stop the archiver first, or use one copy of
@@ -86,6 +86,13 @@ pub(crate) struct RestoreArgs {
     json: bool,
 }
 
+/// The directories that the command makes, with their members and their paths in the same order.
+struct Targets {
+    directories: NewDirectories,
+    ids: Vec<MemberId>,
+    paths: Vec<String>,
+}
+
 impl RestoreArgs {
     pub(crate) fn run(self) -> ExitCode {
         let is_archive = archive::is_archive(&self.file);
@@ -93,10 +100,13 @@ impl RestoreArgs {
             return output::print_usage(&clap::Error::raw(ErrorKind::ArgumentConflict, format!("{why}\n")));
         }
         let nodes = self.members.0.iter().map(Member::node).collect::<Result<_, _>>();
-        let mut done = nodes.and_then(|nodes| match &self.logs {
-            None if is_archive => self.restore_archive(nodes),
-            Some(logs) => self.restore_with_logs(logs, nodes),
-            None => self.restore(nodes),
+        let mut done = nodes.and_then(|nodes: Vec<Node>| {
+            let targets = self.reserve(&nodes)?;
+            match &self.logs {
+                None if is_archive => self.restore_archive(nodes, targets),
+                Some(logs) => self.restore_with_logs(logs, nodes, targets),
+                None => self.restore(nodes, targets),
+            }
         });
         if let Ok(Done { text, fields }) = &mut done
             && let Some(note) = unchecked_note(&self.file)
@@ -123,14 +133,14 @@ impl RestoreArgs {
         }
     }
 
-    fn restore(&self, nodes: Vec<Node>) -> Result<Done, String> {
+    fn restore(&self, nodes: Vec<Node>, targets: Targets) -> Result<Done, String> {
         let backup = CheckpointReader::open(&ToolDisk::InPlace, &self.file)
             .map_err(|error| format!("{}: {error}", self.file.display()))?;
         let decree = backup.header().executed;
         let members = restored_members(backup.header(), nodes);
-        let (made, set) = self.make_directories(&members, |directory, _| {
-            restore_with_token(&self.file, directory, members.clone(), self.token.trim())
-        })?;
+        let Targets { directories, paths: made, .. } = targets;
+        let set = directories.restore(&self.file, members, self.token.trim());
+        let set = set.map_err(|error| error.to_string())?.to_string();
         let text = escaped(format_args!(
             "the state after decree {decree} is in {}; the new set is {set}",
             made.join(", ")
@@ -138,20 +148,20 @@ impl RestoreArgs {
         Ok(Done::new(text, json!({ "decree": decree.0, "directories": made, "set": set })))
     }
 
-    fn restore_with_logs(&self, logs: &Path, nodes: Vec<Node>) -> Result<Done, String> {
+    fn restore_with_logs(&self, logs: &Path, nodes: Vec<Node>, targets: Targets) -> Result<Done, String> {
         let until = match self.until {
             None => Until::End,
             Some(Moment::Position(position)) => Until::Position(position),
             Some(Moment::Time(time)) => Until::Time(time.system()),
         };
         let point = find_restore_point(&self.file, logs, until).map_err(|error| error.to_string())?;
-        self.restore_to(&point, nodes)
+        self.restore_to(&point, nodes, targets)
     }
 
-    fn restore_archive(&self, nodes: Vec<Node>) -> Result<Done, String> {
+    fn restore_archive(&self, nodes: Vec<Node>, targets: Targets) -> Result<Done, String> {
         let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
         let plan = archive::plan(&disk, &self.file, self.until, self.base.map(Decree))?;
-        let Done { mut text, mut fields } = self.restore_to(&plan.point, nodes)?;
+        let Done { mut text, mut fields } = self.restore_to(&plan.point, nodes, targets)?;
         let base = plan.point.backup_decree();
         text += &format!("\non the other machines, give --base {base} --until {}", plan.point.cut());
         if plan.is_by_receipt {
@@ -166,11 +176,10 @@ impl RestoreArgs {
         Ok(Done::new(text, fields))
     }
 
-    fn restore_to(&self, point: &RestorePoint, nodes: Vec<Node>) -> Result<Done, String> {
-        let members = point.members(nodes);
-        let (made, set) = self.make_directories(&members, |directory, id| {
-            restore_to_point(point, directory, id, members.clone(), self.token.trim())
-        })?;
+    fn restore_to(&self, point: &RestorePoint, nodes: Vec<Node>, targets: Targets) -> Result<Done, String> {
+        let Targets { directories, ids, paths: made } = targets;
+        let set = directories.restore_to_point(point, &ids, point.members(nodes), self.token.trim());
+        let set = set.map_err(|error| error.to_string())?.to_string();
 
         let decree = point.backup_decree();
         let cut = point.cut().to_string();
@@ -193,35 +202,22 @@ impl RestoreArgs {
         ))
     }
 
-    /// Calls `fill` for each directory that is wanted. Returns their paths, and the identity of the set.
-    fn make_directories(
-        &self,
-        members: &MemberSet,
-        fill: impl Fn(&Path, MemberId) -> Result<SetId, BackupError>,
-    ) -> Result<(Vec<String>, String), String> {
+    /// Reserves all wanted directories before the source is read. Otherwise the members whose directories an
+    /// interrupted command has not reached would found an empty set.
+    fn reserve(&self, nodes: &[Node]) -> Result<Targets, String> {
+        let is_wanted = |id: &MemberId| self.id.is_none_or(|only_id| only_id == *id);
+        let ids: Vec<MemberId> = nodes.iter().map(|node| node.id).filter(is_wanted).collect();
         if let Some(id) = self.id
-            && !members.contains(id)
+            && ids.is_empty()
         {
             return Err(format!("--id {id} is not among --members"));
         }
-        warn_about(&members.nodes);
+        warn_about(nodes);
 
-        // All directories are checked before the first one is written.
-        let mut directories = Vec::new();
-        for node in &members.nodes {
-            if self.id.is_none_or(|only_id| only_id == node.id) {
-                directories.push((self.directory(node.id)?, node.id));
-            }
-        }
-
-        let mut made = Vec::new();
-        let mut set = String::new();
-        for (directory, id) in directories {
-            // Every directory gets the same identity.
-            set = fill(&directory, id).map_err(|error| error.to_string())?.to_string();
-            made.push(directory.display().to_string());
-        }
-        Ok((made, set))
+        let paths = ids.iter().map(|id| self.directory(*id)).collect::<Result<Vec<_>, _>>()?;
+        let paths: Vec<&Path> = paths.iter().map(PathBuf::as_path).collect();
+        let directories = NewDirectories::reserve(&paths).map_err(|error| error.to_string())?;
+        Ok(Targets { directories, ids, paths: paths.iter().map(|path| path.display().to_string()).collect() })
     }
 
     /// The directory of a member. Fails if the member's id or a symbolic link would lead out of `--into`.

@@ -7,8 +7,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Start, StartJournal, random_bytes};
+use super::{Start, StartError, StartJournal, random_bytes};
 use rsl_core_protocol::format::JournalKey;
+use rsl_core_storage::tools::is_being_restored;
 use rsl_core_storage::{
     Directory, DirectoryError, EarlierRuns, IdentityAtStart, JOURNAL_SIZE, Listing, LockError, LogWriter,
     give_up_damaged_journal,
@@ -31,6 +32,17 @@ pub(super) fn require_directory_on_restart(start: &Start<'_>) -> Result<(), Dire
         return Err(DirectoryError::Io { path, source: io::Error::new(io::ErrorKind::NotFound, why) });
     }
     Ok(())
+}
+
+/// Fails if a restore into the directory has not finished. The replica would take the directory for an empty
+/// one, and found a set without the state [HARD-70].
+pub(super) fn require_no_restore(start: &Start<'_>) -> Result<(), StartError> {
+    let path = start.data_directory()?;
+    match is_being_restored(&**start.disk, &path) {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(StartError::UnfinishedRestore(path)),
+        Err(source) => Err(DirectoryError::Io { path, source }.into()),
+    }
 }
 
 /// Deletes old checkpoints if startup lacks the disk space for its metadata files and journal. Deletes

@@ -1,8 +1,10 @@
 //! The reasons why a replica cannot start from its directory.
 
 use std::io;
+use std::path::PathBuf;
 
 use rsl_core_protocol::types::MemberId;
+use rsl_core_storage::tools::UNFINISHED_RESTORE;
 use rsl_core_storage::{DirectoryError, Mismatch, ReadBackError, RestoreError};
 
 /// Why a replica cannot start from its directory.
@@ -23,6 +25,9 @@ pub enum StartError {
          list, and change the members while the set runs (see docs/RECOVERY.md#the-lists-of-members-differ)"
     )]
     OtherMembers,
+    /// A restore into this directory has not finished [HARD-70].
+    #[error("{}: {UNFINISHED_RESTORE}", .0.display())]
+    UnfinishedRestore(PathBuf),
     /// The application has reported a failure.
     #[error("the application has failed: {0}")]
     Application(String),
@@ -66,7 +71,7 @@ fn with_entry(error: &RestoreError) -> String {
 )]
 pub struct OtherMember {
     /// The identity file.
-    pub path: std::path::PathBuf,
+    pub path: PathBuf,
     /// The member id that the identity file contains.
     pub found: MemberId,
     /// The member to start.

@@ -160,9 +160,13 @@ impl Start<'_> {
         random: &mut dyn FnMut() -> u64,
     ) -> Result<Started<J>, StartError> {
         directory::require_directory_on_restart(&self)?;
+        // This comes before the first write, so that the restore can be repeated.
+        directory::require_no_restore(&self)?;
         directory::make_room(&self);
         let journal = directory::open_journal(&self, open_journal)?;
         let directory = directory::open(&self, journal.as_deref())?;
+        // A restore may have found the directory empty just before it was locked.
+        directory::require_no_restore(&self)?;
         right_to_vote::update_outdated_metadata(&self, &directory)?;
 
         // Find out whose directory this is, and whether the given list of members fits it.

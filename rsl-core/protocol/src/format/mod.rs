@@ -34,7 +34,7 @@ pub use journal::{BLOCK_ALIGNMENT, JournalBlock, JournalEntry, JournalKey, Journ
 pub use journal::{FileNote, journal_id};
 pub use names::{
     DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, LOCK_FILE, LegacyName,
-    OWNER_FILE, PROMISE_FILE, TEMP_DIRECTORY, is_foreign,
+    OWNER_FILE, PROMISE_FILE, RESTORING_FILE, TEMP_DIRECTORY, is_foreign,
 };
 pub use names::{copy_mark, parse_copy_mark};
 pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};

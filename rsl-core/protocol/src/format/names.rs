@@ -31,6 +31,8 @@ pub const TEMP_DIRECTORY: &str = "Temp";
 pub const LOCK_FILE: &str = "rsl.lock";
 /// The file that names the process that holds the lock on the directory.
 pub const OWNER_FILE: &str = "rsl.owner";
+/// An empty file that a restore creates first and removes last. No replica starts beside it [HARD-70].
+pub const RESTORING_FILE: &str = "restoring";
 
 /// The name of the empty marker file which records that the state after `decree` was copied from another
 /// member. In that case, the linked (pipelined) votes in the local log up to that decree may never have been

@@ -11,12 +11,11 @@ use super::process::DIRECTORY;
 use crate::checks::checker::Violation;
 use crate::rng::Rng;
 use rsl_core_node::files::receive_state;
-use rsl_core_protocol::format::FileName;
 use rsl_core_protocol::types::{Decree, DirectoryId, MemberSet, Node};
 use rsl_core_storage::tools::{
     self, BackupFile, Exactly, NewMember, NewSet, RestorePoint, Timekeeping, Until,
 };
-use rsl_core_storage::{CheckpointReader, Conversion, Disk, Survivor, read_lineage};
+use rsl_core_storage::{CheckpointReader, Conversion, Disk, Listing, Survivor, read_lineage};
 
 /// The working directory of the new members.
 pub(crate) const NEW_SET_DIRECTORY: &str = "new";
@@ -64,6 +63,18 @@ fn would_start(disk: &Arc<dyn Disk>, dir: &Path) -> bool {
     let any_members = Some(Arc::default());
     let zeroes_ahead = 0;
     tools::plan_start(disk, dir, any_members, zeroes_ahead, &mut is_usable).outcome.is_ok()
+}
+
+/// Whether a restore has finished in `dir`. Fails if it has left files on which a replica starts [HARD-70].
+fn is_restored(disk: &dyn Disk, dir: &Path, checkpoint: Decree) -> Result<bool, NoSet> {
+    let listing = Listing::read(disk, dir).unwrap_or_default();
+    if listing.entries.is_empty() || tools::is_being_restored(disk, dir).map_err(violated)? {
+        Ok(false)
+    } else if listing.checkpoints == [checkpoint] {
+        Ok(true)
+    } else {
+        Err(violated("an interrupted restore leaves a directory without its mark"))
+    }
 }
 
 /// The bytes of a random identity, which must not be zero.
@@ -267,10 +278,8 @@ impl Workstation {
         let header = CheckpointReader::open(&*self.disk, backup).map_err(violated)?.header().clone();
         let members = tools::restored_members(&header, nodes.to_vec());
         for member_dir in nodes.iter().map(directory_of) {
-            let checkpoint = member_dir.join(FileName::Checkpoint(header.executed).to_string());
             self.run(|station| {
-                // A directory that has its checkpoint counts as complete. If it is not, its start will fail.
-                if station.files.get(&checkpoint).is_some() {
+                if is_restored(&*station.disk, &member_dir, header.executed)? {
                     return Ok(());
                 }
                 tools::restore_directory(&station.disk, backup, &member_dir, members.clone()).map_err(refused)
@@ -289,18 +298,18 @@ impl Workstation {
     ) -> Result<(), NoSet> {
         for node in nodes {
             let member_dir = &directory_of(node);
-            self.run(|Workstation { files, disk, rng }| {
+            self.run(|Workstation { disk, rng, .. }| {
                 let point = RestorePoint::find(disk, Path::new(BACKUP_PATH), dir, until, timekeeping)
                     .map_err(refused)?;
-                let checkpoint = member_dir.join(FileName::Checkpoint(point.backup_decree()).to_string());
-                // As in `restore`, a directory that has its checkpoint counts as complete.
-                if files.get(&checkpoint).is_some() {
+                if is_restored(&**disk, member_dir, point.backup_decree())? {
                     return Ok(());
                 }
 
-                // An interrupted run may have left an incomplete directory.
+                // A replica of an earlier release ignores the mark of an incomplete directory.
                 let has_identity = read_lineage(&**disk, member_dir).is_ok_and(|lineage| lineage.is_some());
-                if has_identity && would_start(disk, member_dir) {
+                let lacks_checkpoint =
+                    Listing::read(&**disk, member_dir).is_ok_and(|found| found.checkpoints.is_empty());
+                if has_identity && lacks_checkpoint && would_start(disk, member_dir) {
                     return Err(violated("an interrupted restore starts under the identity of the new set"));
                 }
 

@@ -10,7 +10,7 @@ use super::private::{PrivateDisk, inherit, make_private};
 use crate::node::replicated::TIMEKEEPING;
 use crate::runtime::random;
 pub use crate::storage::tools::BackupError;
-use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, Stage, Until};
+use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, RestoreTargets, Stage, Until};
 use crate::storage::{Disk, OsDisk, ToolDisk};
 use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
@@ -99,6 +99,8 @@ fn replace_backup(
 /// set must be restored from the same backup and member list. The new set gets a new identity, so that it
 /// cannot be confused with the old set.
 ///
+/// No replica starts on the directory until the restore is complete. After an interruption, repeat the call.
+///
 /// # Errors
 /// When the directory has files already, or the backup is damaged.
 pub fn restore_directory(backup: &Path, own: &Path, members: MemberSet) -> Result<(), BackupError> {
@@ -116,22 +118,7 @@ pub fn restore_with_token(
     members: MemberSet,
     token: &str,
 ) -> Result<SetId, BackupError> {
-    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
-    let members = crate::settings::without_stand_ins(members);
-    fill_privately(own, |own| tools::restore_with_token(&disk, backup, own, members, token))
-}
-
-/// Calls `fill` to create a member directory, and makes the directory inaccessible to other users. If `own`
-/// is a symbolic link, the link is resolved once, and both steps use that target.
-fn fill_privately(
-    own: &Path,
-    fill: impl FnOnce(&Path) -> Result<SetId, BackupError>,
-) -> Result<SetId, BackupError> {
-    let target = if own.is_symlink() { own.canonicalize().ok() } else { None };
-    let directory = target.as_deref().unwrap_or(own);
-    let set = fill(directory)?;
-    make_private(directory);
-    Ok(set)
+    NewDirectories::reserve(&[own])?.restore(backup, members, token)
 }
 
 /// Searches the log entries that follow a backup for the point at which a restore would stop. `logs` is the
@@ -156,10 +143,91 @@ pub fn restore_to_point(
     members: MemberSet,
     token: &str,
 ) -> Result<SetId, BackupError> {
-    // A directory id must not be zero, so the lowest bit is set.
-    let bits = u128::from(random()) << 64 | u128::from(random() | 1);
-    let directory = DirectoryId::from_bytes(bits.to_le_bytes()).expect("it is not zero");
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let members = &crate::settings::without_stand_ins(members);
-    fill_privately(own, |own| point.make(own, NewMember { id, members, token, directory, now }))
+    NewDirectories::reserve(&[own])?.restore_to_point(point, &[id], members, token)
+}
+
+/// The member directories of one restore, on which no replica starts until it is complete. A restore that is
+/// refused leaves them as it has found them [HARD-70].
+pub struct NewDirectories {
+    // The fields are dropped in this order, because a directory must have lost its mark to be removed.
+    targets: RestoreTargets,
+    _created: Created,
+}
+
+/// The directories that a restore has created, each before its parent. Those that stay empty are removed.
+struct Created(Vec<PathBuf>);
+
+impl Drop for Created {
+    fn drop(&mut self) {
+        for directory in &self.0 {
+            // This fails for a directory with files, as it should.
+            let _ = fs::remove_dir(directory);
+        }
+    }
+}
+
+impl NewDirectories {
+    /// Creates and marks the directories. A symbolic link is resolved once, and all steps use its target.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn reserve(paths: &[&Path]) -> Result<NewDirectories, BackupError> {
+        let resolve = |path: &&Path| {
+            let target = if path.is_symlink() { path.canonicalize().ok() } else { None };
+            target.unwrap_or_else(|| path.to_path_buf())
+        };
+        let paths: Vec<PathBuf> = paths.iter().map(resolve).collect();
+        let is_missing = |path: &&Path| {
+            path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+        };
+        let missing = paths.iter().flat_map(|path| path.ancestors().take_while(is_missing));
+        let created = Created(missing.map(Path::to_owned).collect());
+        let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
+        Ok(NewDirectories { targets: RestoreTargets::reserve(&disk, paths)?, _created: created })
+    }
+
+    /// Like [`restore_with_token`], for all the directories.
+    ///
+    /// # Errors
+    /// Like [`restore_with_token`].
+    pub fn restore(self, backup: &Path, members: MemberSet, token: &str) -> Result<SetId, BackupError> {
+        let members = crate::settings::without_stand_ins(members);
+        self.fill_privately(|targets| targets.restore(backup, &members, token))
+    }
+
+    /// Like [`restore_to_point`], for all the directories. `ids` has their members, in the same order.
+    ///
+    /// # Errors
+    /// Like [`restore_to_point`].
+    pub fn restore_to_point(
+        self,
+        point: &RestorePoint,
+        ids: &[MemberId],
+        members: MemberSet,
+        token: &str,
+    ) -> Result<SetId, BackupError> {
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let members = &crate::settings::without_stand_ins(members);
+        let new_member = |&id| {
+            // A directory id must not be zero, so the lowest bit is set.
+            let bits = u128::from(random()) << 64 | u128::from(random() | 1);
+            let directory = DirectoryId::from_bytes(bits.to_le_bytes()).expect("it is not zero");
+            NewMember { id, members, token, directory, now }
+        };
+        let new_members: Vec<_> = ids.iter().map(new_member).collect();
+        self.fill_privately(|targets| point.make_all(targets, &new_members))
+    }
+
+    /// Calls `fill`, and then makes the directories inaccessible to other users.
+    fn fill_privately(
+        self,
+        fill: impl FnOnce(RestoreTargets) -> Result<SetId, BackupError>,
+    ) -> Result<SetId, BackupError> {
+        let paths = self.targets.paths().to_vec();
+        let set = fill(self.targets)?;
+        for path in paths {
+            make_private(&path);
+        }
+        Ok(set)
+    }
 }

@@ -9,7 +9,7 @@ mod timer;
 pub use crate::node::files::receive_state;
 pub(crate) use crate::node::files::{FileSettings, Files, reserve_for};
 pub use backup::{
-    BackupError, check_backup_path, find_restore_point, restore_directory, restore_to_point,
+    BackupError, NewDirectories, check_backup_path, find_restore_point, restore_directory, restore_to_point,
     restore_with_token, write_backup, write_state_backup, write_unchecked_backup,
 };
 pub use copying::Copying;

@@ -78,3 +78,20 @@ fn a_start_prepares_restores_and_listens() {
     let retry = |retry: BindRetry| (retry.attempts, retry.pause.as_secs());
     assert_eq!((retry(BindRetry::PACKETS), retry(BindRetry::LEARN)), ((60, 5), (120, 1)));
 }
+
+/// The directory stays as it is, so that the restore can be repeated [HARD-70].
+#[test]
+fn no_replica_starts_where_a_restore_has_not_finished() {
+    let place = TestDirectory::new();
+    let node = place.node(0);
+    let own = place.path().join(node.id.to_string());
+    let restore = crate::replica::NewDirectories::reserve(&[&own]).unwrap();
+    let members = MemberSet { nodes: vec![node.clone()], cookie: Bytes::new() };
+    let config = place.config().member_id_in_working_dir(true).build().unwrap();
+    let setup = Setup::new(config, ProtocolVersion::V6, node).members(members);
+    let error = Replica::start(setup, Arc::new(Threads::default())).unwrap_err().to_string();
+    assert!(error.contains("a restore into this directory has not finished"), "{error}");
+    assert_eq!(std::fs::read_dir(&own).unwrap().count(), 1);
+    drop(restore);
+    assert!(!own.exists());
+}

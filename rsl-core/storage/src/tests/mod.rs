@@ -35,6 +35,7 @@ mod promises;
 mod replaced;
 mod restart;
 mod restore_point;
+mod restore_targets;
 mod room;
 mod scenarios;
 #[cfg(all(feature = "os", windows))]

@@ -7,11 +7,11 @@ use super::linked::{chain, linked};
 use super::new_set::{as_vote, new_members, shared, two_changes};
 use super::*;
 use crate::format::{Lineage, Promise};
-use crate::tools::{NewMember, RestorePoint, Timekeeping, Until};
+use crate::tools::{NewMember, RestorePoint, Timekeeping, Until, is_being_restored};
 use crate::types::{CommandPosition, DirectoryId, SetId};
 
 /// The state of a service with a time, and each of its requests, ends in `@` and one byte of time.
-const TIMEKEEPING: Timekeeping = Timekeeping {
+pub(super) const TIMEKEEPING: Timekeeping = Timekeeping {
     of_state: |state| time_in(&std::io::read_to_string(state).unwrap().into_bytes()),
     after: |time, vote| vote.request_slices().filter_map(time_in).fold(time, u64::max),
     alarm: |time| format!(" alarm@{time}").into(),
@@ -57,7 +57,7 @@ fn source(records: &[Record], next: &Record, state: &str) -> MemDisk {
     disk
 }
 
-fn timed() -> MemDisk {
+pub(super) fn timed() -> MemDisk {
     source(&timed_log(1), &timed_log(1)[3], "ab@2")
 }
 
@@ -73,7 +73,7 @@ fn restore_until(disk: &MemDisk, until: Until) -> Result<SetId, String> {
     restore_as(disk, until, new_members(), "")
 }
 
-fn start_new(disk: &MemDisk) -> Result<(Restored, String), RestoreError> {
+pub(super) fn start_new(disk: &MemDisk) -> Result<(Restored, String), RestoreError> {
     let directory = Directory::open(shared(disk), &path("new")).unwrap();
     let mut app = App::default();
     let restored =
@@ -271,8 +271,10 @@ fn a_power_failure_leaves_no_other_history_under_the_identity() {
         kept.end_process();
         for disk in [lost, kept] {
             let has_identity = matches!(read_lineage(&disk, &path("new")), Ok(Some(_)));
-            if disk.get(&path("new/2.codex")).is_none() {
-                assert!(!has_identity || start_new(&disk.fork()).is_err(), "{calls} calls");
+            let lacks_checkpoint = disk.get(&path("new/2.codex")).is_none();
+            // A replica of an earlier release ignores the mark.
+            assert!(!(lacks_checkpoint && has_identity) || start_new(&disk.fork()).is_err(), "{calls} calls");
+            if lacks_checkpoint || is_being_restored(&disk, &path("new")).unwrap() {
                 assert_eq!(restore_until(&disk, until), Ok(set), "{calls} calls");
             }
             assert_eq!(start_new(&disk).unwrap().1, "ab@2 c@3 d@4 alarm@6");

@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::Usable;
-use crate::format::{JOURNAL_FILE, Progress, TEMP_DIRECTORY};
+use super::{UNFINISHED_RESTORE, Usable};
+use crate::format::{JOURNAL_FILE, Progress, RESTORING_FILE, TEMP_DIRECTORY};
 use crate::history::{owner, settings};
 use crate::plan::{SimulatedApplication, plan_with_target};
 use crate::replay::PeerRepair;
@@ -74,6 +74,9 @@ pub fn shortfall(disk: &Arc<dyn Disk>, dir: &Path, usable: Usable<'_>) -> io::Re
 /// fail, or the directory has no logs and no checkpoints.
 #[must_use]
 pub fn start_refusal(disk: &dyn Disk, dir: &Path, plan: &Plan) -> Option<String> {
+    if super::is_being_restored(disk, dir).unwrap_or_default() {
+        return Some(format!("this library does not start: {UNFINISHED_RESTORE}"));
+    }
     match (IdentityAtStart::read(disk, dir), &plan.outcome) {
         (identity @ IdentityAtStart::Unreadable(_), _) => {
             Some(format!("this library does not start: {identity}"))
@@ -94,12 +97,16 @@ pub(super) fn start_refusal_with_members(
     start_refusal(&**disk, dir, &plan_start(disk, dir, Some(Arc::default()), zeroes_ahead, usable))
 }
 
-/// Returns a message if the listing of the directory has no log and no checkpoint. The message lists
-/// subdirectories that have such files, in case the user named the parent directory.
+/// Returns a message if the listing of the directory has no log and no checkpoint, or only those of an
+/// unfinished restore. The message lists subdirectories that have such files, in case the user named the
+/// parent directory.
 #[must_use]
 pub fn without_history(disk: &dyn Disk, dir: &Path) -> Option<String> {
     let holds_some = |listing: &Listing| !listing.logs.is_empty() || !listing.checkpoints.is_empty();
     let listing = Listing::read(disk, dir).unwrap_or_default();
+    if listing.has(RESTORING_FILE) {
+        return Some(UNFINISHED_RESTORE.to_owned());
+    }
     if holds_some(&listing) {
         return None;
     }

@@ -13,6 +13,7 @@ mod paths;
 mod recover;
 mod restore;
 mod restore_point;
+mod restore_targets;
 mod skip;
 
 use std::io;
@@ -26,6 +27,7 @@ pub use paths::{is_replica_file, member_directory};
 pub use recover::{NewSet, NoChoice, choose_survivor, examine_survivor};
 pub use restore::{BackupError, restore_directory, restore_with_token, restored_members};
 pub use restore_point::{NewMember, RestorePoint};
+pub use restore_targets::{RestoreTargets, UNFINISHED_RESTORE, is_being_restored};
 pub use skip::{cancel_skip, order_skip};
 
 use crate::directory::sync_name;

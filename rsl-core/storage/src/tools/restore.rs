@@ -4,15 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::create_directories;
-use crate::format::{CheckpointHeader, FileName, IDENTITY_FILE, Lineage};
+use super::restore_targets::{RestoreTargets, Source};
+use crate::format::{CheckpointHeader, FileName, Lineage};
 use crate::history::checksum_of;
 use crate::rewrite::{PendingChange, changed_header, rewrite};
-use crate::right_to_vote::identity::{SCRATCH, checksum_of_ids, write_lineage};
+use crate::right_to_vote::identity::{checksum_of_ids, write_lineage};
 use crate::types::{MemberSet, Node, SetId};
 use crate::{
-    CheckpointError, CheckpointReader, DirectoryError, Disk, DiskFile, OpenMode, RewriteError,
-    StoredPosition, read_identity,
+    CheckpointError, CheckpointReader, DirectoryError, Disk, DiskFile, OpenMode, RewriteError, StoredPosition,
 };
 
 /// Why a backup cannot be restored.
@@ -92,6 +91,9 @@ pub fn restore_directory(
 /// set. The identity is derived from the backup, the member ids and `token`. So machines that restore
 /// independently get the same identity, while other sets get a different one [V7-45].
 ///
+/// No replica starts on the directory until the restore is complete. After an interruption, the call can be
+/// repeated [HARD-70].
+///
 /// # Errors
 /// When the directory already has files, or the backup is damaged.
 pub fn restore_with_token(
@@ -101,37 +103,35 @@ pub fn restore_with_token(
     members: MemberSet,
     token: &str,
 ) -> Result<SetId, BackupError> {
-    let (_, state, sum) = open_backup(&**disk, backup)?;
-    let name = FileName::Checkpoint(state.header().executed).to_string();
-    create_directories(&**disk, own).map_err(failed(own))?;
-    let next_vote = state.header().next_vote.encoded();
-    let set = SetId::derived(sum, checksum_of_ids(&[next_vote, token.as_bytes()].concat(), &members.nodes));
-    // The directory must be empty, except for `lost+found`, which exists at the root of a volume, and files
-    // left by an interrupted restore. The leftover files will be overwritten, so the backup itself must not
-    // be one of them.
-    let lacks_directory_id = read_identity(&**disk, own).is_ok_and(|identity| identity.is_none());
-    let is_tolerated = |entry: &str| {
-        let is_temporary = entry == format!("{name}.tmp") || entry == SCRATCH;
-        // An identity file without a directory id shows that no replica has started here.
-        let is_left_over = is_temporary || (entry == IDENTITY_FILE && lacks_directory_id);
-        entry == "lost+found" || (is_left_over && !backup.ends_with(entry))
-    };
-    if !disk.list(own).map_err(failed(own))?.iter().all(|entry| is_tolerated(&entry.name)) {
-        return Err(BackupError::NotEmpty(own.to_owned()));
+    RestoreTargets::reserve(disk, vec![own.to_owned()])?.restore(backup, &members, token)
+}
+
+impl RestoreTargets {
+    /// Like [`restore_with_token`], for all the directories.
+    ///
+    /// # Errors
+    /// When a directory already has files, or the backup is damaged.
+    pub fn restore(self, backup: &Path, members: &MemberSet, token: &str) -> Result<SetId, BackupError> {
+        let disk = &Arc::clone(&self.disk);
+        let (_, state, sum) = open_backup(&**disk, backup)?;
+        let decree = state.header().executed;
+        let next_vote = state.header().next_vote.encoded();
+        let ids = checksum_of_ids(&[next_vote, token.as_bytes()].concat(), &members.nodes);
+        let set = SetId::derived(sum, ids);
+        // Check that the members can be used, before any file is written.
+        let same_version = None;
+        changed_header(state.header(), same_version, members.clone())?;
+        self.fill(Source { backup, decree, set }, |_, own| {
+            // Write the set's identity first, so that a crash never leaves the state without it.
+            write_lineage(disk, own, &Lineage { set, forks: Vec::new() }).map_err(failed(own))?;
+            let target = own.join(FileName::Checkpoint(decree).to_string());
+            // Drop a pending change of the members. A member without a log does not vote while such a change
+            // is undecided, and no member of this set has a log [HARD-395].
+            let written = rewrite(disk, backup, &target, same_version, members.clone(), PendingChange::Drop);
+            written.map_err(|error| match error {
+                RewriteError::Io(error) => failed(&target)(error),
+                error => error.into(),
+            })
+        })
     }
-    // Check that the members can be used, before any file is written.
-    let same_version = None;
-    changed_header(state.header(), same_version, members.clone())?;
-    // Write the set's identity first, so that a crash never leaves the state without it.
-    write_lineage(disk, own, &Lineage { set, forks: Vec::new() }).map_err(failed(own))?;
-    let target = own.join(name);
-    // Drop a pending change of the members. A member without a log does not vote while such a change is
-    // undecided, and no member of this set has a log [HARD-395].
-    rewrite(disk, backup, &target, same_version, members, PendingChange::Drop).map_err(
-        |error| match error {
-            RewriteError::Io(error) => failed(&target)(error),
-            error => error.into(),
-        },
-    )?;
-    Ok(set)
 }

@@ -16,7 +16,8 @@ use super::chosen::{ChosenVotes, read_chosen};
 use super::cut::{Cut, LogsAfter, Timekeeping, Until};
 use super::foreign::contradiction;
 use super::restore::{BackupError, failed, open_backup, restored_members};
-use super::{create_directories, without_history};
+use super::restore_targets::{RestoreTargets, Source};
+use super::without_history;
 use crate::format::{
     CheckpointHeader, DirectoryRecord, FileName, Identity, Lineage, MAX_SKIPS, Promise, Record, Repairs,
 };
@@ -197,18 +198,32 @@ impl RestorePoint {
 
     /// Creates the data directory `own`, and returns the identity of the new set.
     ///
-    /// If a power failure leaves the directory incomplete, the call can be repeated. An incomplete directory
-    /// is harmless: either it has no identity file, logs or checkpoints yet, or a replica refuses to start
-    /// from it.
+    /// No replica starts on the directory until the restore is complete. After an interruption, the call can
+    /// be repeated [HARD-70].
     ///
     /// # Errors
     /// When the directory has files already, the members cannot be used, the logs have changed, or the disk
     /// fails.
     pub fn make(&self, own: &Path, member: NewMember<'_>) -> Result<SetId, BackupError> {
-        let disk = &self.logs.disk;
-        let not_a_member =
-            || failed(own)(io::Error::other(format!("{} is not among the members", member.id)));
-        let node = member.members.get(member.id).ok_or_else(not_a_member)?;
+        self.make_all(RestoreTargets::reserve(&self.logs.disk, vec![own.to_owned()])?, &[member])
+    }
+
+    /// Like [`make`](Self::make), for several directories. `members` has an entry for each, in their order.
+    ///
+    /// # Errors
+    /// Like [`make`](Self::make).
+    ///
+    /// # Panics
+    /// If `members` is empty, or its entries describe different sets.
+    pub fn make_all(&self, targets: RestoreTargets, members: &[NewMember<'_>]) -> Result<SetId, BackupError> {
+        let member = members[0];
+        let set = self.set_id(&member);
+        assert!(members.iter().all(|other| self.set_id(other) == set), "one restore makes one set");
+        let nodes = members.iter().zip(targets.paths()).map(|(member, own)| {
+            let not_a_member = || io::Error::other(format!("{} is not among the members", member.id));
+            member.members.get(member.id).ok_or_else(not_a_member).map_err(failed(own))
+        });
+        let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         let same_version = None;
         let mut header = changed_header(&self.header, same_version, member.members.clone())?;
         let votes = NewVotes::after(&header);
@@ -220,20 +235,29 @@ impl RestorePoint {
         header.next_vote = first_vote.map_err(RewriteError::from)?;
         header.promised = votes.template.ballot;
 
+        let source = Source { backup: &self.backup_path, decree: header.executed, set };
+        targets
+            .fill(source, |index, own| self.write(own, members[index], nodes[index], header.clone(), &votes))
+    }
+
+    /// Writes the files of one member into the directory `own`.
+    fn write(
+        &self,
+        own: &Path,
+        member: NewMember<'_>,
+        node: &Node,
+        header: CheckpointHeader,
+        votes: &NewVotes,
+    ) -> Result<(), BackupError> {
+        let disk = &self.logs.disk;
         let checkpoint = own.join(FileName::Checkpoint(header.executed).to_string());
         let unfinished = with_suffix(&checkpoint, ".tmp");
-        create_directories(&**disk, own).map_err(failed(own))?;
-        if !self.may_overwrite(own, &unfinished).map_err(failed(own))? {
-            return Err(BackupError::NotEmpty(own.to_owned()));
-        }
-
-        // Each step is durable before the next begins. The temporary checkpoint is written first: if the
-        // restore is interrupted, that file tells the next attempt that it may overwrite the directory's
-        // files. The log is written before the identity file, because a replica refuses to start with this
-        // log until the checkpoint has its final name.
+        // Each step is durable before the next begins. The log is written before the identity file, for
+        // replicas that do not know the mark of a restore. They refuse to start with this log until the
+        // checkpoint has its final name.
         self.write_checkpoint(header, &unfinished).map_err(failed(&unfinished))?;
         disk.sync_dir(own).map_err(failed(&unfinished))?;
-        self.write_log(own, &votes, member.members)?;
+        self.write_log(own, votes, member.members)?;
         let directory = Directory::open(Arc::clone(disk), own)?;
         // This member may already have been restored once, and may have voted after that earlier restore. So
         // it must ask the other members before it votes [HARD-395].
@@ -248,8 +272,7 @@ impl RestorePoint {
         // refuses any application store that the old set wrote [V7-45].
         let record = Lineage { set, forks: Vec::new() }.record(identity.claiming(identity.claim, member.now));
         directory.write_record(&record).map_err(failed(own))?;
-        publish(disk, &unfinished, &checkpoint).map_err(failed(&checkpoint))?;
-        Ok(set)
+        publish(disk, &unfinished, &checkpoint).map_err(failed(&checkpoint))
     }
 
     /// Derives the identity of the new set from a checksum. The checksum covers requests rather than votes,
@@ -261,18 +284,6 @@ impl RestorePoint {
         let bytes =
             [self.header.next_vote.encoded(), log.as_flattened(), &skips, member.token.as_bytes()].concat();
         SetId::derived(self.state_checksum, checksum_of_ids(&bytes, &member.members.nodes))
-    }
-
-    /// Returns whether the directory `new_dir` is empty, or holds only files left by an interrupted restore.
-    fn may_overwrite(&self, new_dir: &Path, unfinished: &Path) -> io::Result<bool> {
-        let listing = Listing::read(&*self.logs.disk, new_dir)?;
-        let has_unfinished = listing.entries.iter().any(|entry| unfinished.ends_with(&entry.name));
-        // The backup itself may have the name of that temporary file.
-        let may_be_the_backup = self.backup_path.ends_with(unfinished.file_name().unwrap_or_default());
-        let has_begun = has_unfinished && !may_be_the_backup;
-        let is_left_over = has_begun && listing.history().all(|name| name == self.log_name());
-        // Ignore `lost+found`, which exists at the root of a volume.
-        Ok(is_left_over || listing.entries.iter().all(|entry| entry.name == "lost+found"))
     }
 
     fn log_name(&self) -> String {
@@ -431,9 +442,7 @@ struct NewLog {
 
 impl NewLog {
     fn create(disk: &dyn Disk, path: &Path) -> io::Result<NewLog> {
-        // An interrupted restore may have left the file.
-        let file = disk.open(path, OpenMode::Write).or_else(|_| disk.open(path, OpenMode::Create))?;
-        file.set_len(0)?;
+        let file = disk.open(path, OpenMode::Create)?;
         Ok(NewLog { file, written: 0, buffer: Vec::new() })
     }
 
