@@ -201,3 +201,35 @@ tests:
           - { labels: '{alertname="RslArchiveBehind",job="rsl-b"}', value: 1 }
           - { labels: '{alertname="RslArchiveGap",job="rsl-b"}', value: 1 }
           - { labels: '{alertname="RslArchiveDown",job="rsl-c"}', value: 1 }
+  - name: archivers and a monitor that stay down for days, one in the job of its set, and an archiver whose target is removed
+    interval: 5m
+    input_series:
+      - { series: 'up{job="rsl-archive",instance="a"}', values: 1 1 0x620 }
+      - { series: 'rsl_archive_gaps{job="rsl-archive",instance="a"}', values: 0 0 stale }
+      - { series: 'up{job="rsl-orders",instance="b"}', values: 1 1 0x620 }
+      - { series: 'rsl_archive_gaps{job="rsl-orders",instance="b"}', values: 0 0 stale }
+      - { series: 'up{job="rsl-orders",instance="c"}', values: 1x620 }
+      - { series: 'rsl_running{job="rsl-orders",instance="c"}', values: 1x620 }
+      - { series: 'rsl_ready{job="rsl-orders",instance="c"}', values: 1x620 }
+      - { series: 'rsl_role{job="rsl-orders",instance="c",role="primary"}', values: 1x620 }
+      - { series: 'up{job="rsl-monitor",instance="d"}', values: 1 1 0x620 }
+      - { series: 'rsl_monitor_up{job="rsl-monitor",instance="d"}', values: 1 1 stale }
+      - { series: 'up{job="rsl-removed",instance="e"}', values: 1 1 0 stale }
+      - { series: 'rsl_archive_gaps{job="rsl-removed",instance="e"}', values: 0 0 stale }
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 50h
+        exp_samples:
+          - { labels: '{alertname="RslArchiveDown",job="rsl-archive"}', value: 1 }
+          - { labels: '{alertname="RslArchiveDown",job="rsl-orders"}', value: 1 }
+          - { labels: '{alertname="RslMonitorDown",job="rsl-monitor"}', value: 1 }
+  - name: a base that takes half an hour to copy, and one that is never taken
+    interval: 1m
+    input_series:
+      - { series: 'rsl_archive_base_overdue{job="slow"}', values: 0x50 1x30 0x10 }
+      - { series: 'rsl_archive_base_overdue{job="stuck"}', values: 1x90 }
+    promql_expr_test:
+      - expr: 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="RslArchiveBaseOverdue",job="stuck"}', value: 1 }

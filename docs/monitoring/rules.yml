@@ -9,13 +9,19 @@
 groups:
   - name: rsl
     rules:
+      # The targets that are an archiver or a monitor. One that is down stays known for as long as Prometheus tries to scrape it,
+      # and for a day after that.
+      - record: rsl:archiver
+        expr: group by (job, instance) (rsl_archive_gaps or (up == 0 and on (job, instance) last_over_time(rsl:archiver[1d])))
+      - record: rsl:monitor
+        expr: group by (job, instance) (rsl_monitor_up or (up == 0 and on (job, instance) last_over_time(rsl:monitor[1d])))
       - alert: RslNoPrimary
         expr: |
           (
             group by (job) (last_over_time(rsl_running[1d]))
             or (
-              max by (job) (up{job=~".*rsl.*"} unless on (job, instance) last_over_time(rsl_archive_gaps[1d])) == 0
-              unless on (job) last_over_time(rsl_monitor_up[1d])
+              max by (job) (up{job=~".*rsl.*"} unless on (job, instance) last_over_time(rsl:archiver[1d])) == 0
+              unless on (job) last_over_time(rsl:monitor[1d])
             )
           )
           unless on (job) rsl_role{role="primary"} == 1
@@ -44,10 +50,10 @@ groups:
         expr: |
           (
             up{job=~".*rsl.*"} == 0
-            unless on (job) last_over_time(rsl_monitor_up[1d])
-            unless on (job, instance) last_over_time(rsl_archive_gaps[1d])
+            unless on (job) last_over_time(rsl:monitor[1d])
+            unless on (job, instance) last_over_time(rsl:archiver[1d])
           )
-          or (up == 0 and on (job) last_over_time(rsl_running[1d]))
+          or (up == 0 and on (job) last_over_time(rsl_running[1d]) unless on (job, instance) last_over_time(rsl:archiver[1d]))
           or rsl_running == 0
         for: 2m
         labels:
@@ -245,7 +251,7 @@ groups:
           summary: "{{ $labels.job }} has no primary and takes no requests"
           runbook: "docs/RECOVERY.md#an-alert-of-the-monitor"
       - alert: RslMonitorDown
-        expr: group by (job) (last_over_time(rsl_monitor_up[1d])) unless on (job) rsl_monitor_up
+        expr: group by (job) (last_over_time(rsl:monitor[1d])) unless on (job) rsl_monitor_up
         for: 2m
         labels:
           severity: warning
@@ -280,7 +286,7 @@ groups:
           summary: "The archive at {{ $labels.instance }} has not caught up for five minutes"
           runbook: "docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap"
       - alert: RslArchiveDown
-        expr: group by (job, instance) (last_over_time(rsl_archive_gaps[1d])) unless on (job, instance) rsl_archive_gaps
+        expr: group by (job, instance) (last_over_time(rsl:archiver[1d])) unless on (job, instance) rsl_archive_gaps
         for: 2m
         labels:
           severity: warning
@@ -295,4 +301,13 @@ groups:
         annotations:
           summary: "The archive at {{ $labels.instance }} has a new gap, or needs a base"
           description: "It continues from the next base. If it waits for one, run `rsl checkpoint MEMBER`."
+          runbook: "docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap"
+      - alert: RslArchiveBaseOverdue
+        expr: rsl_archive_base_overdue == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The archive at {{ $labels.instance }} takes no new base, although one is due and the set has a newer checkpoint"
+          description: "The archive keeps growing, and a restore takes longer. The archiver's output says why it takes none."
           runbook: "docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap"

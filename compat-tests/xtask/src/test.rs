@@ -45,7 +45,7 @@ const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Run what CI runs after the tests: the simulator's unit tests, the other seeds, and the checks of other
-    /// features, the headers for Windows, the installation, the examples and the manual.
+    /// features, the headers for Windows, the alerts, the installation, the examples and the manual.
     #[arg(long)]
     rest: bool,
     /// Run only the steps with this in their name, those of `--rest` too; may be repeated.
@@ -114,6 +114,7 @@ fn run_rest(steps: &mut Steps) {
     steps.beside(computing, |steps| {
         steps.run("headers for Windows", windows_headers::check_usual);
         check_features(steps);
+        steps.run("alerts", test_alerts);
         languages::add_guide_step(steps);
         install::check(steps);
         readme::add_steps(steps);
@@ -151,6 +152,11 @@ fn lints() -> Vec<(String, Command)> {
         commands.push((name.to_owned(), steps::when_idle(&clippy)));
     }
     commands
+}
+
+fn test_alerts() -> Result<Outcome> {
+    let tests = root().join("docs/monitoring/rules.test.yml");
+    steps::command(prerequisites::promtool()?.args(["test", "rules"]).arg(tests))
 }
 
 /// The core compiles without its default features.

@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use compat_support::consent;
 use compat_support::managed::Sdk;
+use compat_support::{consent, native};
 
 use crate::base::cargo::cargo;
 use crate::base::sources::root;
@@ -135,6 +135,40 @@ fn command(words: &str, path: &OsStr) -> Command {
 
 fn succeeds(command: &mut Command) -> bool {
     command.status().is_ok_and(|status| status.success())
+}
+
+/// The checker of Prometheus' rules. If it is missing, it is unpacked from Debian's package into the target
+/// directory, because an installation of that package would start the server.
+pub(crate) fn promtool() -> Result<Command> {
+    let path = &std::env::var_os("PATH").unwrap_or_default();
+    if is_program("promtool", path) {
+        return Ok(Command::new("promtool"));
+    }
+    let place = native::target().join("promtool");
+    let program = place.join("usr/bin/promtool");
+    if program.is_file() {
+        return Ok(Command::new(program));
+    }
+
+    let advice = "missing: promtool. Install the package `promtool` or `prometheus` of this system";
+    ensure!(is_program("apt-get", path) && consent::to_install("promtool with apt-get"), advice);
+    println!("unpacking promtool");
+    if let Some(as_root) = way_to_root(path) {
+        succeeds(&mut command(&format!("{as_root} apt-get -qq update"), path));
+    }
+    std::fs::create_dir_all(native::target())?;
+    let stage = tempfile::tempdir_in(native::target())?;
+    let download = |package| {
+        let mut apt_get = command(&format!("apt-get -qq download {package}"), path);
+        succeeds(apt_get.current_dir(&stage).stderr(Stdio::null()))
+    };
+    // From Debian 13 on, the tool has a package of its own.
+    ensure!(download("promtool") || download("prometheus"), advice);
+    let package = std::fs::read_dir(&stage)?.next().context(advice)??.path();
+    let files = stage.path().join("files");
+    ensure!(succeeds(command("dpkg-deb --extract", path).arg(package).arg(&files)), advice);
+    std::fs::rename(files, place)?;
+    Ok(Command::new(program))
 }
 
 /// Adds rustfmt and clippy, which the minimal profile of rustup leaves out.

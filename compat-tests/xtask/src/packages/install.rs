@@ -5,17 +5,19 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use compat_support::native;
 use compat_support::ports::lease;
 use compat_support::sample::Sample;
 
 use crate::base::steps::{self, Outcome, Steps};
-use crate::packages::contents;
+use crate::packages::contents::{self, Content};
 
 /// The programs that are built from the installed samples.
 pub(crate) const SAMPLES: [&str; 6] =
     ["counter", "keyvalue", "reconfigure", "counter_c", "store", "store_test"];
+
+const ARCHIVE_UNIT: &str = "share/rsl/rsl-archive@.service";
 
 /// Builds and installs. True.
 pub(crate) fn run(prefix: &Path) -> Result<bool> {
@@ -26,9 +28,19 @@ pub(crate) fn run(prefix: &Path) -> Result<bool> {
 
 /// Gives the paths of the installed files.
 fn install(prefix: &Path, built: &Path) -> Result<Vec<String>> {
-    let entries = contents::entries(built, "lib")?;
+    let mut entries = contents::entries(built, "lib")?;
+    let unit = entries.iter_mut().find(|entry| entry.path == ARCHIVE_UNIT).map(|entry| &mut entry.content);
+    let Some(Content::Text(unit)) = unit else { bail!("the package lacks {ARCHIVE_UNIT}") };
+    *unit = unit.replace("\nExecStart=rsl ", &format!("\n{} ", start_of_unit(prefix)?));
     contents::write(&entries, prefix)?;
     Ok(entries.into_iter().map(|entry| entry.path).collect())
+}
+
+/// The beginning of the line with which a unit of systemd runs the `rsl` below `prefix`.
+fn start_of_unit(prefix: &Path) -> Result<String> {
+    let program = std::path::absolute(prefix.join("bin/rsl"))?.display().to_string().replace('%', "%%");
+    let quote = if program.contains(char::is_whitespace) { "\"" } else { "" };
+    Ok(format!("ExecStart={quote}{program}{quote}"))
 }
 
 /// Installs, moves what was installed, and builds and runs the samples from there in every way.
@@ -43,6 +55,8 @@ pub(crate) fn check(steps: &mut Steps) {
         install(&place.join("first"), &contents::build_quickly()?)?;
         fs::rename(place.join("first"), &prefix)?;
         installed = true;
+        let start = start_of_unit(&place.join("first"))?;
+        ensure!(fs::read_to_string(prefix.join(ARCHIVE_UNIT))?.contains(&start), "the unit lacks `{start}`");
         steps::command(Command::new(prefix.join("bin/rsl")).arg("--version"))
     });
     for way in [Way::PkgConfig, Way::CMake] {
