@@ -57,15 +57,20 @@ impl InMemory {
         Some(bytes.windows(4).any(|word| word == b"sum "))
     }
 
-    /// Repeats the call, because an election on a busy machine can fail it.
+    /// Repeats the call, because an election on a busy machine can fail it, or elect a member whose digest
+    /// fails.
     async fn checkpoint(&self) {
         let mut wait = test_support::Wait::begin();
         loop {
-            let leader = self.running.iter().flatten().find(|member| member.is_leader());
-            if let Some(leader) = leader
-                && leader.checkpoint().await.is_ok()
-            {
-                return;
+            if let Some(leader) = self.running.iter().flatten().find(|member| member.is_leader()) {
+                match leader.checkpoint().await {
+                    Ok(_) => return,
+                    // During an upgrade the leader saves the checkpoint itself, which needs its own digest.
+                    Err(WriteError::Unproven(why)) if why.contains("no such column") => {
+                        leader.transfer_leadership().await;
+                    }
+                    Err(_) => {}
+                }
             }
             tokio::time::sleep(wait.next_pause("no checkpoint")).await;
         }
