@@ -550,8 +550,8 @@ rsl_status RSL_CALL rsl_replica_read_recent(const struct rsl_replica *replica,
 // receives a state may call this function.
 rsl_status RSL_CALL rsl_replica_read_local(const struct rsl_replica *replica, rsl_read_fn read, void *ctx);
 
-// Completes when the set is available and this member is up to date. It also completes if the replica stops
-// first.
+// Completes when the set is available and this member is up to date. The only voter of a set also waits
+// until it leads, for at most `read_timeout`. The call also completes if the replica stops first.
 rsl_status RSL_CALL rsl_replica_ready(const struct rsl_replica *replica, rsl_done_fn done, void *ctx);
 
 // Completes when the replica has ended: with RSL_OUTCOME_OK after a stop, and with RSL_OUTCOME_FAILED and

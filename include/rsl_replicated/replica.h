@@ -179,7 +179,7 @@ public:
             [&](auto done, void* ctx) { return rsl_replica_progress_changed(handle(), &old, done, ctx); });
     }
 
-    // Completes when the set works and this member is up to date.
+    // Completes when the set works and this member is up to date. A sole voter also waits until it leads, for at most read_timeout.
     Call<void> ready() const {
         return begin([&](auto done, void* ctx) { return rsl_replica_ready(handle(), done, ctx); });
     }

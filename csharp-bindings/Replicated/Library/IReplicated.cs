@@ -21,7 +21,7 @@ public interface IReplicated : IAsyncDisposable, IDisposable
     /// <summary>Returns whether this member is ready, is waiting or has failed. It blocks for a second at most.</summary>
     MemberHealth CheckHealth();
 
-    /// <summary>Waits until the set works and this member is up to date.</summary>
+    /// <summary>Waits until the set works and this member is up to date. A sole voter also waits until it leads, for at most read_timeout.</summary>
     Task ReadyAsync(CancellationToken cancellationToken = default);
 
     /// <summary>Waits until this member has ended.</summary>

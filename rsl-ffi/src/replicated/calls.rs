@@ -312,8 +312,8 @@ pub unsafe extern "C" fn rsl_replica_read_local(
     })
 }
 
-/// Completes when the set is available and this member is up to date. It also completes if the replica stops
-/// first.
+/// Completes when the set is available and this member is up to date. The only voter of a set also waits
+/// until it leads, for at most `read_timeout`. The call also completes if the replica stops first.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

@@ -161,18 +161,41 @@ impl<A: Replicable> Replicated<A> {
     }
 
     /// Waits until a consistent read succeeds, which shows that the set is available and this member is up to
-    /// date.
+    /// date. The only voter of a set then also waits until it leads, for at most the
+    /// [read timeout](crate::replicated::Settings::read_timeout).
     ///
     /// # Errors
     /// When the replica ends first.
     pub async fn ready(&self) -> Result<(), ReadError> {
         loop {
             match self.confirm_current().await {
+                Ok(()) => return self.await_lead_of_sole_voter().await,
                 Err(ReadError::TimedOut) => {}
-                result => return result,
+                Err(error) => return Err(error),
             }
             with_deadline(Instant::now() + READY_RETRY_INTERVAL, std::future::pending::<()>()).await;
         }
+    }
+
+    /// A sole voter can confirm a read just before it leads, and a write would then fail with `NotLeader`
+    /// although no other member can take it.
+    async fn await_lead_of_sole_voter(&self) -> Result<(), ReadError> {
+        let Inner { replica, machine, reads, .. } = &*self.inner;
+        let is_sole_voter = || {
+            let (_, members) = replica.configuration();
+            let voters = members.nodes.iter().filter(|node| node.is_voting());
+            voters.map(|node| node.id).eq([replica.node().id])
+        };
+        let until = reads.deadline();
+        let mut signal = machine.leader.subscribe();
+        while !self.is_leader() && is_sole_voter() && Instant::now() < until {
+            if self.has_ended() {
+                return Err(ReadError::Stopped);
+            }
+            // A change of the members gives no signal.
+            with_deadline(until.min(Instant::now() + READY_RETRY_INTERVAL), signal.changed()).await;
+        }
+        Ok(())
     }
 
     /// Makes a consistent read. If it succeeds, records that this member is up to date, which local reads and

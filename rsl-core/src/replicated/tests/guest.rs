@@ -172,3 +172,16 @@ async fn an_orderly_stop_of_the_leader_leaves_no_write_unknown() {
     }
     assert_eq!(set.same_state(|state| state.count).await, answered.load(Ordering::Relaxed) as u64);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sole_voter_leads_when_it_is_ready() {
+    let (place, members) = (Place::new(), members(1));
+    // The first start founds the set, and the others elect again.
+    for _ in 0..3 {
+        let member = Replicated::start(Settings::new(&place.0, "1", &members).unwrap(), Texts::default).await;
+        let member = member.unwrap();
+        member.ready().await.unwrap();
+        assert_eq!(member.write_many(&["a=1".to_owned(), "b=2".to_owned()]).await.unwrap().len(), 2);
+        member.shutdown().await;
+    }
+}
