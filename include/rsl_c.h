@@ -4,7 +4,8 @@
  * - A NULL or malformed argument gives a negative code and changes nothing; out-parameters are written on success only.
  * - Input is borrowed for the call and copied. What a callback gets is valid until it returns.
  * - Any thread may call it, callbacks included; it waits neither for a callback nor for another replica. Who creates,
- *   initializes, replays and destroys one machine does that in turn. None may be called in the child of a fork, or while the library is unloaded.
+ *   initializes, replays and destroys one machine does that in turn. None may be called while the library is unloaded,
+ *   or in the child of a fork that follows the start of a machine.
  * - A status is RSL_OK (0), a legacy code above 0, or a negative code with a text (rsl_last_error). On a machine that is
  *   not initialised, functions with a status give RSL_E_STATE, others 0; structs of a wrong size give RSL_E_ABI.
  * - What is handed out has one function that releases it; nothing is freed across the boundary otherwise.
@@ -204,7 +205,7 @@ typedef struct rsl_config {
   // The working directory; its parent has to exist.
   const char *working_dir;
   // The size limit for queued requests, in MiB. Queued reads have the same limit. 0 means 1024 MiB, or a
-  // quarter of `ulimit -v` if that is less. Not a legacy parameter.
+  // quarter of `ulimit -v` or `-d` if that is less. Not a legacy parameter.
   uint32_t request_queue_limit_mb;
   // Padding; always 0.
   uint32_t pad0;

@@ -87,6 +87,7 @@ pub unsafe extern "C" fn rsl_machine_initialize(
         node = borrow(self_node),
         spawn = sized_or_null(spawn_or_null),
     ] {
+        crate::log::restart_after_fork();
         // SAFETY: the caller passes a string or NULL.
         let directory = unsafe { crate::paths::working_directory(config.working_dir) }.map_err(|fail| fail.about("working_dir"))?;
         // SAFETY: the caller passes a valid view.
@@ -298,6 +299,7 @@ fn replay(
     machine: &Arc<Machine>,
     run: impl FnOnce(&Arc<dyn StateMachine>) -> Result<Replica, ReplayError>,
 ) -> Result<(), Fail> {
+    crate::log::restart_after_fork();
     // Clone the `Arc`, because a callback may release the machine's handle.
     let machine = &Arc::clone(machine);
     let _starting = Starting::begin(machine, "replay")?;

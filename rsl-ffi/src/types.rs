@@ -165,7 +165,7 @@ pub struct rsl_config {
     /// The working directory; its parent has to exist.
     pub working_dir: *const c_char,
     /// The size limit for queued requests, in MiB. Queued reads have the same limit. 0 means 1024 MiB, or a
-    /// quarter of `ulimit -v` if that is less. Not a legacy parameter.
+    /// quarter of `ulimit -v` or `-d` if that is less. Not a legacy parameter.
     pub request_queue_limit_mb: u32,
     /// Padding; always 0.
     pub pad0: u32,

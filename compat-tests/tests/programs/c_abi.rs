@@ -281,6 +281,19 @@ fn nothing_stays_behind_a_machine() {
     lives(150);
 }
 
+/// [CABI-23]
+#[cfg(target_os = "linux")]
+#[test]
+fn a_daemon_keeps_its_diagnostic_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = test_program(&program("daemon"));
+    let done = command.current_dir(&dir).arg(dir.path().join("data")).arg(free_port()).output().unwrap();
+    assert!(done.status.success() && done.stdout == b"done\n", "{done:?}");
+    let log = dir.path().join("diagnostics/Logs").read_dir().unwrap().next().unwrap().unwrap();
+    let text = std::fs::read_to_string(log.path()).unwrap();
+    assert!(text.contains("the replica was unloaded"), "{text}");
+}
+
 /// [CABI-44] A thousand times.
 #[cfg(target_os = "linux")]
 #[test]

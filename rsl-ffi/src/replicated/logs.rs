@@ -28,6 +28,7 @@ pub(super) fn open(table: &Arc<Table>) -> u32 {
         logs.retain(|_, (_, table)| table.strong_count() > 0);
         logs.insert(number, (table.level(), Arc::downgrade(table)));
     }
+    crate::log::restart_after_fork();
     crate::log::subscribe();
     tracing::callsite::rebuild_interest_cache();
     number

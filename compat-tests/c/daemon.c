@@ -1,0 +1,38 @@
+/* A classic daemon: rsl_init with a relative path, then fork, another working directory and no inherited file, then the start. */
+#define _GNU_SOURCE
+#include "check.h"
+
+#include <sys/wait.h>
+#include <unistd.h>
+
+int main(int count, char **words)
+{
+    CHECK(count == 3);
+    rsl_init_params params;
+    memset(&params, 0, sizeof params);
+    params.struct_size = sizeof params;
+    params.log_path = "diagnostics";
+    SAME(rsl_init(&params), RSL_OK);
+    pid_t child = fork();
+    CHECK(child >= 0);
+    if (child > 0) {
+        int status = 0;
+        CHECK(waitpid(child, &status, 0) == child && WIFEXITED(status));
+        _exit(WEXITSTATUS(status));
+    }
+    CHECK(chdir("/") == 0);
+    for (int descriptor = 3; descriptor < 64; descriptor++) {
+        close(descriptor);
+    }
+
+    static app self;
+    rsl_callbacks table = app_callbacks();
+    SAME(rsl_machine_create(&table, &self, &self.machine), RSL_OK);
+    rsl_spawn threads = app_threads();
+    app_start(&self, words[1], atoi(words[2]), &threads);
+    SAME(rsl_machine_unload(self.machine), RSL_OK);
+    rsl_machine_destroy(self.machine);
+    rsl_shutdown();
+    puts("done");
+    return 0;
+}
