@@ -74,6 +74,9 @@ fn a_held_set_goes_back(old: u32, is_on_disk: bool, has_backup: bool) {
     checkpoint(&set, &[4]);
     for id in 1..=4 {
         until(|| set.metric(id, "rsl_set_version_held") == Some(1.0));
+        // Only a new member may have got a checkpoint of the new build.
+        let may_lack_way_back = id == 4 && !is_on_disk;
+        assert!(may_lack_way_back || !set.output(id).contains("cannot go back"));
         // This would take the minute of its timeout, and lack these words, if it waited for the version.
         says(set.ask(id, APPEND), false, &format!("a member has the setting max_set_version = {old}"));
     }
@@ -148,4 +151,31 @@ pub(crate) fn a_held_member_without_its_old_files_goes_back_as_with_a_lost_disk(
     fs::remove_dir_all(set.path("data/3")).unwrap();
     roll(&mut set, &[3], 1);
     all_read(&mut set, r#"{"a":"1","b":"2"}"#);
+}
+
+pub(crate) fn a_held_member_without_a_way_back_says_so_and_is_not_offered_for_a_rollback() {
+    let is_on_disk = false;
+    let mut set = founded(5, 1, is_on_disk);
+    set.variables.insert(HOLD, "1");
+    roll(&mut set, &[1, 2, 3], 2);
+    checkpoint(&set, &[1, 2, 3]);
+
+    // The set has no checkpoint of the earlier build, so the new members begin with one of the new build.
+    (4..=5).for_each(|id| set.restart(id, 2));
+    until_ok(|| set.rsl(&format!("member set data/1 1,2,3,4@{},5@{}", set.address(4), set.address(5))));
+    for id in [4, 5] {
+        until(|| set.metric(id, "rsl_cannot_go_back") == Some(1.0));
+        until(|| set.output(id).contains("this member cannot go back"));
+    }
+    assert_eq!(set.metric(1, "rsl_cannot_go_back"), Some(0.0));
+
+    let until_advice = |set: &Set, end: &str| {
+        let advice = format!("all that have one run a newer build: upgrade this member too{end} (see");
+        until(|| set.rsl("member list data/5").unwrap_or_else(|printed| printed).contains(&advice));
+    };
+    (2..=3).for_each(|id| set.kill(id));
+    set.restart(5, 1);
+    until_advice(&set, ", or roll one of them back, namely member 1");
+    set.kill(1);
+    until_advice(&set, "");
 }

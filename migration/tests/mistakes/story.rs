@@ -40,6 +40,10 @@ pub(crate) fn trials() -> Vec<Trial> {
             "a_held_member_without_its_old_files_goes_back_as_with_a_lost_disk",
             held::a_held_member_without_its_old_files_goes_back_as_with_a_lost_disk,
         ),
+        trial(
+            "a_held_member_without_a_way_back_says_so_and_is_not_offered_for_a_rollback",
+            held::a_held_member_without_a_way_back_says_so_and_is_not_offered_for_a_rollback,
+        ),
     ]
 }
 

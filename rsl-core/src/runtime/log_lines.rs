@@ -30,6 +30,8 @@ pub struct LogThread<T> {
     queue: Mutex<Queue<T>>,
     progress: Arc<Progress>,
     thread: JoinHandle<()>,
+    /// The id of the process in which the thread runs.
+    process: u32,
 }
 
 #[derive(Debug)]
@@ -67,12 +69,27 @@ impl<T: Send + 'static> LogThread<T> {
             *thread_progress.written.lock() += 1;
             thread_progress.changed.notify_all();
         })?;
-        Ok(LogThread { queue: Mutex::new(Queue { sender, sent: 0, lost: 0 }), progress, thread })
+        Ok(LogThread {
+            queue: Mutex::new(Queue { sender, sent: 0, lost: 0 }),
+            progress,
+            thread,
+            process: std::process::id(),
+        })
+    }
+
+    /// Whether this process is a child of `fork`, and the thread runs only in its parent. The thread may have
+    /// held any of the locks at that moment, so the other methods then do nothing.
+    #[must_use]
+    pub fn is_inherited(&self) -> bool {
+        self.process != std::process::id()
     }
 
     /// Queues a line and waits until it is written, for at most `patience`. Does not wait if an earlier write
     /// is already stuck.
     pub fn write(&self, line: T, patience: Duration) {
+        if self.is_inherited() {
+            return;
+        }
         let number = {
             let mut queue = self.queue.lock();
             if queue.sender.try_send((line, queue.lost)).is_err() {
@@ -90,6 +107,9 @@ impl<T: Send + 'static> LogThread<T> {
 
     /// Waits until all queued lines are written, for at most `patience`.
     pub fn finish(&self, patience: Duration) {
+        if self.is_inherited() {
+            return;
+        }
         let sent = self.queue.lock().sent;
         self.progress.wait(sent, patience);
     }
@@ -97,6 +117,10 @@ impl<T: Send + 'static> LogThread<T> {
     /// Writes the queued lines and joins the thread. If that takes longer than `patience`, the thread ends by
     /// itself later.
     pub fn join(self, patience: Duration) {
+        if self.is_inherited() {
+            // Even dropping the handle would detach a thread that does not exist here.
+            return std::mem::forget(self);
+        }
         let Queue { sender, sent, .. } = self.queue.into_inner();
         drop(sender);
         // The thread counts its own end as one more written line.

@@ -234,11 +234,9 @@ settings! {
         /// or `load` that loses data can cost you the logs that still had that data. A running member then
         /// also drops its old state before it loads a copy, and local reads wait for that load.
         prove_checkpoints: bool = "on", by bool;
-        /// A build of a `Replicated` service must reproduce the digests that earlier builds have put into the
-        /// log. If you have changed the digest on purpose, the build should declare the version of the
-        /// service that made the change. For a build that does not, set this to that version. The digests of
-        /// lower versions are then ignored, and a value without a field in their commands only raises an
-        /// alert.
+        /// Superseded: let a build of a `Replicated` service declare the version that has changed its digest.
+        /// With this setting at that version, the digests of lower versions are ignored too, but the member
+        /// drops a value of their commands for which it has no field, and only raises an alert.
         digest_since_version: u32 = "0", by u32;
         /// The version of a `Replicated` service's set does not rise above this value, which may be 0. Set it
         /// to the present version during an upgrade, so that the earlier build can come back until you remove
@@ -303,10 +301,11 @@ settings! {
         scrub_interval: Duration = "24 h", by Duration;
         /// This setting limits the total size of the queued requests. The same limit applies separately to
         /// the queued reads. If the queue is empty, a single request or read may exceed this limit, up to
-        /// `max_message_size`. If `ulimit -v` limits the process's memory, the default is at most a quarter
-        /// of that limit [DEC-16]. An open write of a `Replicated` counts as its size plus 64 bytes, but uses
-        /// up to three times its size plus 1,600 bytes. So under such a limit, the default also keeps that
-        /// true cost within the quarter, and refuses further writes as `Busy`.
+        /// `max_message_size`. If `ulimit -v` or `ulimit -d` limits the process's memory, the default is at
+        /// most a quarter of that limit [DEC-16]. A container's limit is ignored. An open write of a
+        /// `Replicated` counts as its size plus 64 bytes, but uses up to three times its size plus 1,600
+        /// bytes. So under a `ulimit`, the default also keeps that true cost within the quarter, and refuses
+        /// further writes as `Busy`.
         queue_limit: ByteSize = "1 GiB", new "512 MiB", also "request-queue-limit-mb", by ByteSize;
         /// The replica saves or copies a checkpoint at no more than this many bytes per second, which leaves
         /// disk bandwidth for the log. `off` or zero means no limit. A low rate makes saving slow, and a

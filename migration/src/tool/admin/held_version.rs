@@ -11,6 +11,8 @@ pub(super) struct Hold {
     set_version: u32,
     /// The lowest value, which is the one that counts.
     max_set_version: u32,
+    /// Whether a member has a version to which the set would rise without the setting.
+    is_held: bool,
     /// The members that have the setting, with their values.
     holders: Vec<(MemberId, u32)>,
     /// The members that would raise the version as the primary, because their release lacks the setting.
@@ -37,14 +39,14 @@ impl Hold {
         let max_set_version = holders.iter().map(|(_, max)| *max).min()?;
         let set_version =
             reports().filter_map(|(_, report, _)| Some(report.state.as_ref()?.set_version)).max()?;
+        let limit = max_set_version.max(set_version);
+        let is_held = reports().any(|(_, report, _)| report.version > limit);
         // An earlier build holds the version back by itself, whatever its release is.
         let ignored_by = reports()
-            .filter(|(_, report, release)| {
-                is_before_1_4(release) && report.version > max_set_version.max(set_version)
-            })
+            .filter(|(_, report, release)| is_before_1_4(release) && report.version > limit)
             .map(|(id, ..)| id)
             .collect();
-        Some(Hold { set_version, max_set_version, holders, ignored_by })
+        Some(Hold { set_version, max_set_version, is_held, holders, ignored_by })
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
@@ -56,6 +58,9 @@ impl Hold {
             lines.push(format!(
                 "the version has already risen, so a build of version {max_set_version} cannot come back"
             ));
+        }
+        if !self.is_held {
+            lines.push("no answering member has a higher version, so nothing is held".to_owned());
         }
         for id in &self.ignored_by {
             lines.push(format!(
@@ -70,6 +75,7 @@ impl Hold {
         json!({
             "setVersion": self.set_version,
             "maxSetVersion": self.max_set_version,
+            "held": self.is_held,
             "members": self.holders.iter().map(holder).collect::<Vec<_>>(),
             "ignoredBy": self.ignored_by.iter().map(ToString::to_string).collect::<Vec<_>>(),
         })
@@ -112,5 +118,15 @@ mod tests {
             lines(&[("1.4.0", 1, Some(0))])[1],
             "the version has already risen, so a build of version 0 cannot come back"
         );
+    }
+
+    #[test]
+    fn a_hold_says_whether_it_holds() {
+        let nothing = "no answering member has a higher version, so nothing is held";
+        for (version, max_set_version, is_held) in [(2, 1, true), (1, 1, false), (2, 2, false), (3, 2, true)]
+        {
+            let lines = lines(&[("1.5.0", 1, None), ("1.5.0", version, Some(max_set_version))]);
+            assert_eq!(lines[1..], *if is_held { vec![] } else { vec![nothing] }, "{lines:?}");
+        }
     }
 }

@@ -87,6 +87,8 @@ spec:
             - {name: STORE_PROBES, value: "0.0.0.0:9464"}
             - {name: RSL_TLS_CERTS, value: "dir:/etc/rsl/certs"}
             - {name: RSL_ADMIN, value: "socket"}
+            # The library does not see a container's memory limit. Small open writes can use 25 times what they count here.
+            - {name: RSL_QUEUE_LIMIT, value: "16MiB"}
           ports:
             - {name: http, containerPort: 8000}
             - {name: probes, containerPort: 9464}

@@ -94,6 +94,8 @@ pub struct Files {
     way_back: Mutex<Option<way_back::WayBack>>,
     /// The setting `max_set_version` keeps those files until an operator removes it.
     is_version_held: AtomicBool,
+    /// The version is held, and those files are missing.
+    cannot_go_back: AtomicBool,
     /// Held while the files are checked for damage.
     scrubbing: Mutex<()>,
     damage: Mutex<damage::Damage>,
@@ -220,6 +222,7 @@ impl Files {
             chain: Mutex::default(),
             way_back: Mutex::default(),
             is_version_held: AtomicBool::new(false),
+            cannot_go_back: AtomicBool::new(false),
             scrubbing: Mutex::default(),
             damage: Mutex::default(),
             written: AtomicU64::new(0),

@@ -42,6 +42,7 @@ pub fn check_directory(files: &Files, state: &NodeState) -> Box<DirectoryCheck> 
     state.service.execution_record.write_progress(&state.progress);
     files.review_damage();
     files.check_way_back();
+    files.alert_about_missing_way_back(state);
     let directory = files.directory();
     let checkpoint = files.current_checkpoint();
     Box::new(DirectoryCheck {

@@ -19,6 +19,7 @@ use rsl_core_storage::{CheckpointReader, Listing};
 
 use super::Files;
 use crate::service_data::saved_by;
+use crate::shared::NodeState;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WayBack {
@@ -104,6 +105,44 @@ impl Files {
         if name.is_some_and(|name| self.directory.has_lost(&name.to_string(), 0)) {
             self.find_way_back();
         }
+    }
+
+    /// Whether a build with the version of the set could start on this directory. `None` if no rollback is
+    /// possible anyway.
+    pub(crate) fn has_way_back(&self) -> Option<bool> {
+        let WayBack { checkpoint, .. } = (*self.way_back.lock())?;
+        // The replica itself runs on these files, even if it has no log to offer yet.
+        let is_current = checkpoint.map(|info| info.decree) == self.current_checkpoint();
+        Some(is_current || self.offered().is_some())
+    }
+
+    /// Raises an alert if `max_set_version` holds the version for a rollback of which this member is not
+    /// capable. Blocks on disk I/O.
+    pub(super) fn alert_about_missing_way_back(&self, state: &NodeState) {
+        // An earlier build opens a store as it is. A member that still catches up may not have reached the
+        // version of the set, which decides what checkpoint it needs.
+        let needs_way_back =
+            state.service.is_version_at_its_hold() && !state.stored.is_on() && !state.progress.lacks_state();
+        let is_missing = || needs_way_back && self.has_way_back() == Some(false);
+        if is_missing() && !self.cannot_go_back() {
+            // The version of the set may have risen since the last search.
+            self.find_way_back();
+        }
+        let is_missing = is_missing();
+        let was_missing = self.cannot_go_back.swap(is_missing, Ordering::Relaxed);
+        if is_missing && !was_missing {
+            tracing::error!(
+                alert = true,
+                see = "docs/RECOVERY.md#a-member-cannot-go-back",
+                "max_set_version holds the version, but this member cannot go back to the earlier build: it has no \
+                 checkpoint of that build with all later logs. Keep the directories of the members without this alert"
+            );
+        }
+    }
+
+    /// Whether the alert about a missing way back is in force.
+    pub(crate) fn cannot_go_back(&self) -> bool {
+        self.cannot_go_back.load(Ordering::Relaxed)
     }
 
     /// Frees disk space by deleting one withdrawn checkpoint. Returns false if none can be deleted.

@@ -75,6 +75,7 @@ impl ValueCheck {
             return Err(io::Error::other(format!("this build has no field for its value `{shown}`. {CURE}")));
         }
         let is_new = values.note_dropped(&shown, self.decree);
+        values.has_dropped_unchecked |= self.strictness == Strictness::Alerts;
         drop(values);
         if is_new && self.strictness == Strictness::Alerts {
             tracing::error!(

@@ -147,6 +147,13 @@ impl ServiceState {
         self.max_set_version().is_some_and(|max| max.max(self.applied.lock().rules.version) < traits.version)
     }
 
+    /// Whether the version [is held](Self::is_version_held), and this member's state has risen as far as
+    /// `max_set_version` lets it.
+    pub(crate) fn is_version_at_its_hold(&self) -> bool {
+        let version = self.applied.lock().rules.version;
+        self.is_version_held() && self.max_set_version().is_some_and(|max| max <= version)
+    }
+
     /// Returns the decree up to which commands are not checked for unknown fields.
     pub fn readable_through(&self) -> Decree {
         Decree(self.readable_through.load(Ordering::Relaxed))

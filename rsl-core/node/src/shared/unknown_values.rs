@@ -16,6 +16,8 @@ pub(crate) struct UnknownValues {
     refused: BTreeSet<String>,
     /// The values that the present state has dropped from commands, each with the last decree that had one.
     dropped: BTreeMap<String, Decree>,
+    /// The present state has dropped a value from a command whose result no digest checks.
+    pub(crate) has_dropped_unchecked: bool,
 }
 
 /// The last name of a path such as `accounts.credit_limit`, without its style. A state and a command can
@@ -56,6 +58,7 @@ impl UnknownValues {
     /// Forgets what a state has dropped, because a load has replaced that state.
     pub(crate) fn forget_dropped(&mut self) {
         self.dropped.clear();
+        self.has_dropped_unchecked = false;
     }
 
     /// The names that can explain a wrong digest. The state has matched a digest at `matched`, which shows

@@ -140,7 +140,7 @@ fn write_verdict(
         f,
         ": {effect}. If its build is new, start the earlier one. If the digest was meant to change, give the service version {next_version}, \
          and let the build declare that its digest has changed in that version (see docs/SERVICES.md#a-build-that-changes-the-digest). \
-         Only if you cannot change the build, set digest_since_version to {next_version}. {CHOOSE_STATE} ({section})"
+         {CHOOSE_STATE} ({section})"
     )
 }
 

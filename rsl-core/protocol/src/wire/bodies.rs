@@ -216,6 +216,9 @@ bodies! {
         pub failed_digest: Option<Bytes>,
         /// The sender's setting `max_set_version`. Releases before 1.4.0 neither send nor obey it [V7-53].
         pub max_set_version: Option<u32>,
+        /// Whether a build with the version of the set could start on the sender's files. `None` if the
+        /// sender keeps no files for a rollback, or runs a release before 1.5.0 [V7-63].
+        pub has_way_back: Option<bool>,
     }
 
     /// The part of a [`ServiceReport`] about the sender's state. No field can be added, because this struct

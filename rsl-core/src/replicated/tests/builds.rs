@@ -165,7 +165,8 @@ async fn a_build_that_reads_the_past_differently_stops_at_its_first_start() {
     };
     for build in [Build::LoadsTooMuch, Build::CountsTwice, Build::OtherDigest] {
         let member = start(build, 0).await;
-        until(|| refusal(&member).is_some_and(|why| why.contains("set digest_since_version to 2"))).await;
+        until(|| refusal(&member).is_some_and(|why| why.contains("give the service version 2"))).await;
+        assert!(!refusal(&member).unwrap_or_default().contains("digest_since_version"));
         assert!(!member.is_leader() && member.version() == 1);
         member.shutdown().await;
     }

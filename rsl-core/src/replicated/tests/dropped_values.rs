@@ -155,9 +155,18 @@ async fn a_wrong_digest_names_the_dropped_value_and_does_not_offer_the_setting()
         assert!(why.contains(words), "{why}");
     }
     assert!(!why.contains("digest_since") && !why.contains("declare"), "{why}");
+    until(|| gauge(&member, "rsl_values_dropped") == Some(0.0)).await;
     member.shutdown().await;
     // A program of an earlier release that has the setting continues, as it always has.
     assert_eq!(service.amounts::<RenamesCommand>(2).await, [0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_only_the_setting_lets_pass_shows_in_a_metric() {
+    let service = Service::with_payments(false).await;
+    let member = service.start::<RenamesCommand>(2).await.unwrap();
+    until(|| gauge(&member, "rsl_values_dropped") == Some(1.0)).await;
+    member.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,4 +202,11 @@ async fn a_build_does_not_stop_at_a_value_that_it_writes_and_never_reads() {
     assert_eq!(old.read(Payments::amounts).await.unwrap(), [5]);
     new.replica().unload();
     old.replica().unload();
+}
+
+fn gauge<A: Replicable>(member: &Replicated<A>, name: &str) -> Option<f64> {
+    let address = format!(":{}\"", member.inner.replica.node().rsl_port);
+    let text = crate::metrics::text();
+    let line = text.lines().find(|line| line.starts_with(name) && line.contains(&address))?;
+    line.rsplit(' ').next()?.parse().ok()
 }

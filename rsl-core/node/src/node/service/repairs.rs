@@ -177,11 +177,17 @@ impl Service {
     /// waiting for.
     pub(crate) fn awaited_repair(&self, cx: &Context) -> Option<String> {
         if cx.state.progress.lacks_state() && self.has_only_newer_sources(cx) {
-            return Some(
-                "it needs the state of another member, and all that have one run a newer build: upgrade this member too, or roll one \
-                 of them back (see docs/SERVICES.md#upgrade-your-service)"
-                    .to_owned(),
-            );
+            let with_way_back = self.sources().filter(|member| self.has_way_back(*member));
+            let with_way_back: Vec<String> = with_way_back.map(|member| member.to_string()).collect();
+            let or_roll_back = if with_way_back.is_empty() {
+                String::new()
+            } else {
+                format!(", or roll one of them back, namely member {}", with_way_back.join(" or "))
+            };
+            return Some(format!(
+                "it needs the state of another member, and all that have one run a newer build: upgrade this member \
+                 too{or_roll_back} (see docs/SERVICES.md#upgrade-your-service)"
+            ));
         }
         if let Some((position, members)) = self.awaited_skip(cx) {
             let members: Vec<String> = members.iter().map(ToString::to_string).collect();
@@ -199,10 +205,13 @@ impl Service {
         }
         match cx.state.service.repairs.lock().pending {
             // The source was upgraded after the order.
-            Some(Repair::TakeState(source)) if !self.can_load_state_of(cx, source) => Some(format!(
-                "it has to copy the state of member {source}, which runs a newer build: upgrade this member too, or roll \
-                     that one back (see docs/SERVICES.md#upgrade-your-service)"
-            )),
+            Some(Repair::TakeState(source)) if !self.can_load_state_of(cx, source) => {
+                let or_roll_back = if self.has_way_back(source) { ", or roll that one back" } else { "" };
+                Some(format!(
+                    "it has to copy the state of member {source}, which runs a newer build: upgrade this member \
+                     too{or_roll_back} (see docs/SERVICES.md#upgrade-your-service)"
+                ))
+            }
             Some(Repair::TakeState(source)) => Some(format!(
                 "it copies the state of member {source}, as an operator has ordered \
                      (see docs/RECOVERY.md#a-service-that-is-not-deterministic)"

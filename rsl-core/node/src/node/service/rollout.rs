@@ -78,12 +78,24 @@ impl Service {
         report.version <= own.max(state.set_version)
     }
 
+    /// Whether `member` says that it can return to the earlier build. The rollback of any other member may
+    /// leave it unable to start, and so cost the set its majority.
+    pub(super) fn has_way_back(&self, member: MemberId) -> bool {
+        self.report_of(member).is_some_and(|report| report.has_way_back == Some(true))
+    }
+
+    /// The peers that have a usable state.
+    pub(super) fn sources(&self) -> impl Iterator<Item = MemberId> {
+        self.present
+            .iter()
+            .copied()
+            .filter(|member| self.state_of(*member).is_some_and(|state| state.is_sound))
+    }
+
     /// Returns true if some peers have a usable state, but each of them runs a newer build whose state this
     /// member cannot load.
     pub(super) fn has_only_newer_sources(&self, cx: &Context) -> bool {
-        let is_sound = |member: &&MemberId| self.state_of(**member).is_some_and(|state| state.is_sound);
-        let mut sources = self.present.iter().filter(is_sound).peekable();
-        sources.peek().is_some() && !sources.any(|member| self.can_load_state_of(cx, *member))
+        self.sources().next().is_some() && !self.sources().any(|member| self.can_load_state_of(cx, member))
     }
 
     /// The invariants of a rollout. `own` is the version of this build.

@@ -35,8 +35,9 @@ pub struct Findings {
 
 /// The fields that were added to `ServiceReport` after release 1.1.0. That release expects other fields
 /// directly after the report, so the report is encoded without these. They follow at the end of the answer,
-/// except `digest_took`, which tools do not get.
-const LATER_FIELDS: &[&str] = &["state", "digest_took", "checked", "failed_digest", "max_set_version"];
+/// except `digest_took` and `has_way_back`, which tools do not get.
+const LATER_FIELDS: &[&str] =
+    &["state", "digest_took", "checked", "failed_digest", "max_set_version", "has_way_back"];
 
 impl Findings {
     pub(super) fn put(&self, out: &mut BytesMut) {

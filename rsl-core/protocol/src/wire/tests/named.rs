@@ -142,7 +142,7 @@ fn own_messages() -> Vec<(Named, Message)> {
             Named::ForwardsEnded(sender(), vec![BatchId { run: 5, number: 6 }]),
             Message::Prepare(carrier(11, &[1, 5, 6], b"")),
         ),
-        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, &[0; 9]))),
+        (Named::ServiceReport(sender(), report.clone()), Message::Prepare(carrier(12, &reported, &[0; 10]))),
         (
             Named::ServiceAnswer(
                 sender(),
@@ -151,6 +151,7 @@ fn own_messages() -> Vec<(Named, Message)> {
                     digest_took: Some(Duration::from_micros(3)),
                     checked: Some(crate::wire::Checked::Contradicted),
                     max_set_version: Some(5),
+                    has_way_back: Some(true),
                     ..report
                 },
             ),
@@ -162,6 +163,7 @@ fn own_messages() -> Vec<(Named, Message)> {
                     stated.as_flattened(),
                     b"\0\x01\x03\0\0\0\0\0\0\0\x01\x04\0\0\0\0\0\0\0\0",
                     b"\x01\x05\0\0\0\0\0\0\0",
+                    b"\x01\x01\0\0\0\0\0\0\0",
                 ]
                 .concat(),
             )),
