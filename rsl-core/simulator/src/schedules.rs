@@ -11,7 +11,7 @@ use super::trace::Trace;
 use super::world::World;
 use crate::checks::excuses::Excuse;
 use crate::checks::soundness::{Soundness, voters_of};
-use crate::world::disk::{Harm, Loss};
+use crate::world::disk::{Crash, Harm, Loss};
 use crate::world::service::Flaw;
 use rsl_core_protocol::engine::{Limits, Role};
 use rsl_core_protocol::types::{ProtocolVersion, RareBranch};
@@ -103,6 +103,32 @@ fn a_wiped_member_catches_up_between_long_votes() {
         RareBranch::LongMessage.take_count() > 0
             && machine.soundness == Soundness::Lost
             && machine.process.is_some()
+    });
+}
+
+/// Only a checkpoint of more than a MiB is synced in the background. The disks fail and lose power around its
+/// saves and copies [XFER-59].
+#[test]
+fn a_wiped_member_copies_a_large_checkpoint_between_failures_of_the_disks() {
+    const LENGTH: u64 = 2_200_000;
+    let mut faults = vec![
+        (3, Fault::Pad { length: LENGTH }),
+        (8, Fault::Lose { node: 0, loss: Loss::Disk, down: SECOND }),
+    ];
+    for (at, node) in [(4, 1), (5, 2), (16, 0), (20, 1), (24, 2)] {
+        faults.push((at, Fault::Checkpoint { node }));
+    }
+    faults.extend([
+        (9, Fault::Crash { node: 0, crash: Crash::Power, fuse: Some(20), down: SECOND }),
+        (20, Fault::BrokenSync { node: 1, down: SECOND }),
+        (24, Fault::Crash { node: 2, crash: Crash::Power, fuse: Some(10), down: SECOND }),
+    ]);
+    faults.sort_by_key(|(at, _)| *at);
+    reach(sets(3, &faults), |world| {
+        let machine = &world.nodes[0];
+        let status = machine.process.as_ref().map(|process| process.node.status());
+        machine.soundness == Soundness::Lost
+            && status.is_some_and(|status| status.log_range.checkpoint_size > LENGTH)
     });
 }
 

@@ -139,10 +139,12 @@ impl From<HeaderError> for PublishError {
     }
 }
 
-/// The number of bytes written between two syncs. A single sync at the end would flush the whole checkpoint
-/// at once, and stall every log on the same disk. A smaller value delays requests less, but slows checkpoints
-/// on disks with slow syncs.
-const SYNC_INTERVAL: usize = 256 * 1024;
+/// The number of bytes written between the beginnings of two syncs. A single sync at the end would flush the
+/// whole checkpoint at once, and stall every log on the same disk. A smaller value delays requests less, but
+/// slows checkpoints on disks with slow syncs.
+const SYNC_INTERVAL: u64 = 1024 * 1024;
+/// A long write is split into parts of this size, so that a sync can begin between them.
+const WRITE_LEN: usize = 256 * 1024;
 
 /// A temporary checkpoint file in the `Temp` directory. It is deleted on drop, unless it has been given its
 /// final name [HARD-381].
@@ -150,8 +152,8 @@ pub(super) struct TempFile<'a> {
     directory: &'a Directory,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
-    /// Bytes written since the last sync.
-    unsynced: usize,
+    /// The number of bytes of the body that were written through this value.
+    written: u64,
     /// Whether a partly received file is kept, so that an interrupted transfer can be resumed.
     is_resumable: bool,
     /// Whether the file is kept when this value is dropped, because it has its final name or is needed later.
@@ -164,26 +166,34 @@ impl<'a> TempFile<'a> {
         path: PathBuf,
         file: Arc<dyn DiskFile>,
     ) -> TempFile<'a> {
-        TempFile { directory, path, file, unsynced: 0, is_resumable: true, is_kept_on_drop: false }
+        TempFile { directory, path, file, written: 0, is_resumable: true, is_kept_on_drop: false }
     }
 
     pub(super) fn new(directory: &'a Directory) -> io::Result<TempFile<'a>> {
         let (path, file) = directory.new_temp()?;
-        Ok(TempFile { directory, path, file, unsynced: 0, is_resumable: false, is_kept_on_drop: false })
+        Ok(TempFile { directory, path, file, written: 0, is_resumable: false, is_kept_on_drop: false })
     }
 
-    /// Writes the bytes, and syncs the file after every [`SYNC_INTERVAL`] bytes.
+    /// Writes the bytes, and begins a sync after every [`SYNC_INTERVAL`] bytes. That waits for the previous
+    /// sync, so the writer is never much more than two intervals ahead of the device [XFER-59].
     fn write_at(&mut self, mut offset: u64, bytes: &[u8]) -> io::Result<()> {
-        for part in bytes.chunks(SYNC_INTERVAL) {
+        for part in bytes.chunks(WRITE_LEN) {
             self.file.write_at(offset, part)?;
             offset += part.len() as u64;
-            self.unsynced += part.len();
-            if self.unsynced >= SYNC_INTERVAL {
-                self.file.sync()?;
-                self.unsynced = 0;
+            let next_sync_at = (self.written + 1).next_multiple_of(SYNC_INTERVAL);
+            self.written += part.len() as u64;
+            if self.written >= next_sync_at {
+                self.file.begin_sync()?;
             }
         }
         Ok(())
+    }
+
+    /// Keeps a copy that has broken off, if it can be resumed. It cannot after a failed sync, because the
+    /// next attempt would read the lost bytes from the cache and take them for durable [XFER-59].
+    fn keep_for_resuming(mut self) {
+        let has_begun_sync = self.written >= SYNC_INTERVAL;
+        self.is_kept_on_drop = self.is_resumable && (!has_begun_sync || self.file.sync().is_ok());
     }
 
     /// Syncs the file, verifies every block, and renames the file durably to its final
@@ -325,7 +335,7 @@ impl UnpublishedCheckpoint {
             directory,
             path: self.path,
             file: self.file,
-            unsynced: 0,
+            written: 0,
             is_resumable: false,
             is_kept_on_drop: false,
         }

@@ -73,6 +73,15 @@ pub trait DiskFile: ReadAt + Send + Sync {
         let _ = end;
     }
 
+    /// Begins to sync the bytes written so far, and may return before that has ended. First waits for the
+    /// sync that the previous call has begun. Only [`sync`](Self::sync) proves durability [XFER-59].
+    ///
+    /// # Errors
+    /// Like [`sync`](Self::sync). A failure after the return is reported by the next call of either method.
+    fn begin_sync(&self) -> io::Result<()> {
+        self.sync()
+    }
+
     /// Waits until all bytes and the file size are on stable storage.
     ///
     /// # Errors

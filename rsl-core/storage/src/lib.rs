@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `disk.rs` | [`Disk`]: the file system operations, and what survives a power failure |
 //! | `os.rs` | [`OsDisk`]: the file system of the operating system |
+//! | `background_sync.rs` | syncs a file on another thread while it is written |
 //! | `sys.rs` | the system calls that differ between operating systems |
 //! | `windows/` | shares files with other programs on Windows, and waits for those that are in use |
 //! | `mem/` | [`MemDisk`]: the file system in memory, for tests and the simulator |
@@ -51,7 +52,8 @@
 //!
 //! # Threads
 //!
-//! This module creates no threads. In a running replica these use it:
+//! The only thread that this module creates is `rsl write-back`, which syncs a large checkpoint while it is
+//! written. In a running replica these threads use the module:
 //!
 //! | thread | uses |
 //! |---|---|
@@ -67,6 +69,8 @@
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
 mod aside;
+#[cfg(feature = "os")]
+mod background_sync;
 mod checkpoint_reader;
 mod checkpoint_writer;
 mod conversion;

@@ -4,10 +4,11 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use super::background_sync::BackgroundSync;
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, OpenMode};
 use super::sys;
 use crate::descriptors::NotInherited;
@@ -32,11 +33,18 @@ pub struct OsDisk;
 /// An open file.
 #[derive(Debug)]
 struct OsFile {
-    file: File,
+    file: Arc<File>,
+    background: Mutex<BackgroundSync>,
     /// Whether the size was changed other than by appending. If so, a sync must include the metadata.
     resized: AtomicBool,
     /// Whether the system has refused direct I/O.
     needs_cache: AtomicBool,
+}
+
+impl OsFile {
+    fn background(&self) -> MutexGuard<'_, BackgroundSync> {
+        self.background.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl ReadAt for OsFile {
@@ -117,7 +125,14 @@ impl DiskFile for OsFile {
         }
     }
 
+    fn begin_sync(&self) -> io::Result<()> {
+        let file = Arc::clone(&self.file);
+        self.background().begin(move || file.sync_data())
+    }
+
     fn sync(&self) -> io::Result<()> {
+        // The system reports a failure only once, so the sync below would not repeat it.
+        self.background().finish()?;
         if self.resized.swap(false, Ordering::Relaxed) {
             self.file.sync_all()
         } else {
@@ -352,7 +367,12 @@ impl OsDisk {
     /// Wraps an open file as a `DiskFile`.
     #[must_use]
     pub fn adopt(file: File) -> Arc<dyn DiskFile> {
-        Arc::new(OsFile { file, resized: AtomicBool::new(false), needs_cache: AtomicBool::new(false) })
+        Arc::new(OsFile {
+            file: Arc::new(file),
+            background: Mutex::default(),
+            resized: AtomicBool::new(false),
+            needs_cache: AtomicBool::new(false),
+        })
     }
 
     /// Returns `OpenOptions` that fail if the last component of the path is a symbolic link.

@@ -42,7 +42,7 @@ pub(crate) fn finish_copy(
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => {
-                temp_file.is_kept_on_drop = temp_file.is_resumable;
+                temp_file.keep_for_resuming();
                 return Err(error.into());
             }
         };
@@ -51,7 +51,7 @@ pub(crate) fn finish_copy(
     }
     if let Some(expected) = expected {
         if received != expected {
-            temp_file.is_kept_on_drop = temp_file.is_resumable;
+            temp_file.keep_for_resuming();
             return Err(PublishError::Short { expected, received });
         }
         // A checkpoint without blocks does not record its own size. If the sender has more bytes than it

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
@@ -103,6 +104,9 @@ pub(super) struct MemFile {
     pub(super) id: usize,
     pub(super) epoch: u64,
     pub(super) writable: bool,
+    /// How many of the unsynced changes a sync in the background covers. That sync ends as late as it may,
+    /// which is when the next one is requested.
+    pub(super) syncing: AtomicUsize,
     pub(super) _handle: Arc<()>,
 }
 
@@ -123,6 +127,32 @@ impl MemFile {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
         Ok(state)
+    }
+
+    fn end_background_sync(&self) -> io::Result<()> {
+        let count = self.syncing.swap(0, Ordering::Relaxed);
+        if count > 0 { self.sync_oldest(count) } else { Ok(()) }
+    }
+
+    /// Syncs at most `count` changes.
+    fn sync_oldest(&self, count: usize) -> io::Result<()> {
+        let mut state = self.lock_for_writing()?;
+        let synced = state.count_sync();
+        // If the simulated process dies during this sync, return early. Its changes stay unsynced, but unlike
+        // after a failed sync, a later sync can still make them durable.
+        state.require_power()?;
+        let content = &mut state.files[self.id];
+        let count = count.min(content.unsynced.len());
+        if synced.is_err() {
+            // After a failed sync, the bytes become durable only if they are written again.
+            content.lost = content.lost.max(count);
+            return synced;
+        }
+        for change in content.unsynced.drain(..count).skip(content.lost) {
+            change.apply(&mut content.durable, change.weight());
+        }
+        content.lost = content.lost.saturating_sub(count);
+        Ok(())
     }
 
     /// Applies a change to the cached bytes. An injected fault may apply only a part, and fail the call.
@@ -190,23 +220,15 @@ impl DiskFile for MemFile {
         }
     }
 
-    fn sync(&self) -> io::Result<()> {
-        let mut state = self.lock_for_writing()?;
-        let synced = state.count_sync();
-        // If the simulated process dies during this sync, return early. Its changes stay unsynced, but unlike
-        // after a failed sync, a later sync can still make them durable.
-        state.require_power()?;
-        let content = &mut state.files[self.id];
-        if synced.is_err() {
-            // After a failed sync, the bytes become durable only if they are written again.
-            content.lost = content.unsynced.len();
-            return synced;
-        }
-        let lost = std::mem::take(&mut content.lost);
-        for change in std::mem::take(&mut content.unsynced).into_iter().skip(lost) {
-            change.apply(&mut content.durable, change.weight());
-        }
+    fn begin_sync(&self) -> io::Result<()> {
+        self.end_background_sync()?;
+        self.syncing.store(self.lock_for_writing()?.files[self.id].unsynced.len(), Ordering::Relaxed);
         Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.end_background_sync()?;
+        self.sync_oldest(usize::MAX)
     }
 
     fn rewrite(&self, from: u64) -> io::Result<()> {

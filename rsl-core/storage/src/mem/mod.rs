@@ -250,7 +250,7 @@ impl Disk for MemDisk {
         let handle = Arc::clone(&state.files[id].handles);
         drop(state);
         let writable = mode != OpenMode::Read;
-        Ok(Arc::new(MemFile { disk: self.clone(), id, epoch, writable, _handle: handle }))
+        Ok(Arc::new(MemFile { disk: self.clone(), id, epoch, writable, syncing: 0.into(), _handle: handle }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -424,10 +424,10 @@ fn retention_deletes_files() {
 }
 
 /// Whatever the size of a checkpoint, the disk has at most one portion of it to write when a log sync waits.
-/// This holds for saving with blocks, saving a raw body, and copying.
+/// This holds for saving with blocks, saving a raw body, and copying [XFER-59].
 #[test]
 fn a_large_checkpoint_is_synced_as_it_grows() {
-    const PORTION: usize = 1024 * 1024;
+    const PORTION: usize = 2304 * 1024;
     let temp = root().join("Temp");
     let unsynced = |disk: &MemDisk| {
         let mut most = 0;

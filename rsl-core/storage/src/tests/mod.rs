@@ -42,6 +42,7 @@ mod scenarios;
 mod sharing;
 mod shortfall;
 mod takeover;
+mod write_back;
 mod zeroes;
 
 /// The working directory of these tests.

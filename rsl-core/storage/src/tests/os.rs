@@ -17,7 +17,9 @@ fn files() {
     let file = OsDisk.open(&path, OpenMode::Create).unwrap();
     assert_eq!(error(OpenMode::Create), ErrorKind::AlreadyExists);
     file.write_at(0, b"hello world").unwrap();
+    file.begin_sync().unwrap();
     file.write_at(6, b"there").unwrap();
+    file.begin_sync().unwrap();
     file.sync().unwrap();
     let reader = OsDisk.open(&path, OpenMode::Read).unwrap();
     let mut buffer = [0; 8];

@@ -1,0 +1,92 @@
+//! A large checkpoint is synced in the background while it is written [XFER-59].
+//!
+//! After a failed sync, the cache still has the bytes and a later sync succeeds. So only the result of that
+//! one sync tells that the checkpoint would not survive a power failure.
+
+use std::io::{self, Read};
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use super::*;
+
+const SOURCE: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 4001);
+const MIB: usize = 1 << 20;
+/// Syncs begin after 1, 2 and 3 MiB. Each ends when the next one begins.
+const STATE_LEN: usize = 3 * MIB + MIB / 2;
+
+/// A stream during one MiB of which the syncs of a disk fail. If it ends there, they continue to fail.
+struct Breaking<'a> {
+    bytes: &'a [u8],
+    position: usize,
+    disk: &'a MemDisk,
+    /// The middle of that MiB.
+    broken_at: usize,
+}
+
+impl<'a> Breaking<'a> {
+    fn new(bytes: &'a [u8], disk: &'a MemDisk, broken_at: usize) -> Breaking<'a> {
+        Breaking { bytes, position: 0, disk, broken_at }
+    }
+}
+
+impl Read for Breaking<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = (&self.bytes[self.position..]).read(into)?;
+        self.position += count;
+        self.disk.set_broken(self.position.abs_diff(self.broken_at) < MIB / 2);
+        Ok(count)
+    }
+}
+
+fn source_file() -> (Vec<u8>, CopyRequest) {
+    let disk = disk();
+    checkpoint(&disk, 9, vote_of(ProtocolVersion::V6, 10, 1), ballot(1), &vec![7; STATE_LEN]);
+    let file = disk.get(&path("9.codex")).unwrap();
+    let size = file.len() as u64;
+    (file, CopyRequest { decree: Decree(9), size, promised: ballot(1), max_header: 1 << 20 })
+}
+
+/// The application ignores the errors of its writes. A body without blocks is written after each MiB
+/// [XFER-59].
+#[test]
+fn a_failed_sync_in_the_background_fails_a_save() {
+    for (broken_at, is_published) in [(MIB, true), (2 * MIB, false), (3 * MIB, false)] {
+        let disk = disk();
+        let directory = open(&disk);
+        let new = new_checkpoint(9, vote_of(ProtocolVersion::V2, 10, 1), ballot(1));
+        let mut writer = CheckpointWriter::new(&directory, new).unwrap();
+        let _ = io::copy(&mut Breaking::new(&vec![7; STATE_LEN], &disk, broken_at), &mut writer);
+        disk.set_broken(false);
+        assert_eq!(writer.finish().is_ok(), is_published, "{broken_at}");
+        let durable = disk.after_power_failure(|_, _| 0).get(&path("9.codex"));
+        assert_eq!(durable.is_some(), is_published);
+        assert!(durable == disk.get(&path("9.codex")));
+    }
+}
+
+/// [XFER-59]
+#[test]
+fn a_failed_sync_in_the_background_fails_a_copy() {
+    let (file, request) = source_file();
+    for (broken_at, is_published) in [(MIB, true), (2 * MIB, false), (3 * MIB, false)] {
+        let disk = disk();
+        let directory = open(&disk);
+        let copied = directory.copy_resumably(SOURCE, request, &mut Breaking::new(&file, &disk, broken_at));
+        assert_eq!((copied.is_ok(), directory.partial_copy()), (is_published, None), "{broken_at}");
+        let durable = disk.after_power_failure(|_, _| 0).get(&path("9.codex"));
+        assert!(durable.as_ref() == is_published.then_some(&file));
+    }
+}
+
+/// The stream breaks off while the first sync runs. The next attempt would not learn of its failure
+/// [XFER-55] [XFER-59].
+#[test]
+fn a_copy_is_not_continued_after_a_failed_sync() {
+    let (file, request) = source_file();
+    let part = &file[..MIB + MIB / 4];
+    for (broken_at, is_kept) in [(MIB, false), (3 * MIB, true)] {
+        let disk = disk();
+        let directory = open(&disk);
+        directory.copy_resumably(SOURCE, request, &mut Breaking::new(part, &disk, broken_at)).unwrap_err();
+        assert_eq!(directory.partial_copy().is_some(), is_kept);
+    }
+}
