@@ -240,6 +240,11 @@ impl Engine {
         // ever be free to elect a primary [XFER-53].
         let is_up_to_date = prepare.header.decree <= self.cx.accepted.decree() && !self.must_relearn();
         if is_up_to_date && prepare.header.ballot > self.cx.promised {
+            // An election does not wait for the choice of a checkpoint either [XFER-58].
+            self.end_answer_wait();
+            if self.cx.role != Role::Initializing {
+                return;
+            }
             let was_cancelled = self.learner.cancel_fetch_for_election(&self.cx, &mut self.out, candidate);
             if was_cancelled {
                 self.initialize();

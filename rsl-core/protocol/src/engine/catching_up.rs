@@ -85,6 +85,13 @@ impl Engine {
         }
     }
 
+    /// Stops waiting for the remaining status answers, and chooses among those that have arrived [XFER-58].
+    pub(super) fn end_answer_wait(&mut self) {
+        if self.learner.end_answer_wait() {
+            self.decide_round();
+        }
+    }
+
     /// Decides whether an election may follow a status round that has found nothing to fetch.
     fn on_up_to_date(&mut self, primary_is_active: bool) {
         if self.must_relearn() || self.leadership.awaits_application() || self.awaits_non_voter() {

@@ -209,6 +209,9 @@ impl Engine {
         if matches!(role, Role::Secondary | Role::Preparing) {
             self.admission.on_participating();
         }
+        if role != Role::Initializing {
+            self.learner.reset_answer_wait();
+        }
         self.cx.role = role;
         self.leadership.enter_role(&self.cx);
         self.proposer.enter_role(&self.cx);

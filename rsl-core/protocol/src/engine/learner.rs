@@ -25,7 +25,7 @@ use super::emitter::Emitter;
 use super::input::FetchOutcome;
 use super::report::Report;
 use super::window::Newest;
-use crate::types::{Decree, MemberId, Position};
+use crate::types::{Decree, Instant, MemberId, Position};
 use crate::wire::{Header, LogRange, Message, StatusResponse, Vote};
 
 pub(super) use records::Learned;
@@ -142,6 +142,16 @@ struct CheckpointCopy {
     decree: Decree,
 }
 
+/// The wait for the remaining status answers before a checkpoint is chosen. A replica waits once each time
+/// that it catches up [XFER-58].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum AnswerWait {
+    #[default]
+    NotBegun,
+    Until(Instant),
+    Over,
+}
+
 /// The state of catching up: the members' replies to this round of status queries, and the fetch chosen
 /// from those replies.
 #[derive(Debug, Default)]
@@ -161,6 +171,7 @@ pub(super) struct Learner {
     checkpoint_copy: Option<CheckpointCopy>,
     /// The members whose last fetch has timed out or was cancelled.
     silent: SilentSources,
+    answer_wait: AnswerWait,
 }
 
 impl Learner {
@@ -169,6 +180,28 @@ impl Learner {
         self.failed_logs.clear();
         self.failed_copies.clear();
         self.silent.start_round();
+    }
+
+    /// When the wait for the remaining status answers ends, if this replica is waiting.
+    pub(super) const fn answers_awaited_until(&self) -> Option<Instant> {
+        match self.answer_wait {
+            AnswerWait::Until(deadline) => Some(deadline),
+            AnswerWait::NotBegun | AnswerWait::Over => None,
+        }
+    }
+
+    /// Ends the wait for the remaining status answers. Returns false if this replica was not waiting.
+    pub(super) const fn end_answer_wait(&mut self) -> bool {
+        let was_waiting = self.answers_awaited_until().is_some();
+        if was_waiting {
+            self.answer_wait = AnswerWait::Over;
+        }
+        was_waiting
+    }
+
+    /// Lets this replica wait again when it next falls behind.
+    pub(super) const fn reset_answer_wait(&mut self) {
+        self.answer_wait = AnswerWait::NotBegun;
     }
 
     /// Returns true if `member` is avoided as a source, because it recently stopped responding during a
@@ -301,6 +334,7 @@ impl Learner {
         assert!(!self.is_fetching(), "one transfer at a time");
         assert_eq!(cx.role, Role::Initializing, "learning replicas are initializing");
         self.silent.remove(member);
+        self.end_answer_wait();
         let fetch = out.new_fetch();
         let header = Header { decree, ..cx.own_header(cx.accepted.ballot()) };
         self.vote_fetch = Some(VoteFetch {
@@ -365,6 +399,7 @@ impl Learner {
     /// Fetches the source's checkpoint, to replace this replica's state.
     pub(super) fn start_copy(&mut self, cx: &Context, out: &mut Emitter, source: Source) {
         self.silent.remove(source.member);
+        self.end_answer_wait();
         let id = out.fetch_checkpoint(cx, source.learn_address, &source.log);
         self.checkpoint_copy =
             Some(CheckpointCopy { id, source: source.member, decree: source.log.checkpointed_decree });

@@ -151,8 +151,8 @@ impl Report {
                 Some(*member),
             ),
             Report::CopiesAgain => (
-                "the others no longer serve the log after this replica's checkpoint, so it copies a newer one; if that repeats, it \
-                 falls further behind: raise checkpoint_rate here, or max_logs at the others",
+                "the others no longer serve the log after this replica's checkpoint, so it copies a newer one. Once is harmless; if \
+                 it repeats, the replica falls further behind: raise max_logs at the others, and checkpoint_rate here if it is set",
                 None,
             ),
             Report::NoSuccessor => ("relinquishing was ignored: no other member can take over", None),

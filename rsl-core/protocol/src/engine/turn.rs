@@ -343,6 +343,9 @@ impl Engine {
             self.leadership.set_timer(&self.cx, &self.subscription, Reason::Following);
         }
         self.leadership.renew_promotion(&self.cx);
+        if self.learner.answers_awaited_until().is_some_and(|deadline| deadline <= self.cx.now) {
+            self.end_answer_wait();
+        }
         match self.cx.role {
             Role::Initializing if self.leadership.status_round_is_due(&self.cx) => self.initialize(),
             Role::Secondary
@@ -395,6 +398,7 @@ impl Engine {
         };
         let timers = [
             self.leadership.next_round_at(),
+            self.learner.answers_awaited_until(),
             self.proposer.deadline(),
             self.checkpoints.deadline(),
             self.bootstrap.deadline(),

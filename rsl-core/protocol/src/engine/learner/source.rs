@@ -5,13 +5,18 @@
 //! that is ahead, or a checkpoint. A member that claims to be ahead but cannot supply anything is ignored for
 //! a while (`Claims`), and so is one whose last fetch has timed out (`silent.rs`).
 
-use super::{Learner, MemberStatus, RoundOutcome};
+use std::time::Duration;
+
+use super::{AnswerWait, Learner, MemberStatus, RoundOutcome};
 use crate::engine::claims::{Claim, Claims, Subject};
 use crate::engine::context::Context;
 use crate::engine::emitter::Emitter;
 use crate::engine::prng::Prng;
 use crate::engine::window::LogWindow;
 use crate::types::{Decree, Position};
+
+/// How long a replica waits for the remaining status answers before it chooses a checkpoint.
+const MAX_ANSWER_WAIT: Duration = Duration::from_millis(250);
 
 /// The result of one attempt to choose a source.
 enum Choice {
@@ -150,6 +155,19 @@ impl Learner {
         self.answers.len() < cx.peers.len()
     }
 
+    /// Whether to put off the choice of a checkpoint, and begins that wait if so. A member that has not
+    /// answered yet may have the log, or a newer checkpoint. After loading an older one, this replica would
+    /// often have to copy the newer one too [XFER-58].
+    fn waits_for_answers(&mut self, cx: &Context) -> bool {
+        if !self.more_answers_may_come(cx) {
+            return false;
+        }
+        if self.answer_wait == AnswerWait::NotBegun {
+            self.answer_wait = AnswerWait::Until(cx.now + MAX_ANSWER_WAIT);
+        }
+        self.answers_awaited_until().is_some_and(|deadline| cx.now < deadline)
+    }
+
     /// Chooses one of the `logs` that have not failed in this round.
     fn choose_log(
         &mut self,
@@ -197,6 +215,9 @@ impl Learner {
         let Some(mut best) = self.silent.best_or_wait(cx, usable, self.more_answers_may_come(cx)) else {
             return Choice::Made(RoundOutcome::Undecided);
         };
+        if !best.is_empty() && self.waits_for_answers(cx) {
+            return Choice::Made(RoundOutcome::Undecided);
+        }
         if chooses_among_ahead {
             let newest = best.iter().map(|answer| answer.log.checkpointed_decree).max();
             best.retain(|answer| Some(answer.log.checkpointed_decree) == newest);

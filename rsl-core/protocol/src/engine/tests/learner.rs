@@ -36,6 +36,12 @@ pub(super) fn fetch(replica: &mut TestReplica) -> Option<(FetchId, u8, Option<u6
     Some((fetch, from.ip().octets()[3], decree))
 }
 
+/// Like `fetch`, when the replica has stopped waiting for further answers [XFER-58].
+pub(super) fn fetch_after_wait(replica: &mut TestReplica) -> Option<(FetchId, u8, Option<u64>)> {
+    replica.wait(Duration::from_millis(250));
+    fetch(replica)
+}
+
 /// Which member is ahead, and what the replica fetches from it. The replica has accepted (5, 2.2). Two of the
 /// other four members have to answer [XFER-10] [XFER-13] [XFER-20] [HARD-379].
 #[test]
@@ -68,7 +74,7 @@ fn a_round_decides_by_what_the_others_hold() {
         replica.receive(2, answer(second.0, held, 2, second.1, second.2));
         assert!(replica.fetches.is_empty(), "{name}: one answer is no majority");
         replica.receive(3, answer(third.0, held, 3, third.1, third.2));
-        let got = fetch(&mut replica).map(|(_, source, checkpoint)| (source, checkpoint));
+        let got = fetch_after_wait(&mut replica).map(|(_, source, checkpoint)| (source, checkpoint));
         assert_eq!(got, expected, "{name}");
     }
     // Answers to another query do not count.
@@ -344,7 +350,7 @@ fn an_empty_source_is_remembered() {
             replica.wait(Duration::from_millis(1_100));
         }
     }
-    assert_eq!(fetch(&mut replica).unwrap().2, Some(7));
+    assert_eq!(fetch_after_wait(&mut replica).unwrap().2, Some(7));
 }
 
 /// If there is no suitable checkpoint, a source without records is asked again in a later round. Found by the
@@ -373,7 +379,7 @@ fn a_copied_checkpoint_ends_the_replica() {
     let held = at(5, 2, 2);
     let mut replica = initializing(3, held);
     replica.receive(2, answer(at(9, 2, 2), held, 2, 6, 8));
-    let (id, _, checkpoint) = fetch(&mut replica).unwrap();
+    let (id, _, checkpoint) = fetch_after_wait(&mut replica).unwrap();
     assert_eq!(checkpoint, Some(8));
     let outcome = FetchOutcome::CheckpointCopied { decree: Decree(8), size: 1000 };
     replica.give(vec![Event::FetchEnded { fetch: id, outcome }]);
@@ -388,7 +394,7 @@ fn a_failed_copy_is_tried_again() {
     let held = at(5, 2, 2);
     let mut replica = initializing(3, held);
     replica.receive(2, answer(at(9, 2, 2), held, 2, 6, 8));
-    let (id, ..) = fetch(&mut replica).unwrap();
+    let (id, ..) = fetch_after_wait(&mut replica).unwrap();
     replica.give(vec![Event::FetchEnded { fetch: id, outcome: FetchOutcome::CheckpointFailed }]);
     assert_eq!((replica.stopped.clone(), replica.engine.role()), (None, Role::Initializing));
     replica.receive(3, answer(at(9, 2, 2), held, 3, 6, 8));
@@ -487,7 +493,7 @@ fn a_state_on_disk_continues_its_log_before_it_copies_a_checkpoint() {
         settings.stores_state = stores_state;
         let mut replica = TestReplica::new(settings, recovered(&configuration(1..=3), held, held.ballot), 1);
         replica.receive(2, answer(at(9, 3, 2), held, 2, min, min - 1));
-        let (id, _, checkpoint) = fetch(&mut replica).unwrap();
+        let (id, _, checkpoint) = fetch_after_wait(&mut replica).unwrap();
         replica.give(vec![Event::Fetched { fetch: id, records: vec![Record::Vote(vote(first, 2, "next"))] }]);
         (checkpoint, replica.engine.status().accepted)
     };

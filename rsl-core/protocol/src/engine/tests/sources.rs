@@ -1,9 +1,9 @@
-//! Sources that go silent, and sources whose old logs are of no use.
+//! Sources that go silent or answer late, and sources whose old logs are of no use.
 
 use std::time::Duration;
 
 use super::harness::{TestReplica, at, ballot, configuration, header, prepare, recovered, settings, vote};
-use super::learner::{answer, fetch};
+use super::learner::{answer, fetch, fetch_after_wait};
 use crate::engine::{CheckpointInfo, Command, Event, FetchId, FetchOutcome, Parameters, Role};
 use crate::format::Record;
 use crate::types::Decree;
@@ -154,7 +154,8 @@ fn an_inviter_that_went_silent_hides_no_other() {
 #[test]
 fn a_source_of_a_checkpoint_that_went_silent_goes_last() {
     let mut replica = behind(false);
-    let (id, ..) = offer(&mut replica, 2, 16).unwrap();
+    assert_eq!(offer(&mut replica, 2, 16), None);
+    let (id, ..) = fetch_after_wait(&mut replica).unwrap();
     let failed = Event::FetchEnded { fetch: id, outcome: FetchOutcome::CheckpointFailed };
     replica.give(vec![Event::SourceSilent(id), failed]);
     (0..5).for_each(|_| replica.wait(Duration::from_millis(1_100)));
@@ -168,7 +169,8 @@ fn a_store_is_given_up_for_an_old_log_that_breaks_off_but_not_for_silence() {
     for (is_silent, expected) in [(false, Some(15)), (true, None)] {
         let (mut replica, mut asked) = (behind(true), Vec::new());
         for _ in 0..20 {
-            if let Some((id, _, checkpoint)) = offer(&mut replica, 2, 0) {
+            let offered = offer(&mut replica, 2, 0).or_else(|| fetch_after_wait(&mut replica));
+            if let Some((id, _, checkpoint)) = offered {
                 asked.push(checkpoint);
                 let silence = is_silent.then_some(Event::SourceSilent(id));
                 replica.give([votes(id, 5)].into_iter().chain(silence).chain([ended(id)]).collect());
@@ -207,4 +209,67 @@ fn short_status_rounds_do_not_lead_back_to_a_silent_source() {
     }
     replica.wait(20 * round);
     assert_eq!(offer(&mut replica, 2, 0).unwrap().1, 2, "it may be the only source");
+}
+
+/// [XFER-58]
+#[test]
+fn the_last_answer_may_bring_a_newer_checkpoint_or_the_log() {
+    for (min, checkpoint, expected) in [(19, 18, (3, Some(18))), (11, 10, (2, Some(15))), (0, 0, (3, None))] {
+        let (mut replica, held) = (behind(false), at(5, 2, 2));
+        assert_eq!(offer(&mut replica, 2, 16), None);
+        replica.wait(Duration::from_millis(200));
+        replica.receive(3, answer(at(20, 2, 2), held, 3, min, checkpoint));
+        assert_eq!(fetch(&mut replica).map(|(_, source, decree)| (source, decree)), Some(expected));
+    }
+}
+
+/// Neither further answers nor new status rounds extend the wait, and a second copy has none [XFER-58].
+#[test]
+fn a_dead_member_delays_the_copy_of_a_checkpoint_once() {
+    for round in [10, 1_000].map(Duration::from_millis) {
+        let held = at(5, 2, 2);
+        let settings = Parameters { initialize_retry_interval: round, ..settings(1) };
+        let mut replica = TestReplica::new(settings, recovered(&configuration(1..=3), held, held.ballot), 1);
+        for pause in [83, 83, 83] {
+            assert_eq!(offer(&mut replica, 2, 16), None);
+            replica.wait(Duration::from_millis(pause));
+        }
+        assert_eq!(offer(&mut replica, 2, 16), None);
+        replica.wait(Duration::from_millis(1));
+        let (id, ..) = fetch(&mut replica).expect("250 ms have passed");
+
+        replica.give(vec![Event::FetchEnded { fetch: id, outcome: FetchOutcome::CheckpointFailed }]);
+        replica.wait(Duration::from_secs(5));
+        assert!(offer(&mut replica, 2, 16).is_some());
+    }
+}
+
+/// [XFER-58]
+#[test]
+fn a_replica_that_falls_behind_again_waits_again() {
+    let (mut replica, held) = (behind(false), at(5, 2, 2));
+    assert_eq!(offer(&mut replica, 2, 16), None);
+    replica.receive(2, answer(held, held, 2, 0, 0));
+    assert_eq!(replica.engine.role(), Role::Secondary);
+    replica.wait(Duration::from_millis(300));
+
+    replica.receive(2, Message::Vote(vote(at(21, 2, 2), 2, "x")));
+    assert_eq!(offer(&mut replica, 2, 16), None);
+    assert!(fetch_after_wait(&mut replica).is_some());
+}
+
+/// Members 1, 3 and 4 of five elect a primary without the one that is ahead [XFER-53] [XFER-58].
+#[test]
+fn an_election_does_not_wait_for_the_choice_of_a_checkpoint() {
+    let held = at(5, 2, 2);
+    let mut replica = TestReplica::new(settings(1), recovered(&configuration(1..=5), held, held.ballot), 1);
+    replica.receive(3, answer(held, held, 3, 0, 0));
+    assert_eq!(offer(&mut replica, 2, 16), None);
+    replica.receive(3, prepare(at(5, 3, 3), 3));
+    for member in [2, 3, 4] {
+        let position = if member == 2 { at(20, 2, 2) } else { held };
+        replica.receive(member, answer(position, held, member, 16, 15));
+    }
+    replica.receive(3, prepare(at(5, 3, 3), 3));
+    assert_eq!(replica.engine.status().promised, ballot(3, 3));
 }
