@@ -382,20 +382,60 @@ template <std::size_t index = 0, class T> void read_variant(T& value, std::uint6
     }
 }
 
+// The bytes that a stream has in its buffer. Only a derived class may name these members.
+struct Buffered : std::streambuf {
+    static const char* begin(std::streambuf& from) { return (from.*&Buffered::gptr)(); }
+    static const char* end(std::streambuf& from) { return (from.*&Buffered::egptr)(); }
+    static void skip(std::streambuf& from, std::ptrdiff_t count) { (from.*&Buffered::gbump)(static_cast<int>(count)); }
+};
+
+// Decodes up to `count` bytes from the stream's buffer, and returns their number. NumberWriter::text writes a byte below 128 as itself,
+// and any other as itself and a 1. This stops before every other form, so that read_value decides about it.
+inline std::size_t decode_buffered(std::streambuf& from, unsigned char* into, std::size_t count) {
+    const char* const first = Buffered::begin(from);
+    const char* const end = Buffered::end(from);
+    const char* next = first;
+    std::size_t length = 0;
+    for (std::uint64_t word = 0; count - length >= 8 && end - next > 8;) {
+        std::memcpy(&word, next, 8);
+        const std::uint64_t high = (word & 0x8080808080808080) >> 7;
+        if (high == 0) {
+            std::memcpy(into + length, &word, 8);
+            length += 8;
+            next += 8;
+            continue;
+        }
+        // The 1 after the last byte lies outside the word.
+        const std::uint64_t ones = high << 8, last_is_high = high >> 56;
+        if ((word & (ones * 0xFF)) != ones || (last_is_high & (next[8] != 1 ? 1U : 0U)) != 0) break;
+        // A 1 is overwritten by the next byte. A branch would be unpredictable.
+        for (std::uint64_t rest = word, kept = ones ^ 0x0101010101010101, left = 8; left > 0; --left, rest >>= 8, kept >>= 8) {
+            into[length] = static_cast<unsigned char>(rest);
+            length += static_cast<std::size_t>(kept & 1);
+        }
+        next += 8 + last_is_high;
+    }
+    for (; length < count && end - next >= 2; ++length) {
+        const auto byte = static_cast<unsigned char>(next[0]);
+        if (byte >= 0x80 && next[1] != 1) break;
+        into[length] = byte;
+        next += 1 + (byte >> 7);
+    }
+    Buffered::skip(from, next - first);
+    return length;
+}
+
 // Reads a text or bytes in runs, because inserting each item on its own is several times slower.
 template <class T> void read_bytes(T& value, std::uint64_t count, std::streambuf* from) {
     typename T::value_type run[256];
     for (value.clear(); count > 0;) {
-        std::size_t length = 0;
-        for (; length < std::size(run) && count > 0; ++length, --count) {
-            const int next = from->sgetc();
-            if (next >= 0 && next < 0x80) {
-                run[length] = static_cast<typename T::value_type>(from->sbumpc());
-            } else {
-                read_value(run[length], from);
-            }
+        const std::size_t wanted = count < std::size(run) ? static_cast<std::size_t>(count) : std::size(run);
+        for (std::size_t length = 0; length < wanted;) {
+            if constexpr (sizeof *run == 1) length += decode_buffered(*from, reinterpret_cast<unsigned char*>(run) + length, wanted - length);
+            if (length < wanted) read_value(run[length++], from);
         }
-        value.insert(value.end(), run, run + length);
+        value.insert(value.end(), run, run + wanted);
+        count -= wanted;
     }
 }
 

@@ -94,6 +94,43 @@ struct Drawn {
     std::vector<Drawn> nested;
 };
 
+// A stream that has at most `step` bytes in its buffer.
+struct Trickle : std::streambuf {
+    Trickle(std::string all, std::size_t most) : bytes(std::move(all)), step(most) { setg(bytes.data(), bytes.data(), bytes.data()); }
+    int_type underflow() override {
+        const auto left = static_cast<std::size_t>(bytes.data() + bytes.size() - gptr());
+        setg(gptr(), gptr(), gptr() + (left < step ? left : step));
+        return left == 0 ? traits_type::eof() : traits_type::to_int_type(*gptr());
+    }
+    std::string bytes;
+    std::size_t step;
+};
+
+// The bytes that a load gives and the next byte of the stream, or the refusal.
+template <class T> std::string outcome(const std::string& bytes, std::size_t step) {
+    Trickle from(bytes, step);
+    T value;
+    const std::string refusal = thrown([&] { rsl::detail::read_value(value, &from); });
+    return refusal.empty() ? std::string(value.begin(), value.end()) + std::to_string(from.sgetc()) : refusal;
+}
+
+// A text is read in runs, and a deque one number at a time. They agree about sound and damaged bytes, wherever a buffer ends.
+inline void runs_of_bytes() {
+    std::mt19937 random(1);
+    for (int round = 0; round < 3000; ++round) {
+        std::string text(random() % (round % 10 == 0 ? 600 : 40), 'x');
+        const auto high_of_eight = random() % 9;
+        for (char& byte : text) byte = static_cast<char>((random() % 8 < high_of_eight ? 0x80 : 0) + random() % 3);
+        std::string bytes = saved(text) + "rest of the state";
+        const std::size_t step = round % 2 == 0 ? 1 + random() % 24 : bytes.size();
+        CHECK(outcome<std::string>(bytes, step) == text + std::to_string('r'));
+        const char damage = "\x00\x01\x02\x80\x81"[random() % 5];
+        bytes[random() % bytes.size()] = damage;
+        if (round % 7 == 0) bytes.resize(random() % bytes.size());
+        CHECK(outcome<std::string>(bytes, step) == outcome<std::deque<char>>(bytes, step));
+    }
+}
+
 inline void types() {
     using std::tuple;
     CHECK(works(tuple(true, '\xff', INT64_MIN, UINT64_MAX, 0.1f, 0.1 + 0.2, HUGE_VAL, Side::Right, 5ms, rsl::Time(7us))));
@@ -129,6 +166,8 @@ inline void types() {
         CHECK(digest_of(text) == digest_of(std::vector<std::uint64_t>(bytes.begin(), bytes.end())) && of_texts.insert(digest_of(text)).second);
     }
     CHECK(digest_of(std::vector{1, 256}) != digest_of(std::vector{256, 1}));
+
+    runs_of_bytes();
 
     std::mt19937_64 random(1);
     std::vector<std::uint64_t> digests;
