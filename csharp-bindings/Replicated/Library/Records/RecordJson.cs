@@ -153,17 +153,25 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
         contract.Properties.Add(rest);
     }
 
-    private JsonPropertyInfo PropertyOf(JsonTypeInfo contract, Field field, Action onRead)
+    private JsonPropertyInfo PropertyOf(JsonTypeInfo contract, Field field, ThreadLocal<bool[]> isRead, int at)
     {
         Table? table = Table.Of(field.Info.FieldType);
         JsonPropertyInfo property = contract.CreateJsonPropertyInfo(table?.SavedAs ?? field.Info.FieldType, field.Name);
         property.Get = contract.Type == data
             ? owner => copied is null ? field.Info.GetValue(owner) : copied[field.Info]
             : field.Info.GetValue;
-        property.Set = table is null
-            ? field.Info.SetValue
-            : (owner, saved) => table.Refill(field.Name, field.Info.GetValue(owner)!, saved);
-        property.Set += (_, _) => onRead();
+        property.Set = (owner, saved) =>
+        {
+            if (table is null)
+            {
+                field.Info.SetValue(owner, saved);
+            }
+            else
+            {
+                table.Refill(field.Name, field.Info.GetValue(owner)!, saved);
+            }
+            isRead.Value![at] = true;
+        };
         return property;
     }
 
@@ -173,15 +181,16 @@ internal sealed class RecordJson : IJsonTypeInfoResolver
         ThreadLocal<bool[]> isRead = new(() => new bool[shape.Fields.Length]);
         foreach ((int at, Field field) in shape.Fields.Index())
         {
-            contract.Properties.Add(PropertyOf(contract, field, () => isRead.Value![at] = true));
+            contract.Properties.Add(PropertyOf(contract, field, isRead, at));
         }
         contract.CreateObject = StatedBy(shape).New;
         contract.OnDeserializing = _ => Array.Clear(isRead.Value!);
         contract.OnDeserialized = loaded =>
         {
+            bool[] wasRead = isRead.Value!;
             for (int at = 0; at < shape.Fields.Length; at++)
             {
-                if (!isRead.Value![at])
+                if (!wasRead[at])
                 {
                     missing!.Check(shape, loaded, shape.Fields[at]);
                 }

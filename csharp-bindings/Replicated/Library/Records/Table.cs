@@ -1,5 +1,6 @@
 // A collection in the data of a RecordState. It is saved as a list, so a dictionary can have any key.
 
+using System.Reflection;
 using System.Text.Json;
 using Rsl.Saving;
 
@@ -54,11 +55,23 @@ internal abstract class Table
             }
         }
 
+        /// <summary>A large collection would copy its items many times while it grows. The spare room is for the next commands.</summary>
+        private static void MakeRoom(ICollection<T> collection, int count)
+        {
+            if (count is > 1024 and < int.MaxValue / 2)
+            {
+                // The collections that have this method share no interface for it.
+                collection.GetType().GetMethod(nameof(List<T>.EnsureCapacity))
+                    ?.Invoke(collection, BindingFlags.DoNotWrapExceptions, binder: null, [count + (count / 4)], culture: null);
+            }
+        }
+
         /// <summary>A dictionary refuses a second equal key, but a set would drop the item.</summary>
         private static void RefillWithAll(string name, ICollection<T> collection, List<T> items)
         {
             string refusal = $"{name} cannot hold all its saved items. Keep its earlier type and comparer.";
             collection.Clear();
+            MakeRoom(collection, items.Count);
             try
             {
                 items.ForEach(collection.Add);
