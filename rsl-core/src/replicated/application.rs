@@ -25,6 +25,12 @@ pub trait Application: Send + Sync + 'static {
     /// After an error there is no new checkpoint, and the replica tries again later.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
 
+    /// Saves the state, and returns its digest if `serde_state!` has computed it along the way.
+    #[doc(hidden)]
+    fn save_with_digest(&self, into: &mut dyn Write) -> io::Result<Option<u64>> {
+        self.save(into).map(|()| None)
+    }
+
     /// Restores the state from the bytes that [`save`](Self::save) wrote. `self` is a newly created
     /// application. The member also calls `load` on a temporary application, to verify each checkpoint that
     /// it has saved.

@@ -53,6 +53,10 @@ pub trait Replicable: Send + Sync + 'static {
     #[doc(hidden)]
     fn write_state(&self, into: &mut dyn Write) -> io::Result<()>;
     #[doc(hidden)]
+    fn write_state_with_digest(&self, into: &mut dyn Write) -> io::Result<Option<u64>> {
+        self.write_state(into).map(|()| None)
+    }
+    #[doc(hidden)]
     fn read_state(&mut self, from: &mut dyn Read) -> io::Result<()>;
     #[doc(hidden)]
     fn as_store(&mut self) -> Option<&mut dyn Store>;
@@ -109,6 +113,10 @@ impl<A: Application> Replicable for A {
 
     fn write_state(&self, into: &mut dyn Write) -> io::Result<()> {
         self.save(into)
+    }
+
+    fn write_state_with_digest(&self, into: &mut dyn Write) -> io::Result<Option<u64>> {
+        self.save_with_digest(into)
     }
 
     fn read_state(&mut self, from: &mut dyn Read) -> io::Result<()> {
@@ -182,8 +190,12 @@ impl<A: Replicable> untyped::ByteApplication for Typed<A> {
         self.0.write_state(into)
     }
 
+    fn save_with_digest(&self, into: &mut dyn Write) -> io::Result<Option<u64>> {
+        self.0.write_state_with_digest(into)
+    }
+
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
-        self.0.read_state(from)
+        self.0.read_state(&mut rsl_heap::GrowingAhead::new(from))
     }
 
     fn as_store(&mut self) -> Option<&mut dyn Store> {

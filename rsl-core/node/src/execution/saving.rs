@@ -279,9 +279,8 @@ impl Executor<'_> {
     ) -> Option<SaveStage> {
         self.state.progress.set_saving(true);
         self.driver.wake_readers();
-        let proof = self.proof();
         let lock = self.state.callbacks.shared();
-        match self.run_paused_stages(request, next_vote, proof, disk) {
+        match self.run_paused_stages(request, next_vote, disk) {
             SaveProgress::ContinuesWith(stage) => {
                 drop(lock);
                 self.end_pause();
@@ -302,7 +301,6 @@ impl Executor<'_> {
         &self,
         request: &SaveRequest,
         next_vote: &Vote,
-        proof: Option<Proof>,
         disk: &dyn ExecutionDisk,
     ) -> SaveProgress {
         let write = &mut |into: &mut dyn Write| self.write_state(into);
@@ -310,11 +308,13 @@ impl Executor<'_> {
             Ok(draft) => draft,
             Err(saved) => return SaveProgress::Ended(saved),
         };
-        match proof {
+        // The proof comes after the save, which may have computed its digest. The caller's lock keeps a copy
+        // from replacing the state in between.
+        match self.host.proof() {
             Some(proof) if proof.needs_no_pause => {
                 SaveProgress::ContinuesWith(SaveStage::Prove(draft, proof))
             }
-            _ => match self.prove(draft, proof, disk) {
+            proof => match self.prove(draft, proof, disk) {
                 Ok(draft) => self.try_to_publish(request, draft, disk),
                 Err(saved) => SaveProgress::Ended(saved),
             },

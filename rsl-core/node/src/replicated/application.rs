@@ -38,6 +38,10 @@ pub trait ByteApplication {
     }
     /// Writes the present state.
     fn save(&self, into: &mut dyn Write) -> io::Result<()>;
+    /// Like [`save`](Self::save). Also returns the digest of the state if saving has computed it anyway.
+    fn save_with_digest(&self, into: &mut dyn Write) -> io::Result<Option<u64>> {
+        self.save(into).map(|()| None)
+    }
     /// Replaces the state with a saved one. A state on disk may use several transactions for this, but they
     /// must not change the library's metadata entries.
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()>;

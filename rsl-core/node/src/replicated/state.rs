@@ -36,8 +36,8 @@ pub struct State<A> {
     fingerprint: fn(&[u8]) -> Fingerprint,
     /// The application has failed in the middle of a batch.
     pub(super) is_torn: bool,
-    /// The digest that a snapshot has yielded since the last batch. It spares the proof a second pause.
-    pub(super) snapshot_digest: OnceLock<u64>,
+    /// The digest that a save or a snapshot has yielded since the last batch. It spares the proof a walk.
+    pub(super) saved_digest: OnceLock<u64>,
     /// `None` for a state in memory.
     on_disk: Option<OnDisk>,
 }
@@ -74,7 +74,7 @@ impl<A: ByteApplication> State<A> {
             rules: Rules::default(),
             answers: Answers::default(),
             is_torn: false,
-            snapshot_digest: OnceLock::new(),
+            saved_digest: OnceLock::new(),
             on_disk: None,
         }
     }
@@ -128,7 +128,7 @@ impl<A: ByteApplication> State<A> {
         }
 
         // The batch is about to change the state, so its digest no longer holds.
-        self.snapshot_digest.take();
+        self.saved_digest.take();
         self.decree = decree;
         self.time = head.time;
         if raises_version {

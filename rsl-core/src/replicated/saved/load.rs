@@ -5,16 +5,33 @@
 //! type of this build has no field for it, unless the service has listed its name as `removed`.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead as _, BufReader, Read};
+use std::io::{self, BufRead as _, BufReader, Cursor, Read};
 
 use byteorder::{LE, ReadBytesExt as _};
 use serde::de::DeserializeOwned;
 use serde::{Deserializer, Serialize};
 
-use super::names::Names;
+use super::names::{Names, Texts};
 use super::watched::Watched;
 use super::{JSON_DEPTH, Json, MAGIC, MAX_DEPTH, read, survey, with_stack};
 use crate::node::replicated::note_unknown_value;
+
+/// JSON that is shorter than this is parsed in memory. Longer JSON is streamed, because it can be four times
+/// as large as its state.
+const MAX_JSON_IN_MEMORY: usize = 64 << 20;
+
+/// The beginning of a stream, which has been read already. Its memory is freed when it has been read again.
+struct ReadAhead(Cursor<Vec<u8>>);
+
+impl Read for ReadAhead {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.0.read(into)?;
+        if self.0.fill_buf()?.is_empty() {
+            self.0 = Cursor::default();
+        }
+        Ok(count)
+    }
+}
 
 /// One load into a state.
 #[derive(Debug)]
@@ -60,6 +77,19 @@ impl<'a, T: Serialize + DeserializeOwned + Send> Loader<'a, T> {
         Ok(unknown)
     }
 
+    /// Parses the JSON in memory if it is shorter than `limit`.
+    pub(super) fn read_json(&mut self, mut from: impl Read, json: &Json<T>, limit: usize) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        let length = from.by_ref().take(limit as u64).read_to_end(&mut bytes)?;
+        if length < limit {
+            // A type that can only borrow its texts would otherwise load until its state has grown.
+            self.names.texts = Texts::Transient;
+            return (json.read_slice)(&bytes, self);
+        }
+        let mut whole = ReadAhead(Cursor::new(bytes)).chain(from);
+        (json.read)(BufReader::new(&mut whole), self)
+    }
+
     fn read_either_format(
         &mut self,
         from: &mut dyn Read,
@@ -70,7 +100,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send> Loader<'a, T> {
         // No JSON text begins with the first letter of `MAGIC`.
         let is_json = from.fill_buf()?.first() != MAGIC.first();
         if is_json {
-            (json.read)(from, self)?;
+            self.read_json(from, json, MAX_JSON_IN_MEMORY)?;
             return Ok(self.names.unknown_paths(self.state, removed));
         }
 

@@ -91,6 +91,14 @@ macro_rules! save_and_digest {
             $crate::replicated::saved::save(self, into, &$crate::json_calls!())
         }
 
+        fn save_with_digest(
+            &self,
+            into: &mut dyn ::std::io::Write,
+        ) -> ::std::io::Result<::std::option::Option<u64>> {
+            $crate::replicated::saved::save_with_digest(self, into, &$crate::json_calls!())
+                .map(::std::option::Option::Some)
+        }
+
         fn flaw_of_type(&self) -> ::std::option::Option<::std::string::String> {
             $crate::replicated::saved::flaw(self, &$crate::json_calls!())
         }
@@ -121,6 +129,11 @@ macro_rules! json_calls {
             parse: |bytes| ::serde_json::from_slice(bytes).map_err(::std::io::Error::from),
             read: |from, loader| {
                 let mut from = ::serde_json::Deserializer::from_reader(from);
+                loader.read(&mut from)?;
+                from.end().map_err(::std::io::Error::from)
+            },
+            read_slice: |bytes, loader| {
+                let mut from = ::serde_json::Deserializer::from_slice(bytes);
                 loader.read(&mut from)?;
                 from.end().map_err(::std::io::Error::from)
             },

@@ -65,6 +65,8 @@ pub struct Json<T> {
     pub parse: fn(&[u8]) -> io::Result<T>,
     /// Passes a deserializer of JSON to [`Loader::read`].
     pub read: fn(BufReader<&mut dyn Read>, &mut Loader<'_, T>) -> io::Result<()>,
+    /// Like `read`, for JSON in memory, which takes half the time.
+    pub read_slice: fn(&[u8], &mut Loader<'_, T>) -> io::Result<()>,
 }
 
 #[derive(Debug)]
@@ -152,7 +154,14 @@ pub fn save<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>
 }
 
 /// Writes a state, and returns its digest.
-fn save_with_digest<T: Serialize + Sync>(state: &T, into: &mut dyn Write, json: &Json<T>) -> io::Result<u64> {
+///
+/// # Errors
+/// Like [`save`].
+pub fn save_with_digest<T: Serialize + Sync>(
+    state: &T,
+    into: &mut dyn Write,
+    json: &Json<T>,
+) -> io::Result<u64> {
     let Survey { hash, format, depth, too_deep_field } = survey(state)?;
     if let Some(field) = too_deep_field {
         return Err(io::Error::other(format!(

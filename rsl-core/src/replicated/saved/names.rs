@@ -43,17 +43,27 @@ struct Place {
     is_buffered: bool,
 }
 
+/// How a load passes texts and bytes to the state's type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Texts {
+    /// As the deserializer gives them, so the type may borrow them from its input.
+    AsGiven,
+    /// Only for the duration of a call, as a stream gives them.
+    Transient,
+}
+
 /// The tree of the names that a load has read.
 #[derive(Debug)]
 pub(super) struct Names {
     places: Vec<Place>,
     /// The place that is being read. After an error, it is the place that has failed.
     pub(super) current: PlaceId,
+    pub(super) texts: Texts,
 }
 
 impl Names {
     pub(super) fn new() -> Names {
-        Names { places: vec![Place::default()], current: ROOT }
+        Names { places: vec![Place::default()], current: ROOT, texts: Texts::AsGiven }
     }
 
     fn add_place(&mut self, parent: PlaceId, name: Option<&str>) -> PlaceId {

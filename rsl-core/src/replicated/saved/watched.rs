@@ -21,7 +21,7 @@ use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::names::{Names, PlaceId};
+use super::names::{Names, PlaceId, Texts};
 use super::read::SERDE_JSON_PRIVATE_PREFIX;
 
 /// What a wrapper is reading. The role decides whether a text counts as a name.
@@ -176,11 +176,25 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Watched<'_, V> {
     visit_scalars! {
         visit_i8(i8) visit_i16(i16) visit_i32(i32) visit_i64(i64) visit_i128(i128) visit_f32(f32)
         visit_u8(u8) visit_u16(u16) visit_u32(u32) visit_u64(u64) visit_u128(u128) visit_f64(f64)
-        visit_bool(bool) visit_char(char) visit_bytes(&[u8]) visit_borrowed_bytes(&'de [u8])
-        visit_byte_buf(Vec<u8>)
+        visit_bool(bool) visit_char(char) visit_bytes(&[u8]) visit_byte_buf(Vec<u8>)
     }
-    visit_texts! { visit_str(&str) visit_borrowed_str(&'de str) visit_string(String) }
+    visit_texts! { visit_str(&str) visit_string(String) }
     visit_compounds! { visit_seq(SeqAccess) visit_map(MapAccess) visit_enum(EnumAccess) }
+
+    fn visit_borrowed_str<E: Error>(mut self, text: &'de str) -> Result<V::Value, E> {
+        self.report_if_name(text);
+        match self.names.texts {
+            Texts::AsGiven => self.inner.visit_borrowed_str(text),
+            Texts::Transient => self.inner.visit_str(text),
+        }
+    }
+
+    fn visit_borrowed_bytes<E: Error>(self, bytes: &'de [u8]) -> Result<V::Value, E> {
+        match self.names.texts {
+            Texts::AsGiven => self.inner.visit_borrowed_bytes(bytes),
+            Texts::Transient => self.inner.visit_bytes(bytes),
+        }
+    }
 
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
         self.inner.visit_some(Watched::value(from, self.names))

@@ -313,3 +313,94 @@ fn without_proofs_the_old_state_ends_before_a_copy_is_loaded() {
         assert_eq!(core.state().application().0.1, after_failure, "no partial state stays");
     }
 }
+
+/// It calls a function when it is dropped.
+#[derive(Default)]
+struct Freed(Option<Box<dyn FnOnce() + Send + Sync>>);
+
+impl Drop for Freed {
+    fn drop(&mut self) {
+        if let Some(on_drop) = self.0.take() {
+            on_drop();
+        }
+    }
+}
+
+impl Application for Freed {
+    type Command = u64;
+    type Answer = ();
+
+    fn apply(&mut self, _: u64) {}
+
+    fn save(&self, _: &mut dyn Write) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn load(&mut self, _: &mut dyn Read) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// [V7-59]
+#[test]
+fn reads_do_not_wait_while_a_replaced_state_is_freed() {
+    let host = Alone(Arc::default());
+    host.0.configure(Checks { proves_checkpoints: true, ..Checks::default() });
+    let ((freeing, is_freeing), (read, has_read)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel());
+    let has_read = Mutex::new(has_read);
+    let on_drop = move || {
+        freeing.send(()).unwrap();
+        has_read.lock().recv_timeout(TEST_TIMEOUT).expect("the read has waited");
+    };
+    let first = Typed(Freed(Some(Box::new(on_drop))));
+    let (core, mut saved) = (Core::new(first, Some(Box::new(|| Typed(Freed::default()))), 0), Vec::new());
+    core.save(&mut saved).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| core.load(Some((&mut &saved[..], Decree(1))), 1, &host).unwrap());
+        is_freeing.recv_timeout(TEST_TIMEOUT).unwrap();
+        assert_eq!(core.state().decree(), Decree(1));
+        read.send(()).unwrap();
+    });
+}
+
+/// Its save yields a digest, which is wrong while the sum is odd.
+#[derive(Default)]
+struct Yielding(Slow);
+
+impl Application for Yielding {
+    type Command = u64;
+    type Answer = ();
+
+    fn apply(&mut self, more: u64) {
+        self.0.apply(more);
+    }
+
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        self.0.save(into)
+    }
+
+    fn save_with_digest(&self, into: &mut dyn Write) -> io::Result<Option<u64>> {
+        self.save(into).map(|()| Some(self.0.sum.load(Ordering::SeqCst) & !1))
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        self.0.load(from)
+    }
+
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        self.0.state_digest()
+    }
+}
+
+/// The pause for a checkpoint then needs no further walk through the state [V7-59].
+#[tokio::test(flavor = "multi_thread")]
+async fn the_proof_uses_the_digest_that_the_save_yields() {
+    let set = TestSet::start(1, Yielding::default).await;
+    for more in [2, 4] {
+        set.write(&more).await;
+        set.member(0).checkpoint().await.unwrap();
+    }
+    set.write(&1).await;
+    let error = set.member(0).checkpoint().await.unwrap_err();
+    assert!(error.to_string().contains("has another digest"), "{error}");
+}

@@ -25,6 +25,14 @@ use crate::state_check::Agreement;
 const CLEARED: &str = "a new object of the state has changed the one that executes, because they share their data. The files are sound, \
                        so start the member again (see docs/SERVICES.md#what-the-library-checks)";
 
+/// A state that has been loaded, and that no reader has seen yet.
+struct Loaded<'a, A> {
+    state: RwLockWriteGuard<'a, State<A>>,
+    clients: Clients,
+    /// The object that held the previous state, if it is still to be discarded.
+    replaced: Option<A>,
+}
+
 impl<A: ByteApplication> Core<A> {
     /// Loads `saved`, which holds a saved state and its decree. If `saved` is `None`, a state in memory
     /// starts empty, and a state on disk stays unchanged. `run` is a number that changes with every restart
@@ -65,15 +73,15 @@ impl<A: ByteApplication> Core<A> {
         let load = |state: &mut State<A>| state.load(from, position, version, host);
         // A service that verifies its checkpoints has memory for two states. A store has no `create`, and is
         // loaded in place.
-        let (clients, mut state) = match &self.create {
+        let Loaded { clients, mut state, replaced } = match &self.create {
             Some(create) if service.checks().proves_checkpoints => self.load_beside(&**create, load)?,
             Some(create) => self.drop_and_load(&**create, load)?,
             None => {
                 let mut state = self.state.write();
-                (load(&mut state)?, state)
+                Loaded { clients: load(&mut state)?, state, replaced: None }
             }
         };
-        *self.clients.write() = clients;
+        let replaced_clients = std::mem::replace(&mut *self.clients.write(), clients);
         state.run = run;
         self.recent.restart(state.decree);
         let no_batch = None;
@@ -96,6 +104,11 @@ impl<A: ByteApplication> Core<A> {
         drop(applied);
         self.set_alarm(&mut state, host)?;
         drop(state);
+        // Freeing a large state takes seconds, for which no read should wait.
+        drop(replaced_clients);
+        if let Some(replaced) = replaced {
+            replaced.discard();
+        }
         // Verify a state on disk now, before it is served. It is not rebuilt from the log, so no replay will
         // check it [V7-58].
         if let Some(decree) = digest_to_verify {
@@ -109,7 +122,7 @@ impl<A: ByteApplication> Core<A> {
         &self,
         create: &dyn Fn() -> A,
         load: impl FnOnce(&mut State<A>) -> io::Result<Clients>,
-    ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
+    ) -> io::Result<Loaded<'_, A>> {
         self.create_canary();
         let mut loaded = State::new(create());
         if let Some(canary) = self.canary.lock().as_mut() {
@@ -117,12 +130,12 @@ impl<A: ByteApplication> Core<A> {
         }
         let clients = load(&mut loaded)?;
         let mut state = self.state.write();
-        let replaced = std::mem::replace(&mut *state, loaded);
-        match &mut *self.canary.lock() {
-            Some(canary) => canary.keep_first(replaced.application),
-            None => replaced.application.discard(),
-        }
-        Ok((clients, state))
+        let replaced = std::mem::replace(&mut *state, loaded).application;
+        let replaced = match &mut *self.canary.lock() {
+            Some(canary) => canary.keep_first(replaced),
+            None => Some(replaced),
+        };
+        Ok(Loaded { state, clients, replaced })
     }
 
     /// Drops the old state and then loads the new one, for a service that lacks the memory for two states.
@@ -131,12 +144,12 @@ impl<A: ByteApplication> Core<A> {
         &self,
         create: &dyn Fn() -> A,
         load: impl FnOnce(&mut State<A>) -> io::Result<Clients>,
-    ) -> io::Result<(Clients, RwLockWriteGuard<'_, State<A>>)> {
+    ) -> io::Result<Loaded<'_, A>> {
         let empty = State::new(create());
         let mut state = self.state.write();
         std::mem::replace(&mut *state, empty).application.discard();
         match load(&mut state) {
-            Ok(clients) => Ok((clients, state)),
+            Ok(clients) => Ok(Loaded { state, clients, replaced: None }),
             Err(error) => {
                 *state = State::new(create());
                 Err(error)
@@ -173,7 +186,7 @@ impl<A: ByteApplication> Core<A> {
         match sharing {
             // Nothing suggests that the objects share data.
             Sharing::Unseen => {
-                let digest = match state.snapshot_digest.get() {
+                let digest = match state.saved_digest.get() {
                     Some(digest) => Ok(Some(*digest)),
                     None if self.traits.has_digest => caught(|| state.application.digest()).map(Some),
                     None => Ok(None),
@@ -230,7 +243,12 @@ impl<A: ByteApplication> Core<A> {
         let state = self.state.read();
         into.write_all(&self.head(&state)?)?;
         let saver = self.saver.lock().clone();
-        saver.save(into, |into| state.application.save(into))
+        saver.save(into, |into| {
+            if let Some(digest) = state.application.save_with_digest(into)? {
+                state.saved_digest.get_or_init(|| digest);
+            }
+            Ok(())
+        })
     }
 
     /// Returns a snapshot of the whole state, which can be written while execution continues. `None` if the
@@ -242,7 +260,7 @@ impl<A: ByteApplication> Core<A> {
         // A digest that comes with the snapshot saves the checkpoint's proof from computing one.
         let Some((snapshot, digest)) = taken else { return Ok(None) };
         if let Some(digest) = digest {
-            state.snapshot_digest.get_or_init(|| digest);
+            state.saved_digest.get_or_init(|| digest);
         }
         let head = self.head(&state)?;
         Ok(Some(Box::new(move |into| into.write_all(&head).and_then(|()| saver.save(into, snapshot)))))

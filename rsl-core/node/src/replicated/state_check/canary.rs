@@ -96,13 +96,11 @@ impl<A: ByteApplication> Canary<A> {
     }
 
     /// Takes the state object that a load has replaced. If it is the process's first state object, it is kept
-    /// in order to detect shared data.
-    pub(crate) fn keep_first(&mut self, replaced: A) {
-        if let Stage::Live { empty_digest } = self.stage {
-            self.stage = Stage::Kept { first: replaced, empty_digest };
-        } else {
-            replaced.discard();
-        }
+    /// in order to detect shared data. Any other object is returned.
+    pub(crate) fn keep_first(&mut self, replaced: A) -> Option<A> {
+        let Stage::Live { empty_digest } = self.stage else { return Some(replaced) };
+        self.stage = Stage::Kept { first: replaced, empty_digest };
+        None
     }
 
     /// Drops the first state object if it is large and has stayed empty while the live state changed, which

@@ -49,6 +49,9 @@ fn a_copy_has_the_bytes_and_the_digest_of_its_moment() {
         let expected = saved(&state);
         let (snapshot, hash) = state.snapshot_with_digest().unwrap();
         assert_eq!(hash, Some(digest(&state)));
+        let mut in_pause = Vec::new();
+        assert_eq!(state.save_with_digest(&mut in_pause).unwrap(), hash);
+        assert!(in_pause == expected);
         state.apply(1);
         let mut bytes = Vec::new();
         snapshot(&mut bytes).unwrap();

@@ -3,7 +3,7 @@
 use serde::Deserializer;
 
 use super::*;
-use crate::replicated::saved::{load, replace};
+use crate::replicated::saved::{Loader, load, replace};
 
 /// The names for which a load fails.
 fn unknown<T: Serialize + DeserializeOwned + Send + Sync>(bytes: &[u8], removed: &[&str]) -> String {
@@ -180,4 +180,50 @@ fn json_state_empties_only_the_lists_that_it_overwrites() {
     };
     assert_eq!(after_load(vec![1, 2]), (vec![3, 4], 0), "no panic has ended the first pass");
     assert_eq!(after_load(Vec::new()).0, [3, 4], "the factory's own value need not load");
+}
+
+/// Its `Deserialize` works only if the input lends it the text.
+#[derive(Debug, Default, PartialEq, Serialize)]
+struct Borrowing(String);
+
+impl<'de> Deserialize<'de> for Borrowing {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Borrowing, D::Error> {
+        <&str>::deserialize(from).map(|text| Borrowing(text.to_owned()))
+    }
+}
+
+/// A load parses short JSON in memory. It gives what `serde_json` makes of a stream [V7-60].
+#[test]
+fn short_json_has_the_values_and_refusals_of_a_stream() {
+    #[track_caller]
+    fn loads<T: Default + Serialize + DeserializeOwned + Send + Sync>(bytes: &[u8]) -> bool {
+        let without_place = |error: String| error.split(" at line ").next().unwrap().to_owned();
+        let streamed = serde_json::from_reader::<_, T>(bytes).map(|value| saved(&value));
+        let found = loaded(T::default(), bytes).map(|value| saved(&value));
+        let found = found.map_err(|error| without_place(error.to_string()));
+        assert_eq!(found, streamed.map_err(|error| without_place(error.to_string())));
+        found.is_ok()
+    }
+    assert!(loads::<Vec<String>>(r#"["plain", "ä\u00e4\n"] "#.as_bytes()));
+    assert!(loads::<Value>(br#"{"a": [1, -2.5e3, null, "b"]}"#));
+    assert!(loads::<BTreeMap<u8, Box<serde_json::value::RawValue>>>(br#"{"1": {"a": [ 1 ]}}"#));
+    assert!(loads::<std::ffi::CString>(br#""bytes""#));
+    assert!(!loads::<Borrowing>(br#""text""#));
+    for bad in [&b""[..], b"\"a", b"\"a\" 1", b"\"\xff\"", b"\"\n\"", b"\"\\ud800\"", b"1"] {
+        assert!(!loads::<String>(bad));
+    }
+}
+
+/// [V7-60]
+#[test]
+fn long_json_continues_after_the_part_in_memory() {
+    let bytes = br#"["one",23] "#;
+    for limit in 0..bytes.len() + 2 {
+        let read = |bytes: &[u8]| {
+            let mut state = Value::Null;
+            Loader::in_place(&mut state).read_json(bytes, &crate::json_calls!(), limit).ok().map(|()| state)
+        };
+        assert_eq!(read(bytes), Some(json!(["one", 23])), "{limit}");
+        assert_eq!(read(&[bytes, &b"4"[..]].concat()), None, "{limit}");
+    }
 }
