@@ -5,6 +5,7 @@
 //! |---|---|---|---|
 //! | `rsl` | one thread, callbacks | TCP over loopback, three processes | requests on a majority, one fdatasync per vote |
 //! | `rsl-v6` | the same | the same | the same, appended, with one vote in flight: the defaults of ported services |
+//! | `rsl-v6-fast` | the same | the same | like `rsl-v6`, over zeroes: a ported service after `UseRSLFastDefaults` |
 //! | `rsl-async` | tasks that await `Replicated::write`, with the defaults of a new service | the same | like `rsl` |
 //! | `rsl-on-loop` | the same, with `apply_on_loop` | the same | like `rsl` |
 //! | `rsl-tls` | the same | the same, with TLS | like `rsl` |
@@ -167,6 +168,7 @@ struct Node {
 enum Library {
     Rsl,
     RslV6,
+    RslV6Fast,
     RslAsync,
     RslOnLoop,
     RslTls,
@@ -291,7 +293,7 @@ impl Library {
     /// Runs a node other than the first, until the first one exits.
     fn join(self, id: u64, sets: u16, ports: &[u16], dir: &Path) -> Result<(), Box<dyn Error>> {
         match self {
-            Library::Rsl | Library::RslV6 => Ok(rsl_peer::run(id, self, dir)?),
+            Library::Rsl | Library::RslV6 | Library::RslV6Fast => Ok(rsl_peer::run(id, self, dir)?),
             Library::Openraft | Library::OpenraftReads => openraft_peer::run(id, dir),
             _ if self.is_on_mesh() => {
                 let wal = self.wal(id, dir)?;
@@ -321,7 +323,7 @@ impl Library {
     /// Measures with three processes. The client runs in the process of the first node.
     fn measure(self, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
         match self {
-            Library::Rsl | Library::RslV6 => Ok(rsl_peer::measure(self, load, dir)?),
+            Library::Rsl | Library::RslV6 | Library::RslV6Fast => Ok(rsl_peer::measure(self, load, dir)?),
             Library::Openraft | Library::OpenraftReads => openraft_peer::measure(self, load, dir),
             _ if self.is_on_mesh() => Ok(self.measure_on_mesh(load, dir)?),
             _ => async_peer::measure(self, load, dir),

@@ -82,9 +82,10 @@ fn start(id: u64, who: Library, dir: &Path, acknowledged: Sender<usize>) -> Resu
     let nodes = (1..=NODES).map(node).collect::<Result<Vec<_>, _>>()?;
     let dir = dir.join(format!("rsl-{id}"));
     std::fs::create_dir(&dir).map_err(|error| error.to_string())?;
-    let setup = if who == Library::RslV6 {
+    let setup = if matches!(who, Library::RslV6 | Library::RslV6Fast) {
         let config = Config::builder(dir).build().map_err(|error| error.to_string())?;
-        Setup::new(config, ProtocolVersion::V6, own).accept_all_messages(true)
+        let legacy = Setup::new(config, ProtocolVersion::V6, own).accept_all_messages(true);
+        if who == Library::RslV6Fast { legacy.with_fast_defaults() } else { legacy }
     } else {
         let config = ConfigBuilder::for_new_service(dir).build().map_err(|error| error.to_string())?;
         Setup::for_new_service(config, own)

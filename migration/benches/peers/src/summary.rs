@@ -161,8 +161,13 @@ fn figures() -> Vec<Figure> {
         &[1024],
         &[("rsl", RslForwarded), ("at the leader", RslAsync)],
     );
-    let ported = [("rsl", Library::RslV6), ("raft", Library::Raft), ("omnipaxos", Library::Omnipaxos)];
-    loads("writes/s of a ported service", None, rate, &[1], &ported);
+    for (name, who) in [
+        ("writes/s of a ported service", Library::RslV6),
+        ("writes/s of a ported service after `UseRSLFastDefaults`", Library::RslV6Fast),
+    ] {
+        let all = [("rsl", who), ("raft", Library::Raft), ("omnipaxos", Library::Omnipaxos)];
+        loads(name, None, rate, &[1, 16, 256, 4096], &all);
+    }
     for (name, who, inflight, without) in [
         ("writes/s with `apply_on_loop`", RslOnLoop, 1, RslAsync),
         ("writes/s with TLS", RslTls, 256, RslAsync),
