@@ -2,12 +2,20 @@
 //! `NAME=VALUE`. It reads one call per line, `TAG VERB ARGUMENTS`, and answers with the tag and the result.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use rpds::RedBlackTreeMapSync;
 use rsl_core::replicated::bindings::Named;
-use rsl_core::replicated::{Application, Codec, Replicated, StoreResult};
+use rsl_core::replicated::{Application, Codec, Replicated, Snapshot, StateDigest, StoreResult};
 use serde::{Deserialize, Serialize};
+
+/// The keys that a command sets. It holds the first key and the count, followed by padding.
+fn keys_in(command: &[u8]) -> Range<u64> {
+    let [first, count] = [0, 8].map(|at| u64::decode(&command[at..at + 8]).expect("eight bytes"));
+    first..first + count
+}
 
 #[derive(Default, Serialize, Deserialize)]
 struct Entries {
@@ -18,10 +26,8 @@ impl Application for Entries {
     type Command = Vec<u8>;
     type Answer = u64;
 
-    /// Inserts a range of keys. The command holds the first key and the count, followed by padding.
     fn apply(&mut self, command: Vec<u8>) -> u64 {
-        let [first, count] = [0, 8].map(|at| u64::decode(&command[at..at + 8]).expect("eight bytes"));
-        for key in first..first + count {
+        for key in keys_in(&command) {
             self.values.insert(key, "x".repeat(100));
         }
         self.values.len() as u64
@@ -63,6 +69,75 @@ impl Application for Unchecked {
 
     fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
         self.0.load(from)
+    }
+}
+
+/// The same entries with a pause that does not grow with their number. A clone of a persistent map shares its
+/// nodes, and each change updates the digest. The price is `save` and `load` by hand.
+#[derive(Clone, Default)]
+struct Persistent {
+    values: RedBlackTreeMapSync<u64, String>,
+    /// The sum of the hashes of all entries.
+    digest: u64,
+}
+
+impl Persistent {
+    /// Every change passes through here, also those of a load. So the proof of a checkpoint notices if the
+    /// digest has drifted from the entries.
+    fn set(&mut self, key: u64, value: String) {
+        let replaced = self.values.get(&key).map_or(0, |old| entry_hash(key, old));
+        self.digest = self.digest.wrapping_sub(replaced).wrapping_add(entry_hash(key, &value));
+        self.values.insert_mut(key, value);
+    }
+}
+
+/// A hash that is the same in every process and build.
+fn entry_hash(key: u64, value: &str) -> u64 {
+    twox_hash::XxHash64::oneshot(key, value.as_bytes())
+}
+
+impl Application for Persistent {
+    type Command = Vec<u8>;
+    type Answer = u64;
+
+    fn apply(&mut self, command: Vec<u8>) -> u64 {
+        for key in keys_in(&command) {
+            self.set(key, "x".repeat(100));
+        }
+        self.values.size() as u64
+    }
+
+    /// Writes one line of JSON for each entry.
+    fn save(&self, into: &mut dyn Write) -> io::Result<()> {
+        let mut into = BufWriter::new(into);
+        for entry in &self.values {
+            serde_json::to_writer(&mut into, &entry)?;
+            into.write_all(b"\n")?;
+        }
+        into.flush()
+    }
+
+    fn load(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        for line in BufReader::new(from).lines() {
+            let (key, value) = serde_json::from_str(&line?)?;
+            self.set(key, value);
+        }
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Option<Snapshot> {
+        let copy = self.clone();
+        Some(Box::new(move |into| copy.save(into)))
+    }
+
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        Some(self)
+    }
+}
+
+impl StateDigest for Persistent {
+    fn digest(&self) -> StoreResult<u64> {
+        Ok(self.digest)
     }
 }
 
@@ -115,6 +190,8 @@ fn main() -> StoreResult<()> {
         serve::<Unchecked>()
     } else if std::env::args().any(|argument| argument == "snapshot") {
         serve::<WithSnapshot>()
+    } else if std::env::args().any(|argument| argument == "persistent") {
+        serve::<Persistent>()
     } else {
         serve::<Entries>()
     }

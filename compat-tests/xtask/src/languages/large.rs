@@ -3,7 +3,8 @@
 //!
 //! Each language has a member with a map of texts of 100 bytes. Its arguments and lines have the form that
 //! the parent module describes. With `prove_checkpoints=off` its state has no digest either. With the
-//! argument `snapshot` it has the helper's snapshot. It answers these calls, one at a time:
+//! argument `snapshot` it has the helper's snapshot, and with `persistent`, in Rust, a persistent map. It
+//! answers these calls, one at a time:
 //!
 //! | call | its value |
 //! |---|---|
@@ -14,7 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
@@ -31,12 +32,11 @@ const FILL_STEP: u64 = 10_000;
 /// Each of the two writers sends so many bytes at this interval.
 const PADDING: u64 = 64 << 10;
 const INTERVAL: Duration = Duration::from_millis(20);
-/// The writes last until the followers together have saved this many checkpoints.
-const CHECKPOINTS: usize = 3;
 /// The last writes cause one more digest, up to minutes later. So the cost of an idle member is the median of
 /// several periods.
 const IDLE_PERIODS: [Duration; 5] = [Duration::from_secs(2); 5];
 const PHASE_TIMEOUT: Duration = Duration::from_secs(900);
+const PERSISTENT: &str = "persistent";
 const UNCHECKED: &str = "prove_checkpoints=off";
 
 /// Measure what a large state costs in Rust, C++ and C#. It needs Linux, and about 16 times the largest size
@@ -50,8 +50,16 @@ pub(crate) struct LargeArgs {
     #[arg(long, value_delimiter = ',')]
     languages: Vec<String>,
     /// Run only these variants.
-    #[arg(long, value_delimiter = ',', default_value = "defaults,snapshot,unchecked,copy")]
+    #[arg(long, value_delimiter = ',', default_value = "defaults,snapshot,persistent,unchecked,copy")]
     variants: Vec<Variant>,
+    /// The writes last until the followers together have saved this many checkpoints. With two, the run is
+    /// shorter, and may not show the checkpoint bytes for each byte of log.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..))]
+    checkpoints: u8,
+    /// Build nothing, and run the members that an earlier run has left in this `target/release`. That can be
+    /// the directory of another checkout.
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(super) built: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -60,6 +68,8 @@ enum Variant {
     Defaults,
     /// The defaults with the snapshot of the state helper.
     Snapshot,
+    /// The defaults with a persistent map, its own snapshot and a running digest. Only Rust has it.
+    Persistent,
     /// The defaults without digests and proofs.
     Unchecked,
     /// Without those, a running member loads a copy of the state.
@@ -159,8 +169,8 @@ impl<'a> LargeState<'a> {
     }
 
     /// Waits for the checkpoints. Returns their bytes for each byte of log, at the follower that saves most
-    /// often.
-    fn watch_checkpoints(&self) -> Result<f64> {
+    /// often, or `None` if none has saved twice.
+    fn watch_checkpoints(&self, count: u8) -> Result<Option<f64>> {
         // For each follower, the size of each checkpoint by its decree.
         let mut seen = [BTreeMap::new(), BTreeMap::new()];
         until("the checkpoints", || {
@@ -171,7 +181,7 @@ impl<'a> LargeState<'a> {
                         .filter(|(decree, _)| *decree > 0),
                 );
             }
-            Ok(seen.iter().map(BTreeMap::len).sum::<usize>() >= CHECKPOINTS)
+            Ok(seen.iter().map(BTreeMap::len).sum::<usize>() >= count.into())
         })?;
         let ratio = |(seen, id): (&BTreeMap<u64, u64>, usize)| {
             let (first, last) = (*seen.keys().next()?, *seen.keys().next_back()?);
@@ -184,7 +194,7 @@ impl<'a> LargeState<'a> {
             let log: f64 = files.windows(2).map(part).sum();
             (first < last).then(|| seen.values().skip(1).sum::<u64>() as f64 / log)
         };
-        Ok(seen.iter().zip(1..).filter_map(ratio).fold(0.0, f64::max))
+        Ok(seen.iter().zip(1..).filter_map(ratio).reduce(f64::max))
     }
 
     /// Starts the last member again. Returns the seconds until it has answered a read.
@@ -210,16 +220,18 @@ fn files_in(directory: &Path, suffix: &str) -> Result<Vec<(u64, u64)>> {
     Ok(files)
 }
 
-fn measure(state: &LargeState<'_>) -> Result<String> {
+fn measure(state: &LargeState<'_>, checkpoints: u8) -> Result<String> {
     state.settle()?;
-    let digest = if !state.cluster.settings.contains(&UNCHECKED) {
+    let walks_for_digest = !state.cluster.settings.iter().any(|word| [UNCHECKED, PERSISTENT].contains(word));
+    let digest = if walks_for_digest {
         let micros = (0..3).map(|_| state.cluster.member(1).insist("digest")).collect::<Result<Vec<_>>>()?;
         let best = micros.into_iter().min().unwrap_or_default();
         format!("{:.2}", (state.entries * ENTRY_LEN) as f64 / 1e3 / best as f64)
     } else {
         String::new()
     };
-    let (saved, [at_leader, at_follower]) = state.under_load(|| state.watch_checkpoints())?;
+    let (saved, [at_leader, at_follower]) = state.under_load(|| state.watch_checkpoints(checkpoints))?;
+    let saved = saved.map_or_else(String::new, |ratio| format!("{ratio:.1}"));
     state.settle()?;
     let mut shares = IDLE_PERIODS.into_iter().map(|time| state.busiest(time)).collect::<Result<Vec<_>>>()?;
     shares.sort_by(f64::total_cmp);
@@ -236,9 +248,9 @@ fn measure(state: &LargeState<'_>) -> Result<String> {
     let restart = state.start_last()?;
     state.cluster.member(2).kill()?;
     fs::remove_dir_all(state.cluster.directory_of(2))?;
-    let (join, [at_join, _]) = state.under_load(|| state.start_last())?;
+    let (join, [at_join, follower_at_join]) = state.under_load(|| state.start_last())?;
     Ok(format!(
-        "{at_leader} | {at_follower} | {at_join} | {idle:.2} | {saved:.1} | {at_rest:.2} | {at_peak:.2} | {digest} | {restart:.1} | {join:.1}"
+        "{at_leader} | {at_follower} | {at_join} | {follower_at_join} | {idle:.2} | {saved} | {at_rest:.2} | {at_peak:.2} | {digest} | {restart:.1} | {join:.1}"
     ))
 }
 
@@ -263,15 +275,15 @@ fn measure_copy(state: &LargeState<'_>) -> Result<String> {
     deleted?;
     until("the copy", || Ok(late.insist("run")? > run))?;
     late.insist("read")?;
-    Ok(format!("| | | | | | {:.2} | | |", state.over_state(late, "VmHWM")?))
+    Ok(format!("| | | | | | | {:.2} | | |", state.over_state(late, "VmHWM")?))
 }
 
 impl LargeArgs {
     pub(super) fn measure(&self, programs: &[Program]) -> Result<()> {
         println!(
-            "| language | MiB | variant | longest wait at the leader, ms | at a follower | at the leader during a join | idle, % of a core \
+            "| language | MiB | variant | longest wait at the leader, ms | at a follower | at the leader during a join | at a follower | idle, % of a core \
              | checkpoint bytes for each of log | memory over the state at rest | at its peak | digest, GB/s | restart, s | join, s |\n{}|",
-            "|---".repeat(13)
+            "|---".repeat(14)
         );
         let is_chosen = |program: &&Program| {
             self.languages.is_empty()
@@ -282,10 +294,14 @@ impl LargeArgs {
             for (&size, variant) in
                 self.sizes.iter().flat_map(|size| self.variants.iter().map(move |it| (size, it)))
             {
+                let measure =
+                    |settings| measure(&LargeState::filled(program, settings, size)?, self.checkpoints);
                 let row = match variant {
-                    Variant::Defaults => measure(&LargeState::filled(program, &[], size)?),
-                    Variant::Snapshot => measure(&LargeState::filled(program, &["snapshot"], size)?),
-                    Variant::Unchecked => measure(&LargeState::filled(program, &[UNCHECKED], size)?),
+                    Variant::Defaults => measure(&[]),
+                    Variant::Snapshot => measure(&["snapshot"]),
+                    Variant::Persistent if program.language == "Rust" => measure(&[PERSISTENT]),
+                    Variant::Persistent => continue,
+                    Variant::Unchecked => measure(&[UNCHECKED]),
                     Variant::Copy => {
                         let settings = [UNCHECKED, "max_logs=1", "max_checkpoints=1"];
                         measure_copy(&LargeState::filled(program, &settings, size)?)

@@ -92,14 +92,19 @@ impl Program {
         build.arg(format!("-p:RslOutput={}/languages/", compat_support::managed::output().display()));
         native::run(build.arg(format!("-p:RestoreConfigFile={}", sources.display())))?;
         std::fs::copy(library.join("librsl.so"), out.join("librsl.so"))?;
-        let dotnet = sdk.dotnet();
+        Ok(Program::built_csharp(name, sdk, library))
+    }
+
+    /// The program that `csharp` has built.
+    fn built_csharp(name: &str, sdk: &Sdk, library: &Path) -> Program {
+        let (dotnet, out) = (sdk.dotnet(), library.join("languages/dotnet"));
         let variables =
             dotnet.get_envs().filter_map(|(name, value)| Some((name.into(), value?.into()))).collect();
-        Ok(Program {
+        Program {
             language: "C#",
             words: vec![dotnet.get_program().into(), out.join(format!("{name}.dll")).into()],
             variables,
-        })
+        }
     }
 }
 
@@ -157,12 +162,16 @@ pub(crate) fn run(speed: bool) -> Result<bool> {
 
 /// Measures a large state in each language.
 pub(crate) fn large(args: &LargeArgs) -> Result<bool> {
-    let library = build_rust("entries", true)?;
-    let programs = [
-        Program::native("Rust", library.join("examples/entries")),
-        Program::cpp("entries", &Build::new(Language::Cpp(17)).arg("-O2"), &library)?,
-        Program::csharp("Entries", &Sdk::get()?, &library)?,
-    ];
+    let sdk = Sdk::get()?;
+    let rust = |library: &Path| Program::native("Rust", library.join("examples/entries"));
+    let programs = if let Some(library) = &args.built {
+        let cpp = Program::native("C++", library.join("languages/entries"));
+        [rust(library), cpp, Program::built_csharp("Entries", &sdk, library)]
+    } else {
+        let library = build_rust("entries", true)?;
+        let cpp = Program::cpp("entries", &Build::new(Language::Cpp(17)).arg("-O2"), &library)?;
+        [rust(&library), cpp, Program::csharp("Entries", &sdk, &library)?]
+    };
     args.measure(&programs).map(|()| true)
 }
 
