@@ -106,6 +106,19 @@ fn a_wiped_member_catches_up_between_long_votes() {
     });
 }
 
+/// [XFER-56]
+#[test]
+fn a_source_withdraws_the_checkpoint_that_goes_bad_before_a_copy() {
+    let faults = [
+        (3, Fault::Pad { length: 3_000 }),
+        (4, Fault::Checkpoint { node: 1 }),
+        (5, Fault::Checkpoint { node: 2 }),
+        (12, Fault::RotInTransfer { is_checkpoint: true }),
+        (12, Fault::Lose { node: 0, loss: Loss::Disk, down: SECOND }),
+    ];
+    reach(sets(3, &faults), |_| RareBranch::CheckpointWithdrawn.take_count() > 0);
+}
+
 /// Only a checkpoint of more than a MiB is synced in the background. The disks fail and lose power around its
 /// saves and copies [XFER-59].
 #[test]

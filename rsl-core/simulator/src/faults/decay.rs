@@ -145,16 +145,11 @@ mod tests {
     use crate::{Profile, simulate};
     use rsl_core_protocol::types::RareBranch;
 
-    /// [XFER-56] [XFER-57]
+    /// [XFER-57]
     #[test]
-    fn a_damaged_checkpoint_and_a_long_wait_for_the_turn_end_well() {
-        for (seed, profile, branch) in [
-            (5080, Profile::Damage, RareBranch::CheckpointWithdrawn),
-            (6, Profile::Belonging, RareBranch::SavedOutOfTurn),
-        ] {
-            let outcome = simulate(seed, profile, None);
-            assert_eq!(outcome.violation, None, "seed {seed}");
-            assert!(outcome.rare[branch as usize] > 0, "seed {seed} does not reach {branch:?}");
-        }
+    fn a_long_wait_for_the_turn_ends_well() {
+        let outcome = simulate(6, Profile::Belonging, None);
+        assert_eq!(outcome.violation, None);
+        assert!(outcome.rare[RareBranch::SavedOutOfTurn as usize] > 0, "the seed does not get there");
     }
 }
