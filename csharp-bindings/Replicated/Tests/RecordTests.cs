@@ -82,6 +82,29 @@ static class RecordTests
         Contains("OwnSave has its own Save", await Refusal<OwnSave>());
     }
 
+    /// <summary>A load makes room for so many items at once, if the collection has a method for that.</summary>
+    [Test]
+    static void ALargeCollectionKeepsItsItemsAndTheirOrder()
+    {
+        static void Compare<TData, TItem>(Func<int, TItem> item)
+            where TData : ICollection<TItem>, new()
+        {
+            Exact<TData> state = new();
+            for (int number = 2000; number > 0; number--)
+            {
+                state.Data.Add(item(number));
+            }
+            Check(state.Data.SequenceEqual(state.Into<Exact<TData>>().Data));
+        }
+        static KeyValuePair<int, string> Pair(int key) => new(key, $"{key}");
+        Compare<List<int>, int>(number => number);
+        Compare<HashSet<int>, int>(number => number);
+        Compare<LinkedList<int>, int>(number => number);
+        Compare<Dictionary<int, string>, KeyValuePair<int, string>>(Pair);
+        Compare<OrderedDictionary<int, string>, KeyValuePair<int, string>>(Pair);
+        Compare<SortedList<int, string>, KeyValuePair<int, string>>(Pair);
+    }
+
     [Test]
     static void TheDataMayBeAValueOrACollection()
     {
