@@ -212,13 +212,16 @@ fn deleted_logs_leave_a_gap_that_is_shown() {
 fn only_the_set_of_the_archive_is_followed() {
     let mut scene = archived(Service::Ported, 1, &[]);
     scene.stop_archiver();
-    let files = scene.files("");
     let (mut restored, _) = scene.restore(1, &[]);
     restored.wait_for_primary();
     let address = restored.members[0].learn_address().to_string();
+    assert_has(&scene.rsl(&["archive", &address, &scene.address(0), "mixed"]).unwrap_err(), "different sets");
+    // The index leads to the members of its own set.
+    assert_has(&scene.rsl(&["archive", &address, "archive", "--once"]).unwrap(), "is no member of set");
+    scene.set.kill_all();
+    let files = scene.files("");
     assert_has(&scene.rsl(&["archive", &address, "archive"]).unwrap_err(), "and the archive to set");
     assert_eq!(scene.files(""), files);
-    assert_has(&scene.rsl(&["archive", &address, &scene.address(0), "mixed"]).unwrap_err(), "different sets");
 }
 
 /// The machine is put back from a snapshot, so the set keeps its identity.

@@ -33,11 +33,12 @@ use crate::tool::verify::unchecked_note;
 ///
 /// From an archive, the set gets everything before --until, or else all of it, the last entry included. The
 /// command prints the --base and --until for the other machines. Stop the archiver first, or use one copy of
-/// the archive everywhere. If the log has no timestamps, a time means what the archiver had received by then.
-/// A cut that needs a gap or a damaged file is refused, with the nearest cuts that work.
+/// the archive everywhere. Among commands without timestamps, a time means what the archiver had received by
+/// then. A cut that needs a gap or a damaged file is refused, with the nearest cuts that work. So is a time
+/// that a wrong clock has made ambiguous, and an archive without its index unless --until is given.
 ///
-/// A time for --until needs its zone. A service without `Replicated` can be cut only between two decrees, and
-/// with --logs not at a time.
+/// A time for --until needs its zone. A service without `Replicated` can be cut only between two decrees. With
+/// --logs, a time among commands without timestamps is refused.
 ///
 /// The logs of different members end at different positions. So omit --until only on the first machine, and
 /// give the position that it prints on the others. The last entry of a log is never restored, because only a
@@ -71,7 +72,7 @@ pub(crate) struct RestoreArgs {
     /// (2026-03-14T14:02:00Z). `rsl inspect DIR --commands` shows positions and times.
     #[arg(long, value_name = "POSITION|TIME")]
     until: Option<Moment>,
-    /// The base of an archive to begin with, in place of the newest one that leads to the cut.
+    /// The base of an archive to begin with, in place of the newest one that the set stands by.
     #[arg(long, value_name = "DECREE", conflicts_with = "logs")]
     base: Option<u64>,
     /// Make only the directory of this member. Every member needs the same file, list, cut and token.
@@ -165,7 +166,7 @@ impl RestoreArgs {
         let base = plan.point.backup_decree();
         text += &format!("\non the other machines, give --base {base} --until {}", plan.point.cut());
         if plan.is_by_receipt {
-            text += "\nnote: the log has no timestamps, so the set has what the archiver had received by that time";
+            text += "\nnote: the log has no timestamps there, so the set has what the archiver had received by that time";
         }
         for warning in &plan.warnings {
             text += &format!("\nwarning: {}", escaped(warning));

@@ -7,15 +7,18 @@ use std::time::{Duration, Instant};
 
 use rsl_core::replica::make_private;
 use rsl_core::storage::Disk;
-use rsl_core::types::SetId;
+use rsl_core::types::{Decree, SetId};
 
 use super::Args;
-use super::bases::{Bases, NEEDS_CHECKPOINT, State};
+use super::bases::{Bases, NEEDS_CHECKPOINT, Pace, State};
+use super::clock::system_clock;
+use super::confirm::Confirmer;
 use super::follower::{Failure, Follower};
 use super::members::{FirstContact, Members, Replies, View};
 use super::outline::{Depth, Outline};
 use super::progress::Progress;
-use super::store::{self, Store};
+use super::resume;
+use super::store::Store;
 
 /// One fetch brings all entries of this time.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -34,12 +37,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) fn run(args: &Args, disk: &Arc<dyn Disk>, progress: &Progress) -> Result<String, String> {
     let dir = args.dir.display();
     let in_dir = |why: &dyn std::fmt::Display| format!("{dir}: {why}");
-    let _lock = store::lock(&**disk, &args.dir).map_err(|why| in_dir(&why))?;
+    let _lock = resume::lock(&**disk, &args.dir).map_err(|why| in_dir(&why))?;
     let outline = Outline::read(disk, &args.dir, Depth::Headers).map_err(|why| in_dir(&why))?;
     if outline.is_none() {
         make_private(&args.dir);
     }
-    let open = |set| Store::open(disk, &args.dir, set, outline.as_ref()).map_err(|why| in_dir(&why));
+    let open =
+        |set| Store::open(disk, &args.dir, set, outline.as_ref(), system_clock()).map_err(|why| in_dir(&why));
     for problem in outline.iter().flat_map(|outline| &outline.problems) {
         progress.warn(problem);
     }
@@ -61,11 +65,17 @@ pub(super) fn run(args: &Args, disk: &Arc<dyn Disk>, progress: &Progress) -> Res
         progress.say(format_args!("archiving set {set} in {dir}"));
     }
     let keep = args.keep.unwrap_or_else(|| store.default_keep());
+    if keep.is_zero() {
+        progress.warn("--keep 0 keeps one base and the log after it, and deletes all that is older");
+    }
+    let pace = if args.once { Pace::Once } else { Pace::Continuous };
     let mut archiver = Archiver {
         args,
         keep,
         follower: Follower::new(members.clone(), progress.clone()),
-        bases: Bases::new(args.every, keep, members.clone(), progress.clone()),
+        bases: Bases::new(args.every, keep, pace, members.clone(), progress.clone()),
+        confirmer: Confirmer::default(),
+        has_met_set: false,
         store,
         members,
         progress,
@@ -91,7 +101,21 @@ fn identify(
     let mut obstacle = Obstacle::new(Duration::ZERO);
     let mut first_answer = None;
     while !progress.is_stopping() {
-        let replies = contact.ask(given);
+        let mut replies = contact.ask(given);
+        if let Some(store) = existing.filter(|store| !has_member_of(&replies, store.set)) {
+            // Another set may have taken the address of a former member.
+            let others: Vec<String> =
+                store.members.iter().filter(|it| !given.contains(it)).cloned().collect();
+            if replies.iter().any(|(_, reply)| reply.is_ok())
+                && has_member_of(&FirstContact::default().ask(&others), store.set)
+            {
+                replies.retain(|(_, reply)| reply.is_ok());
+                for (address, _) in replies {
+                    progress.warn(format_args!("{address} is no member of set {} any more", store.set));
+                }
+                return Ok(Some(store.set));
+            }
+        }
         if let Some(set) = choose_identity(&replies, existing.map(|store| store.set))? {
             return Ok(Some(set));
         }
@@ -118,6 +142,12 @@ fn identify(
         sleep(RETRY_PAUSE);
     }
     Ok(None)
+}
+
+fn has_member_of(replies: &Replies, set: SetId) -> bool {
+    replies
+        .iter()
+        .any(|(_, reply)| reply.as_ref().is_ok_and(|member| member.answer.settled_set() == Some(set)))
 }
 
 fn choose_identity(replies: &Replies, archived: Option<SetId>) -> Result<Option<SetId>, String> {
@@ -177,6 +207,9 @@ struct Archiver<'a> {
     members: Members,
     follower: Follower,
     bases: Bases,
+    confirmer: Confirmer,
+    /// A member has answered in this run.
+    has_met_set: bool,
     progress: &'a Progress,
     /// The oldest view with a confirmed primary that the archive does not cover yet, and the newest that it
     /// does.
@@ -215,14 +248,20 @@ impl Archiver<'_> {
 
     fn run_turns(&mut self) -> Result<(), Failure> {
         let mut moved = (self.store.position(), Instant::now());
+        let mut first_target = None::<Decree>;
         let mut failed_at = Instant::now();
         while !self.progress.is_stopping() {
             let Some(view) = self.members.view() else {
                 sleep(SHORT_PAUSE);
                 continue;
             };
-            let bases = match self.turn(&view) {
-                Err(Failure::Disk(error)) if !self.args.once => {
+            // The bases have their turn before the log, so they see its news only in the next one.
+            let had_reached = self.reached.is_some();
+            let turn = self.turn(&view);
+            self.progress.update(&self.store);
+            let bases = match turn {
+                // A deletion may make room.
+                Err(Failure::Disk(error)) if !self.args.once || self.bases.is_deleting() => {
                     self.reopen(error)?;
                     failed_at = Instant::now();
                     continue;
@@ -234,11 +273,14 @@ impl Archiver<'_> {
                 self.of_disk.report(None, self.progress);
             }
             if self.args.once {
-                // After the log has caught up, its new entries are no progress towards the end.
-                if self.bases.is_working() || (self.reached.is_none() && self.store.position() != moved.0) {
+                // The entries that the set adds during the run are no progress towards its end.
+                first_target = first_target.or((!view.members.is_empty()).then_some(view.target));
+                let target = first_target.max(self.goal.as_ref().map(|goal| goal.target));
+                let has_advanced = !had_reached && moved.0 < target && self.store.position() != moved.0;
+                if self.bases.is_working() || has_advanced {
                     moved = (self.store.position(), Instant::now());
                 }
-                if self.is_done(&view, &bases, moved.1)? {
+                if self.is_done(&view, &bases, had_reached, moved.1)? {
                     return Ok(());
                 }
             } else {
@@ -250,16 +292,29 @@ impl Archiver<'_> {
     }
 
     /// Whether `--once` has caught up and has its base. Fails if it has waited since `moved` for too long.
-    fn is_done(&self, view: &View, bases: &State, moved: Instant) -> Result<bool, Failure> {
-        // A short `--every` must not ask for one base after the other.
-        let has_taken = self.bases.taken > 0 && !self.bases.is_working();
-        let is_settled = (*bases == State::Settled || has_taken) && self.store.needed_base().is_none();
-        if is_settled && self.reached.is_some() {
+    fn is_done(
+        &self,
+        view: &View,
+        bases: &State,
+        has_reached: bool,
+        moved: Instant,
+    ) -> Result<bool, Failure> {
+        let is_late = moved.elapsed() >= self.args.timeout;
+        if *bases == State::Settled && self.store.needed_base().is_none() && has_reached {
+            if Confirmer::is_waiting(&self.store, view) && !is_late {
+                return Ok(false);
+            }
+            if let Some(base) = self.store.unconfirmed_base() {
+                self.progress.warn(format_args!(
+                    "no digest has confirmed the base of decree {} yet, so a restore prefers an older one",
+                    base.decree
+                ));
+            }
             return Ok(true);
         }
         Err(Failure::Refused(match bases {
             State::NeedsCheckpoint => NEEDS_CHECKPOINT.to_owned(),
-            _ if moved.elapsed() < self.args.timeout => return Ok(false),
+            _ if !is_late => return Ok(false),
             State::Waits(why) => why.clone(),
             State::Settled | State::Busy => self.follower.obstacle(&self.store, view),
         }))
@@ -279,7 +334,11 @@ impl Archiver<'_> {
     }
 
     fn turn(&mut self, view: &Arc<View>) -> Result<State, Failure> {
-        if let Some((address, set)) = view.stranger.as_ref().filter(|_| view.members.is_empty()) {
+        self.has_met_set |= !view.members.is_empty();
+        // A set that is down for a moment is not replaced by one at the address of a former member.
+        if let Some((address, set)) = view.stranger.as_ref().filter(|_| view.members.is_empty())
+            && (!self.has_met_set || self.store.members.contains(address))
+        {
             return Err(Failure::Refused(another_set(address, *set, self.store.set)));
         }
         self.store.members = self.members.addresses();
@@ -287,22 +346,23 @@ impl Archiver<'_> {
 
         // The bases come first, because on a full disk only retention can make room for the log. A base of
         // another history would be restored with the entries of this one, so the log must have been compared.
-        let follows_jump = self.follower.has_jumped && self.store.needed_base().is_some();
+        let follows_jump = self.follower.has_jumped && self.store.base_for_log().is_some();
         let may_copy = follows_jump || self.follower.is_same_history(view);
         let bases = self.bases.step(&mut self.store, view, may_copy)?;
 
         self.follower.step(&mut self.store, view)?;
+        self.confirmer.step(&mut self.store, view, self.progress)?;
         self.note_reached(view);
         self.store.tick()?;
-        self.progress.update(&self.store);
         Ok(bases)
     }
 
     fn note_reached(&mut self, view: &Arc<View>) {
         let confirmed = view.ballot.map(|_| Arc::clone(view));
-        let is_covered = |view: &Arc<View>| self.follower.covers(&self.store, view);
+        let is_covered =
+            |view: &Arc<View>| self.follower.covers(&self.store, view) && !self.store.lacks_lost_end();
         if let Some(reached) = confirmed.clone().filter(is_covered).or(self.goal.clone().filter(is_covered)) {
-            self.store.note_caught_up(reached.asked);
+            self.store.note_caught_up(reached.asked, reached.passed);
             self.reached = Some(reached);
             self.goal = None;
         } else if self.goal.as_ref().is_none_or(|goal| !self.follower.is_same_history(goal)) {
@@ -328,18 +388,24 @@ impl Archiver<'_> {
                 return Err(std::io::Error::other("it now holds the archive of another set").into());
             }
             let reopened = outline.and_then(|outline| {
-                let store = Store::open(&disk, dir, self.store.set, outline.as_ref())?;
+                let store = Store::open(&disk, dir, self.store.set, outline.as_ref(), system_clock())?;
                 Ok((store, outline.map(|outline| outline.problems).unwrap_or_default()))
             });
             match reopened {
-                Ok((store, problems)) => {
+                Ok((mut store, problems)) => {
                     for problem in problems {
                         self.progress.warn(problem);
                     }
+                    store.calendar = self.store.calendar;
                     self.store = store;
+                    self.progress.update(&self.store);
+                    self.bases.forget_checkpoints();
+                    // The files may have lost what the archive had reached.
+                    self.reached = None;
                     self.follower = Follower::new(self.members.clone(), self.progress.clone());
                     return Ok(());
                 }
+                Err(again) if self.args.once => return Err(again.into()),
                 Err(again) => error = again,
             }
         }

@@ -4,13 +4,17 @@
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
+use rsl_core::node::replicated::Time;
+
+use super::clock::TOLERANCE;
 use super::copy::{Copier, Known, Outcome};
 use super::members::{Members, View};
 use super::names::Base;
 use super::progress::Progress;
-use super::store::{NotDeleted, Store, delete_before};
+use super::retention::{Expiry, NotDeleted};
+use super::store::Store;
 
 /// The pause after a failure doubles within these limits, because each copy costs the set something.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -18,7 +22,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
 enum Done {
     Copy(Outcome, Known),
-    Deletion(Base, Result<(), NotDeleted>),
+    Deletion(Expiry, Result<(), NotDeleted>),
 }
 
 /// What the bases wait for.
@@ -35,6 +39,17 @@ pub(super) enum State {
 
 pub(super) const NEEDS_CHECKPOINT: &str = "no member has a checkpoint from which the archive can continue: run \
     `rsl checkpoint MEMBER` (see docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap)";
+
+const AWAITS_CHOSEN_STATE: &str = "after `rsl choose-state`, the archive needs a new base, and no member has a \
+    checkpoint of the chosen state yet: run `rsl checkpoint MEMBER`";
+
+/// How many bases a run takes because of their age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// A short `--every` must not make `--once` ask for one base after the other.
+    Once,
+    Continuous,
+}
 
 /// When the job of one kind may be tried again, and why it failed.
 struct Retry {
@@ -57,29 +72,43 @@ impl Retry {
 pub(super) struct Bases {
     every: Duration,
     keep: Duration,
+    pace: Pace,
     members: Members,
     progress: Progress,
     known: Known,
     job: Option<JoinHandle<Done>>,
     copy_retry: Option<Retry>,
     deletion_retry: Option<Retry>,
-    /// The number of bases that this run has taken.
-    pub(super) taken: u64,
+    /// The job is a deletion.
+    is_deleting: bool,
+    /// The last base that this run has taken.
+    taken: Option<Base>,
+    /// When a member was last asked for its clock.
+    compared_clocks: Option<Instant>,
 }
 
 impl Bases {
-    pub(super) fn new(every: Duration, keep: Duration, members: Members, progress: Progress) -> Bases {
+    pub(super) fn new(
+        every: Duration,
+        keep: Duration,
+        pace: Pace,
+        members: Members,
+        progress: Progress,
+    ) -> Bases {
         let known = Known::default();
         Bases {
             every,
             keep,
+            pace,
             members,
             progress,
             known,
             job: None,
             copy_retry: None,
             deletion_retry: None,
-            taken: 0,
+            is_deleting: false,
+            taken: None,
+            compared_clocks: None,
         }
     }
 
@@ -89,19 +118,27 @@ impl Bases {
         if self.job.is_some() {
             return Ok(State::Busy);
         }
-        let now = SystemTime::now();
-        if let Some(kept) = store.oldest_to_keep(self.keep, now)
+        self.compare_clocks(store, view);
+        if let Some(expiry) = store.expired(self.keep)
             && !self.deletion_retry.as_ref().is_some_and(Retry::is_pending)
         {
-            store.begin_deleting(&kept);
+            store.begin_deleting(&expiry);
             let disk = Arc::clone(&store.disk);
             let dir = store.dir.clone();
-            return self.start(move || Done::Deletion(kept, delete_before(&*disk, &dir, &kept)));
+            self.is_deleting = true;
+            return self.start(move || {
+                let result = expiry.delete(&*disk, &dir);
+                Done::Deletion(expiry, result)
+            });
         }
 
         // A base from the far future shows that the clock was wrong, and must not hold back the next one.
-        let is_due = |newest: &&Base| newest.taken + self.every <= now || newest.taken > now + LONGEST_PAUSE;
-        let wanted = store.bases().last().filter(is_due).map(|newest| newest.decree.next());
+        let now = (store.clock)().wall;
+        let is_old = |newest: &Base| newest.taken + self.every <= now || newest.taken > now + LONGEST_PAUSE;
+        let is_due =
+            |newest: &Base| is_old(newest) && (self.pace == Pace::Continuous || self.taken != Some(*newest));
+        let by_age = store.newest_base().filter(is_due).map(|newest| newest.decree.next());
+        let wanted = by_age.or_else(|| store.base_for_newest_chosen());
         let needed = store.needed_base();
         let at_least = needed.or(wanted);
         let can_be_taken = at_least.is_some_and(|at_least| self.known.is_worth_asking(view, at_least));
@@ -114,7 +151,12 @@ impl Bases {
             return Ok(State::Busy);
         }
         if !can_be_taken {
-            return Ok(if needed.is_some() { State::NeedsCheckpoint } else { State::Settled });
+            return Ok(match needed {
+                // The members save the chosen state by themselves.
+                Some(_) if needed == store.base_for_choice() => State::Waits(AWAITS_CHOSEN_STATE.to_owned()),
+                Some(_) => State::NeedsCheckpoint,
+                None => State::Settled,
+            });
         }
         if let Some(retry) = self.copy_retry.as_ref().filter(|retry| retry.is_pending()) {
             return Ok(State::Waits(retry.why.clone()));
@@ -136,7 +178,32 @@ impl Bases {
         };
         let view = Arc::clone(view);
         let mut known = self.known;
+        self.is_deleting = false;
         self.start(move || Done::Copy(copier.run(&view, &mut known), known))
+    }
+
+    /// Lets a member's clock bear out a leap of this one, such as after a long pause. Only a `Replicated`
+    /// tells its clock.
+    fn compare_clocks(&mut self, store: &mut Store, view: &View) {
+        store.calendar.advance((store.clock)(), self.keep);
+        if store.calendar.is_in_doubt()
+            && self.compared_clocks.is_none_or(|at| at.elapsed() >= TOLERANCE)
+            && let Some(member) = view.members.first()
+        {
+            self.compared_clocks = Some(Instant::now());
+            if let Some(report) = member.findings().and_then(|findings| findings.service) {
+                store.calendar.compare((store.clock)(), Time(report.clock).system());
+            }
+        }
+    }
+
+    /// After the loss of a base, a checkpoint that was too old may be needed.
+    pub(super) fn forget_checkpoints(&mut self) {
+        self.known = Known::default();
+    }
+
+    pub(super) const fn is_deleting(&self) -> bool {
+        self.is_deleting && self.is_working()
     }
 
     fn start(&mut self, job: impl FnOnce() -> Done + Send + 'static) -> io::Result<State> {
@@ -156,14 +223,14 @@ impl Bases {
             Done::Copy(outcome, known) => {
                 self.known = known;
                 match outcome {
-                    Outcome::Taken(base, member) => {
+                    Outcome::Taken(base, standing, member) => {
                         self.copy_retry = None;
-                        self.taken += 1;
+                        self.taken = Some(base);
                         self.progress.say(format_args!(
                             "a new base has the state after decree {}, from member {member}",
                             base.decree
                         ));
-                        store.add_base(base)?;
+                        store.add_base(base, standing)?;
                     }
                     Outcome::TooOld => {
                         self.copy_retry = Some(Retry::after(None, "no checkpoint is new enough".to_owned()));
@@ -174,8 +241,11 @@ impl Bases {
                     }
                 }
             }
-            Done::Deletion(kept, result) => {
-                store.end_deleting(&kept, &result);
+            Done::Deletion(expiry, result) => {
+                store.end_deleting(&expiry, &result);
+                if result.is_err() {
+                    self.forget_checkpoints();
+                }
                 self.deletion_retry = result.err().map(|why| {
                     self.progress.warn(&why);
                     Retry::after(self.deletion_retry.as_ref(), why.to_string())

@@ -16,10 +16,12 @@ use rsl_core::types::{Decree, MemberId, SetId};
 use rsl_core::wire::Message;
 use rsl_core::wire::admin::{Answer, KEEP_ALIVE, Request};
 
-use super::follower::{open, process_of};
+use super::confirm::is_unsound;
+use super::follower::open;
 use super::members::{Member, Members, TIMEOUT, View, checkpoint_of};
 use super::names::{Base, UNFINISHED};
 use super::progress::Progress;
+use super::standing::Standing;
 use crate::tool::ask;
 
 /// How long a source may be silent, and how long it may send nothing but keep-alives.
@@ -42,7 +44,7 @@ pub(super) struct Known {
 }
 
 pub(super) enum Outcome {
-    Taken(Base, MemberId),
+    Taken(Base, Standing, MemberId),
     /// No member has a checkpoint or a state that is new enough.
     TooOld,
     Failed(String),
@@ -75,7 +77,7 @@ impl Copier {
         let mut failures = Vec::new();
         let mut sound = Vec::new();
         for member in &view.members {
-            if has_unsound_state(member) {
+            if member.findings().is_some_and(|findings| is_unsound(&findings)) {
                 failures.push(format!("member {}: its state is in doubt", member.id()));
             } else {
                 sound.push(member);
@@ -88,7 +90,7 @@ impl Copier {
                 break;
             }
             match self.copy_checkpoint(member, known, failures.is_empty()) {
-                Ok(Some(base)) => return Outcome::Taken(base, member.id()),
+                Ok(Some(base)) => return Outcome::Taken(base, Standing::Confirmed, member.id()),
                 Ok(None) => {}
                 Err(error) => failures.push(format!("member {}: {error}", member.id())),
             }
@@ -96,7 +98,10 @@ impl Copier {
         if known.is_on_disk && view.passed >= self.at_least {
             for member in sound.iter().filter(|member| member.is_secondary() || view.size == 1) {
                 match self.copy_state(member) {
-                    Ok(base) => return Outcome::Taken(base, member.id()),
+                    Ok(base) => {
+                        let standing = member.incarnation().map_or(Standing::Unconfirmed, Standing::Awaits);
+                        return Outcome::Taken(base, standing, member.id());
+                    }
                     Err(error) => failures.push(format!("member {}: {error}", member.id())),
                 }
             }
@@ -173,11 +178,7 @@ impl Copier {
 
     /// Fails if the member has restarted since the set was compared with the archive.
     fn status(&self, member: &Member) -> io::Result<ask::Answer> {
-        let answer = member.status(self.set).map_err(io::Error::other)?;
-        if process_of(&answer) != process_of(&member.answer) {
-            return Err(io::Error::other("it has just restarted"));
-        }
-        Ok(answer)
+        member.status_of_process(self.set).map_err(io::Error::other)
     }
 
     fn incoming(&self) -> PathBuf {
@@ -200,15 +201,6 @@ impl Copier {
         let reserve = RESERVE.min(self.disk.free_space(&self.dir)? / 4);
         let now = Instant::now();
         Ok(Watched { stream, copier: self, yields, reserve, received: 0, moved_at: now, undisturbed_at: now })
-    }
-}
-
-fn has_unsound_state(member: &Member) -> bool {
-    match admin::ask(Way::Port(member.port, &Tls::process()), &Request::Findings, TIMEOUT) {
-        Ok((Answer::Findings(findings), _)) => {
-            findings.service.and_then(|report| report.state).is_some_and(|state| !state.is_sound)
-        }
-        _ => false,
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::io::{self, BufReader};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use rsl_core::format::{RecordStream, StreamError};
 use rsl_core::net::learn::{self, LearnCanceller, LearnError, LearnStream};
@@ -41,9 +41,9 @@ pub(super) enum Failure {
 }
 
 /// A member, and the random number of its process.
-pub(super) type Process = (MemberId, Option<u64>);
+type Process = (MemberId, Option<u64>);
 
-pub(super) fn process_of(answer: &ask::Answer) -> Process {
+fn process_of(answer: &ask::Answer) -> Process {
     (answer.status.header.member, answer.announcement.map(|announced| announced.incarnation))
 }
 
@@ -96,9 +96,9 @@ impl Follower {
         // A deposed primary may end with an empty vote where the set has chosen requests.
         let is_rest_empty = self.latest.is_quiet
             && self.latest.newest.is_some_and(|newest| {
-                newest.decree >= view.passed && view.ballot.is_none_or(|ballot| ballot == newest.ballot)
+                newest.decree >= view.target && view.ballot.is_none_or(|ballot| ballot == newest.ballot)
             });
-        self.is_same_history(view) && (store.position() >= Some(view.passed) || is_rest_empty)
+        self.is_same_history(view) && (store.position() >= Some(view.target) || is_rest_empty)
     }
 
     /// Whether a process in `view` has been compared with the archive.
@@ -122,6 +122,8 @@ impl Follower {
                 "no member sends decree {}; after `rsl checkpoint`, the archive continues with a gap",
                 position.next()
             )
+        } else if store.lacks_lost_end() {
+            "the archive has lost its newest entries, and no member has sent them again yet".to_owned()
         } else {
             "the archive is behind the set".to_owned()
         }
@@ -200,7 +202,7 @@ impl Follower {
         let checkpoint = attempts.iter().filter_map(|attempt| attempt.checkpoint).max();
         let (Some(position), Some(next_base)) = (store.position(), own_base.or(checkpoint)) else { return };
         if next_base > position {
-            if !store.bases().is_empty() {
+            if store.newest_base().is_some() {
                 self.progress.warn(format_args!(
                     "the archive has a gap: no member that answers still has decree {}, so it continues after \
                      decree {next_base} (see docs/RECOVERY.md#the-archive-is-behind-or-has-a-gap)",
@@ -308,7 +310,7 @@ impl Follower {
             if let Some(members) = vote.reconfiguration() {
                 self.members.learn(vote.header().configuration.saturating_add(1), members);
             }
-            store.append(&Entry { received: Time::reaching(SystemTime::now()), vote })?;
+            store.append(&Entry { received: Time::reaching((store.clock)().wall), vote })?;
         } else if store.witnesses.contradict(&vote) {
             return Err(Failure::Refused(format!(
                 "member {} has committed other requests or members at decree {} than the archive has, so the set has \

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rsl_core::net::admin::{self, Way};
 use rsl_core::replica::Tls;
 use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, SetId};
-use rsl_core::wire::admin::{Answer, Description, Request};
+use rsl_core::wire::admin::{Answer, Description, Findings, Request};
 
 use crate::tool::ask;
 
@@ -74,6 +74,27 @@ impl Member {
         self.answer.status.state == SECONDARY
     }
 
+    /// The random number of its process.
+    pub(super) fn incarnation(&self) -> Option<u64> {
+        self.answer.announcement.map(|announced| announced.incarnation)
+    }
+
+    pub(super) fn findings(&self) -> Option<Findings> {
+        match admin::ask(Way::Port(self.port, &Tls::process()), &Request::Findings, TIMEOUT) {
+            Ok((Answer::Findings(findings), _)) => Some(*findings),
+            _ => None,
+        }
+    }
+
+    /// Like [`status`](Self::status), but fails too if the member has restarted.
+    pub(super) fn status_of_process(&self, set: SetId) -> Result<ask::Answer, String> {
+        let answer = self.status(set)?;
+        if answer.announcement.map(|announced| announced.incarnation) != self.incarnation() {
+            return Err("it has just restarted".to_owned());
+        }
+        Ok(answer)
+    }
+
     /// Asks for its status again. Fails if another replica has taken its port.
     pub(super) fn status(&self, set: SetId) -> Result<ask::Answer, String> {
         let answer = ask::query_status(self.port, TIMEOUT).map_err(|error| error.to_string())?;
@@ -100,8 +121,10 @@ pub(super) struct View {
     pub(super) members: Vec<Member>,
     /// The last decree that one of them knows to be chosen.
     pub(super) passed: Decree,
-    /// Set if a majority has confirmed a primary. `passed` then covers every acknowledged request.
+    /// Set if a majority has confirmed a primary, or a legacy primary is believed.
     pub(super) ballot: Option<Ballot>,
+    /// With `ballot`, this decree covers every acknowledged request. Unlike `passed`, it may not be chosen.
+    pub(super) target: Decree,
     /// The number of members in the newest configuration, and whether all of them have answered.
     pub(super) size: usize,
     pub(super) is_complete: bool,
@@ -109,7 +132,7 @@ pub(super) struct View {
     pub(super) catching_up: Option<MemberId>,
     /// Whether an earlier round lets this one see who is behind.
     pub(super) sees_lag: bool,
-    /// An address at which another set answers, with its identity.
+    /// The first address at which another set answers, with its identity.
     pub(super) stranger: Option<(String, SetId)>,
     /// Why the other addresses have not answered.
     pub(super) failures: Vec<String>,
@@ -269,6 +292,7 @@ impl View {
         let mut failures = Vec::new();
         let mut stranger = None;
         let mut catching_up = None;
+        let mut legacy_primaries = Vec::new();
         for (address, reply) in replies {
             let member = match reply {
                 Ok(member) => member,
@@ -279,7 +303,7 @@ impl View {
             };
             let identity = member.answer.settled_set();
             if let Some(other) = identity.filter(|identity| *identity != set) {
-                stranger = Some((address, other));
+                stranger.get_or_insert((address, other));
                 continue;
             }
             // A secondary may learn of a commit only with the next vote.
@@ -289,6 +313,10 @@ impl View {
                 catching_up = Some(member.id());
             }
             if identity.is_none() {
+                if member.answer.announcement.is_none() && member.is_primary() && listed.contains(member.id())
+                {
+                    legacy_primaries.push(member.answer.status.header);
+                }
                 failures.push(format!("{address}: it has no identity"));
             } else if members.iter().all(|known| known.id() != member.id()) {
                 members.push(member);
@@ -297,11 +325,18 @@ impl View {
         members.sort_by_key(|member| (!member.is_secondary(), !member.is_primary()));
 
         let passed = members.iter().filter_map(|member| Some(member.description.as_ref()?.passed)).max();
+        let passed = passed.unwrap_or_default();
+        let confirmed = members.iter().filter_map(|member| member.ballot).max();
+        // A legacy primary names no set, and cannot ask its majority. A member that follows it vouches for it.
+        let newest_ballot = members.iter().map(|member| member.answer.status.header.ballot).max();
+        let legacy =
+            legacy_primaries.iter().find(|vote| confirmed.is_none() && Some(vote.ballot) == newest_ballot);
         View {
             asked,
             ended: Instant::now(),
-            passed: passed.unwrap_or_default(),
-            ballot: members.iter().filter_map(|member| member.ballot).max(),
+            passed,
+            ballot: confirmed.or(legacy.map(|vote| vote.ballot)),
+            target: legacy.map_or(passed, |vote| vote.decree.max(passed)),
             size: listed.nodes.len(),
             is_complete: listed.nodes.iter().all(|node| members.iter().any(|member| member.id() == node.id)),
             members,

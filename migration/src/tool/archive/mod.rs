@@ -5,29 +5,38 @@
 //! |---|---|
 //! | `names.rs`, `segment.rs`, `index.rs` | the formats of the files |
 //! | `outline.rs` | what the files hold, and which are damaged, cut or missing |
-//! | `store.rs` | appends, syncs and deletes |
+//! | `store.rs`, `resume.rs` | appends and syncs, and continues after an earlier run |
+//! | `retention.rs`, `clock.rs` | what has expired, and by which date |
+//! | `standing.rs`, `confirm.rs` | whether the set stands by a base |
 //! | `members.rs` | finds and asks the members |
 //! | `proof.rs` | which votes in a log are chosen |
 //! | `witnesses.rs` | whether a log has the history of the archive |
 //! | `follower.rs` | fetches the log, changes the source, and decides on a gap |
 //! | `bases.rs`, `copy.rs` | when and how a base is copied |
 //! | `archiver.rs`, `progress.rs` | the main loop, and its lines and metrics |
-//! | `plan.rs` | the base and the cut of a restore |
+//! | `plan.rs`, `by_time.rs`, `pick.rs` | a restore, its cut for a time, and its base |
 //! | `show.rs` | `rsl inspect` and `rsl verify` |
 
 mod archiver;
 mod bases;
+mod by_time;
+mod clock;
+mod confirm;
 mod copy;
 mod follower;
 mod index;
 mod members;
 mod names;
 mod outline;
+mod pick;
 mod plan;
 mod progress;
 mod proof;
+mod resume;
+mod retention;
 mod segment;
 mod show;
+mod standing;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -87,14 +96,15 @@ pub(crate) struct Args {
     /// Catch up and exit, for cron. That leaves a gap if the members delete logs between two runs.
     #[arg(long)]
     once: bool,
-    /// With --once, give up when nothing has moved for this long.
+    /// With --once, give up when nothing has moved for this long. If only a digest that confirms the new base
+    /// is missing then, it warns and exits with 0.
     #[arg(long, default_value = "1m", value_name = "TIME", requires = "once", value_parser = duration(SECOND..=CENTURY))]
     timeout: Duration,
     /// Take a new base at most this often. A restore applies all entries after its base.
     #[arg(long, default_value = "1d", value_name = "TIME", value_parser = every)]
     every: Duration,
     /// Keep the newest base that is older than this, and everything after it. The default is 7d, or the time
-    /// of the previous run if that is longer.
+    /// of the previous run if that is longer. 0 keeps one base, the newest.
     #[arg(long, value_name = "TIME", value_parser = keep)]
     keep: Option<Duration>,
     /// Serve /metrics for Prometheus at this address, without authentication.
@@ -167,6 +177,7 @@ impl Args {
 
     fn archive(&self, progress: &Progress) -> Result<String, String> {
         self.tls.apply_with_environment()?;
+        progress.show_warnings_of_storage();
         let signalled = progress.clone();
         signals::on_stop(move || signalled.stop())?;
         let serve = |address| progress.serve(address).map_err(|error| format!("--listen {address}: {error}"));

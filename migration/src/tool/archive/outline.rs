@@ -8,13 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rsl_core::node::replicated::{Rules, Time, load_head};
+use rsl_core::node::replicated::{Clients, Rules, Time, load_head};
 use rsl_core::storage::{CheckpointReader, Disk};
 use rsl_core::types::{Decree, SetId};
 
 use super::index::{Index, IndexError};
 use super::names::{Base, INDEX, Listing, segment_name};
 use super::segment::{Entry, Extent, Fault, Header, Reader};
+use super::standing::{Decisions, Held, Standing};
+
+pub(super) const NO_LIMIT: Decree = Decree(u64::MAX);
 
 /// A run or a span. Both ends are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +67,8 @@ pub(super) struct Outline {
     /// The bases and the parts of segments in which no damage was found, in ascending order.
     pub(super) bases: Vec<Base>,
     pub(super) segments: Vec<Extent>,
+    /// The intact bases that are not in `bases`, because the archiver has withdrawn them.
+    pub(super) withdrawn: Vec<Base>,
     pub(super) runs: Vec<Range>,
     /// The archive has had this decree, even if its file is now damaged or missing.
     pub(super) end: Decree,
@@ -105,6 +110,7 @@ impl Outline {
             index,
             bases: Vec::new(),
             segments: Vec::new(),
+            withdrawn: Vec::new(),
             runs: Vec::new(),
             end: Decree::ZERO,
             problems,
@@ -122,17 +128,45 @@ impl Outline {
         Outline::read(disk, dir, depth)?.ok_or_else(|| "it holds no archive".to_owned())
     }
 
+    /// Reads the headers once more.
+    pub(super) fn again(&self) -> Result<Outline, String> {
+        Outline::require(&self.disk, &self.dir, Depth::Headers)
+    }
+
     fn add_bases(&mut self, listing: &Listing, depth: Depth) {
         for base in &listing.bases {
             if base.set != self.set {
                 self.problems.push(format!("{}: it belongs to another set than {}", base.name(), self.set));
                 continue;
             }
-            self.end = self.end.max(base.decree);
+            let is_withdrawn = self.is_withdrawn(base);
+            if !is_withdrawn {
+                self.end = self.end.max(base.decree);
+            }
             match check_base(&*self.disk, &self.dir, base, depth) {
+                Ok(()) if is_withdrawn => self.withdrawn.push(*base),
                 Ok(()) => self.bases.push(*base),
                 Err(why) => self.problems.push(why),
             }
+        }
+    }
+
+    fn standing_of(&self, base: &Base) -> Option<Standing> {
+        self.index.as_ref()?.standing_of(base)
+    }
+
+    fn is_withdrawn(&self, base: &Base) -> bool {
+        self.standing_of(base) == Some(Standing::Withdrawn)
+    }
+
+    /// Lets a withdrawn base of this decree count, unless another base has the decree.
+    pub(super) fn admit(&mut self, decree: Decree) {
+        if let Some(place) = self.withdrawn.iter().rposition(|base| base.decree == decree)
+            && self.bases.iter().all(|base| base.decree != decree)
+        {
+            self.bases.push(self.withdrawn.remove(place));
+            self.bases.sort_unstable();
+            self.end = self.end.max(decree);
         }
     }
 
@@ -217,7 +251,7 @@ impl Outline {
     /// The end of the archive that its files have lost, from the beginning of the segment that had it.
     pub(super) fn lost_end(&self) -> Option<Range> {
         let last_entry = self.runs.last().map(|run| run.last);
-        let sound = last_entry.max(self.bases.last().map(|base| base.decree))?;
+        let sound = last_entry.max(self.bases.last().map(|base| base.decree)).unwrap_or_default();
         let in_index = self.newest_in_index().filter(|newest| newest.last > sound);
         let first = in_index.map_or(sound.next(), |newest| newest.first);
         (self.end > sound).then_some(Range { first, last: self.end })
@@ -245,17 +279,18 @@ impl Outline {
         }
         let bases = self.index.iter().flat_map(|index| &index.bases).filter_map(|name| Base::parse(name));
         for base in bases.filter(|base| !listing.bases.contains(base)) {
-            self.end = self.end.max(base.decree);
+            if !self.is_withdrawn(&base) {
+                self.end = self.end.max(base.decree);
+            }
             self.problems.push(format!("{}: it is missing", base.name()));
         }
     }
 
-    /// What to tell the operator about a missing index.
+    /// What to tell the operator about a missing or damaged index.
     pub(super) fn note_on_index(&self) -> Option<String> {
-        self.lacks_index.then(|| {
-            format!(
-                "{INDEX} is missing, so nothing shows whether the newest files are complete; `rsl archive` writes it again"
-            )
+        let state = if self.lacks_index { "missing" } else { "damaged" };
+        self.index.is_none().then(|| {
+            format!("{INDEX} is {state}, so nothing shows whether the newest files are there, as after a copy that broke off")
         })
     }
 
@@ -272,15 +307,33 @@ impl Outline {
     }
 
     /// What the state of a `Replicated` says of itself. `None` for any other service.
-    pub(super) fn head_of(&self, base: &Base) -> Result<Option<(Rules, Time)>, String> {
+    pub(super) fn head_of(&self, base: &Base) -> Result<Option<(Rules, Clients, Time)>, String> {
         let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", base.name());
         let mut state =
             CheckpointReader::open(&*self.disk, &self.path_of(base)).map_err(|why| failed(&why))?;
         match load_head(&mut state) {
-            Ok((rules, _, time)) => Ok(Some((rules, time))),
+            Ok(head) => Ok(Some(head)),
             Err(why) if state.has_failed() => Err(failed(&why)),
             Err(_) => Ok(None),
         }
+    }
+
+    pub(super) fn held(&self, base: &Base) -> Result<Held, String> {
+        Held::read(&*self.disk, &self.dir, *base, self.standing_of(base))
+    }
+
+    /// Adds the entries that follow `decisions` to them, and calls `each` after every entry.
+    pub(super) fn decide(
+        &self,
+        mut decisions: Decisions,
+        mut each: impl FnMut(&Decisions),
+    ) -> Result<Decisions, String> {
+        self.entries(Decree(decisions.through), NO_LIMIT, |entry| {
+            decisions.note(&entry.vote);
+            each(&decisions);
+            ControlFlow::Continue(())
+        })?;
+        Ok(decisions)
     }
 
     /// Calls `each` with the entries after the decree `after` and up to `limit`, until it breaks. Decrees

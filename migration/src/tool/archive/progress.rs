@@ -44,7 +44,11 @@ impl Figures {
                 seconds(self.caught_up),
             ),
             ("gaps", "The number of gaps after the oldest base", self.gaps as f64),
-            ("needs_base", "1 while no base leads to the newest entry", f64::from(!self.has_base)),
+            (
+                "needs_base",
+                "1 while no base leads to the state that the set has after the newest entry",
+                f64::from(!self.has_base),
+            ),
             (
                 "base_overdue",
                 "1 while a base is due, the set has something newer to copy, and the copy fails or has to wait",
@@ -110,13 +114,22 @@ impl Progress {
         Ok(server)
     }
 
+    /// Shows the warnings about the file system, which `storage` gives only to its log.
+    pub(super) fn show_warnings_of_storage(&self) {
+        let progress = self.clone();
+        let subscriber = tracing_subscriber::fmt().with_ansi(false).without_time().with_level(false);
+        let subscriber = subscriber.with_target(false).with_env_filter("rsl_core_storage=warn");
+        // A program that embeds this command may have a subscriber, which then gets the warnings.
+        drop(subscriber.with_writer(move || Warning(progress.clone())).try_init());
+    }
+
     pub(super) fn update(&self, store: &Store) {
         let mut figures = self.figures.lock();
         figures.caught_up = store.durably_caught_up();
         figures.decree = store.position().unwrap_or_default();
         figures.gaps = store.gaps();
         figures.has_base = store.needed_base().is_none();
-        figures.newest_base = store.bases().last().map(|base| base.taken);
+        figures.newest_base = store.newest_base().map(|base| base.taken);
         let line = figures.line();
         // A terminal may block, and the metrics must not wait for it.
         drop(figures);
@@ -153,5 +166,19 @@ impl Progress {
 
     pub(super) fn clear(&self) {
         self.status.finish_and_clear();
+    }
+}
+
+/// Takes one line of the log in each write.
+struct Warning(Progress);
+
+impl io::Write for Warning {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.warn(String::from_utf8_lossy(line).trim());
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

@@ -13,6 +13,7 @@ use rsl_core::wire::Vote;
 use serde_json::{Value, json};
 
 use super::outline::{Depth, Outline, Range};
+use super::pick::Exactness;
 
 fn read(dir: &Path, depth: Depth) -> io::Result<Outline> {
     let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
@@ -23,6 +24,12 @@ fn format_time(time: SystemTime) -> String {
     // RFC 3339 ends with the year 9999.
     let last = UNIX_EPOCH + std::time::Duration::from_secs(253_402_300_799);
     humantime::format_rfc3339_seconds(time.min(last)).to_string()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Inspect,
+    Verify,
 }
 
 impl Outline {
@@ -43,17 +50,33 @@ impl Outline {
     }
 
     /// The problems of the files, and what else keeps a plain `rsl restore` from working.
-    fn all_problems(&self) -> Vec<String> {
+    pub(super) fn all_problems(&self, purpose: Purpose) -> Vec<String> {
         let mut problems = self.problems.clone();
-        match self.spans().last() {
-            None => problems.push("the archive has no sound base, so nothing can be restored".to_owned()),
-            Some(span) if span.last < self.end => problems.push(format!(
-                "the archive cannot be restored to its end: the last sound point is --until {}",
-                CommandPosition::after(span.last)
-            )),
-            Some(_) => {}
+        let doubt = self.note_on_index().filter(|_| purpose == Purpose::Verify);
+        let Some(last) = self.spans().last().map(|span| span.last) else {
+            problems.extend(doubt);
+            problems.push("the archive has no sound base, so nothing can be restored".to_owned());
+            return problems;
+        };
+        let is_short = last < self.end;
+        if let Some(why) = doubt.or(is_short.then(|| "the archive cannot be restored to its end".to_owned()))
+        {
+            problems.push(format!("{why}: the last sound point is --until {}", CommandPosition::after(last)));
         }
         problems
+    }
+
+    /// What is no damage, but matters for a restore.
+    fn notes(&self, purpose: Purpose) -> Vec<String> {
+        let mut notes =
+            Vec::from_iter(self.note_on_index().filter(|_| purpose == Purpose::Inspect && self.lacks_index));
+        notes.extend(self.withdrawn.iter().map(|base| self.note_on_withdrawn(base)));
+        if let Some(span) = self.spans().last().filter(|_| purpose == Purpose::Verify)
+            && let Ok(pick) = self.pick(CommandPosition::after(span.last), Exactness::OfState, None)
+        {
+            notes.extend(pick.warnings);
+        }
+        notes
     }
 
     /// When the first base of a span was taken, and when its end was received.
@@ -64,7 +87,7 @@ impl Outline {
         [begin, received.max(taken(span.last))].map(|time| time.map(format_time).unwrap_or_default())
     }
 
-    fn to_json(&self, problems: &[String]) -> Value {
+    fn to_json(&self, problems: &[String], notes: &[String]) -> Value {
         let cut = |decree| CommandPosition::after(decree).to_string();
         let spans = self.spans().into_iter().map(|span| {
             let [from_time, until_time] = self.times_of(span);
@@ -81,7 +104,7 @@ impl Outline {
             "bases": Value::from_iter(bases),
             "spans": Value::from_iter(spans),
             "gaps": Value::from_iter(gaps),
-            "notes": Value::from_iter(self.note_on_index()),
+            "notes": notes,
             "problems": problems,
         })
     }
@@ -102,19 +125,20 @@ impl Outline {
         Ok(())
     }
 
-    /// Writes the result of `inspect`, or without the contents that of `verify`. Returns whether all is well.
-    fn write(&self, has_contents: bool, as_json: bool, out: &mut impl Write) -> io::Result<bool> {
-        let problems = self.all_problems();
+    /// Returns whether all is well.
+    fn write(&self, purpose: Purpose, as_json: bool, out: &mut impl Write) -> io::Result<bool> {
+        let problems = self.all_problems(purpose);
+        let notes = self.notes(purpose);
         if as_json {
-            writeln!(out, "{}", self.to_json(&problems))?;
+            writeln!(out, "{}", self.to_json(&problems, &notes))?;
         } else {
-            if has_contents {
+            if purpose == Purpose::Inspect {
                 self.write_contents(out)?;
             }
             for Range { first, last } in self.gaps() {
                 writeln!(out, "gap: no cut is possible within the decrees {first} to {last}")?;
             }
-            if let Some(note) = self.note_on_index() {
+            for note in &notes {
                 writeln!(out, "note: {note}")?;
             }
             for problem in &problems {
@@ -128,14 +152,12 @@ impl Outline {
 
 /// Lists the bases, the spans and the gaps. Returns whether the headers show no problem.
 pub(crate) fn inspect(dir: &Path, as_json: bool, out: &mut impl Write) -> io::Result<bool> {
-    let has_contents = true;
-    read(dir, Depth::Headers)?.write(has_contents, as_json, out)
+    read(dir, Depth::Headers)?.write(Purpose::Inspect, as_json, out)
 }
 
 /// Reads every byte. Returns whether all is intact. A gap is no damage.
 pub(crate) fn verify(dir: &Path, as_json: bool, out: &mut impl Write) -> io::Result<bool> {
-    let has_contents = false;
-    read(dir, Depth::Everything)?.write(has_contents, as_json, out)
+    read(dir, Depth::Everything)?.write(Purpose::Verify, as_json, out)
 }
 
 /// Calls `visit` with the archived votes that a list of the commands in `selected`, or from the time `from`
@@ -151,7 +173,7 @@ pub(crate) fn read_votes(
         Err(why) => return vec![why.to_string()],
     };
     let times: Vec<(Decree, Time)> =
-        outline.bases.iter().filter_map(|base| Some((base.decree, outline.head_of(base).ok()??.1))).collect();
+        outline.bases.iter().filter_map(|base| Some((base.decree, outline.head_of(base).ok()??.2))).collect();
     let precedes = |(decree, time): &&(Decree, Time)| decree < selected.start() || Some(*time) < from;
     let start = times.iter().rfind(precedes).map_or(Decree::ZERO, |(decree, _)| *decree);
 

@@ -1,21 +1,22 @@
-//! Writes an archive. No byte is ever overwritten: each run of the archiver begins a new segment, whose
-//! header says how much of the previous one counts.
+//! Writes an archive. No byte ever changes: each run of the archiver begins a new segment, whose header says
+//! how much of the previous one counts.
 
 use std::io;
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use rsl_core::format::{LOCK_FILE, OWNER_FILE};
-use rsl_core::storage::tools::create_directories;
-use rsl_core::storage::{DirLock, Disk, DiskFile, LockError, OpenMode};
+use rsl_core::storage::{Disk, DiskFile, OpenMode};
 use rsl_core::types::{Decree, SetId};
 
-use super::index::{FORMAT, Index, write_whole};
-use super::names::{Base, INDEX, Listing, UNFINISHED, segment_name};
-use super::outline::{Depth, Outline, Range, check_base, extend_runs, spans};
+use super::clock::{Calendar, Clock, TOLERANCE};
+use super::index::{FORMAT, Index, Notes, write_whole};
+use super::names::{Base, INDEX, segment_name};
+use super::outline::{Outline, Range, extend_runs, spans};
+use super::resume;
+use super::retention::{Expiry, NotDeleted};
 use super::segment::{Entry, Extent, Header};
+use super::standing::{Decisions, Held, Standing};
 use super::witnesses::Witnesses;
 
 /// A program such as `rclone` sends the whole newest segment each time, so segments stay small.
@@ -26,36 +27,9 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 const INDEX_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the index is written if only its time has changed.
 const IDLE_INDEX_INTERVAL: Duration = Duration::from_secs(60);
+/// How often all files that a restore needs are looked at.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const DEFAULT_KEEP: Duration = Duration::from_secs(7 * 86_400);
-
-/// Creates the directory if necessary, locks it, and deletes the files that an earlier run left unfinished.
-pub(super) fn lock(disk: &dyn Disk, dir: &Path) -> Result<Box<dyn DirLock>, String> {
-    let failed = |error: io::Error| error.to_string();
-    if disk.list(dir).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-        create_directories(disk, dir).map_err(failed)?;
-    }
-    let listing = Listing::read(disk, dir).map_err(failed)?;
-    let is_archive = listing.has_data() || Index::read(disk, dir).is_ok_and(|index| index.is_some());
-    let is_foreign =
-        |name: &&str| ![LOCK_FILE, OWNER_FILE, "lost+found"].contains(name) && !is_unfinished(name);
-    let mut names = listing.others.iter().map(String::as_str).chain(listing.has_index.then_some(INDEX));
-    if !is_archive && let Some(name) = names.find(is_foreign) {
-        return Err(format!("it holds {name} and no archive: name an empty directory"));
-    }
-    let lock = disk.lock(dir).map_err(|error| match error {
-        LockError::Held { .. } => format!("{error}: only one archiver can write an archive"),
-        error => error.to_string(),
-    })?;
-    for name in Listing::read(disk, dir).map_err(failed)?.others.iter().filter(|name| is_unfinished(name)) {
-        disk.remove(&dir.join(name)).map_err(failed)?;
-    }
-    Ok(lock)
-}
-
-fn is_unfinished(name: &str) -> bool {
-    name.ends_with(UNFINISHED)
-        && [INDEX, "log_", "base", "rsl-backup-"].iter().any(|own| name.starts_with(own))
-}
 
 /// The segment that is being written.
 struct OpenSegment {
@@ -67,6 +41,10 @@ struct OpenSegment {
 impl OpenSegment {
     fn flush(&mut self) -> io::Result<()> {
         if !self.buffer.is_empty() {
+            // The write would give a file that somebody has cut its length again.
+            if self.file.size()? < self.written {
+                return Err(io::Error::other("the newest segment is cut"));
+            }
             self.file.write_at(self.written, &self.buffer)?;
         }
         self.written += self.buffer.len() as u64;
@@ -81,7 +59,11 @@ pub(super) struct Store {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
     pub(super) set: SetId,
-    bases: Vec<Base>,
+    pub(super) clock: Clock,
+    pub(super) calendar: Calendar,
+    /// In ascending order, with those that are withdrawn.
+    held: Vec<Held>,
+    decisions: Decisions,
     runs: Vec<Range>,
     /// The decree after which the log is followed. `None` until the first checkpoint is known.
     position: Option<Decree>,
@@ -89,9 +71,13 @@ pub(super) struct Store {
     pub(super) members: Vec<String>,
     /// The `--keep` that the index records.
     pub(super) keep: Option<Duration>,
-    /// The bases before this decree are being deleted, so the index leaves them out.
-    kept_from: Decree,
+    /// The deletion that is under way. The index leaves its bases out.
+    expiry: Option<Expiry>,
+    /// Why the newest segment is not known to be durable. Only retention goes on until the next open.
+    failure: Option<(io::ErrorKind, String)>,
 
+    /// The segments before the newest one.
+    closed: Vec<Extent>,
     open: Option<OpenSegment>,
     /// The newest segment with all that was appended, and with what of that is durable.
     newest: Option<Extent>,
@@ -102,58 +88,83 @@ pub(super) struct Store {
     /// When the archive last had every acknowledged request, and the same for its durable part.
     caught_up: Option<SystemTime>,
     durably_caught_up: Option<SystemTime>,
+    /// See [`Notes::idle`].
+    idle: Option<[u64; 2]>,
 
     /// The index as it was written, and as it was due at that time.
     written_index: Option<(Index, Instant)>,
     next_index: Option<Index>,
     index_due: Instant,
+    check_due: Instant,
 }
 
 impl Store {
-    /// `outline` is that of the directory, unless the archive is new.
+    /// `outline` is that of the directory, unless the archive is new. A disk that takes no writes fails the
+    /// later calls, and not this one, because only retention can make room on it.
     pub(super) fn open(
         disk: &Arc<dyn Disk>,
         dir: &Path,
         set: SetId,
         outline: Option<&Outline>,
+        clock: Clock,
     ) -> io::Result<Store> {
-        let now = Instant::now();
+        let now = clock();
         let mut store = Store {
             disk: Arc::clone(disk),
             dir: dir.to_owned(),
             set,
-            bases: Vec::new(),
+            clock,
+            calendar: Calendar::new(outline.and_then(resume::dates_of), now),
+            held: Vec::new(),
+            decisions: Decisions::default(),
             runs: Vec::new(),
             position: None,
             witnesses: Witnesses::after(Decree::ZERO),
             members: Vec::new(),
             keep: None,
-            kept_from: Decree::ZERO,
+            expiry: None,
+            failure: None,
+            closed: Vec::new(),
             open: None,
             newest: None,
             durable: None,
             lost_end: None,
-            synced_at: now,
+            synced_at: now.steady,
             caught_up: None,
             durably_caught_up: None,
+            idle: None,
             written_index: None,
             next_index: None,
-            index_due: now,
+            index_due: now.steady,
+            check_due: now.steady + CHECK_INTERVAL,
         };
-        if let Some(outline) = outline {
-            store.resume(outline)?;
-        }
+        let Some(outline) = outline else { return Ok(store) };
+        let rewritten = resume::rewrite_tail(&**disk, outline);
+        // The rewrite empties the cache, and only the bytes that it has found count.
+        let reread = rewritten.as_ref().is_ok_and(|is_rewritten| *is_rewritten).then(|| outline.again());
+        let reread = reread.transpose().map_err(io::Error::other)?;
+        let outline = reread.as_ref().unwrap_or(outline);
+        store.resume(outline)?;
+        // The index must not call the bytes durable that will replace lost ones.
+        let secured = rewritten.and_then(|_| resume::set_aside(&**disk, outline));
+        let secured = secured.and_then(|()| if store.lost_end.is_some() { store.commit() } else { Ok(()) });
+        store.failure = secured.err().map(|error| (error.kind(), error.to_string()));
         Ok(store)
     }
 
     fn resume(&mut self, outline: &Outline) -> io::Result<()> {
-        self.bases = outline.bases.clone();
+        let bases = outline.bases.iter().chain(&outline.withdrawn);
+        self.held = bases.filter_map(|base| outline.held(base).ok()).collect();
+        self.held.sort_unstable_by_key(|held| held.base);
+        self.decisions = resume::decisions_of(outline);
         self.runs = outline.runs.clone();
-        self.members = outline.index.as_ref().map(|index| index.members.clone()).unwrap_or_default();
-        self.keep = outline.index.as_ref().and_then(|index| index.keep).map(Duration::from_secs);
-        self.caught_up = outline.caught_up().filter(|_| outline.problems.is_empty());
-        self.durably_caught_up = self.caught_up;
-        self.newest = outline.segments.last().copied();
+        if let Some(index) = &outline.index {
+            self.members = index.members.clone();
+            self.keep = index.keep.map(Duration::from_secs);
+            self.idle = index.notes.as_ref().and_then(|notes| notes.idle);
+        }
+        self.closed = outline.segments.clone();
+        self.newest = self.closed.pop();
         self.durable = self.newest;
         self.lost_end = outline.lost_end();
         if let Some((first, why)) = &outline.unreadable
@@ -162,28 +173,24 @@ impl Store {
             return Err(io::Error::other(format!("{why}; if that lasts, move the file away")));
         }
 
-        // Segments without a sound entry would be in the way of those that replace them.
-        for (first, _) in Listing::read(&*self.disk, &self.dir)?.segments {
-            if self.newest.is_none_or(|newest| first > newest.first) {
-                let name = segment_name(first);
-                self.disk.rename(&self.dir.join(&name), &self.dir.join(name + ".damaged"))?;
-            }
-        }
-        // A killed archiver leaves writes that are not durable yet, and the next header will confirm them.
-        if let Some(newest) = self.newest {
-            self.disk.open(&self.dir.join(segment_name(newest.first)), OpenMode::Write)?.sync()?;
-        }
-        self.disk.sync_dir(&self.dir)?;
-
-        match (self.runs.last().copied(), self.bases.last()) {
+        match (self.runs.last().copied(), self.held.last()) {
             (Some(run), _) => {
                 self.position = Some(run.last);
-                self.witnesses = witnesses_of(outline, run);
+                self.witnesses = resume::witnesses_of(outline, run);
             }
-            (None, Some(base)) => self.continue_after(base.decree),
+            (None, Some(held)) => self.continue_after(held.base.decree),
             (None, None) => {}
         }
+        let is_intact =
+            outline.problems.is_empty() && self.held.len() == outline.bases.len() + outline.withdrawn.len();
+        self.caught_up = outline.caught_up().filter(|_| is_intact);
+        self.durably_caught_up = self.caught_up;
+        self.doubt_future();
         Ok(())
+    }
+
+    fn require_sound_disk(&self) -> io::Result<()> {
+        self.failure.clone().map_or(Ok(()), |(kind, why)| Err(io::Error::new(kind, why)))
     }
 
     pub(super) const fn position(&self) -> Option<Decree> {
@@ -200,6 +207,7 @@ impl Store {
     pub(super) fn append(&mut self, entry: &Entry) -> io::Result<()> {
         let decree = entry.vote.decree();
         assert_eq!(self.position.map(Decree::next), Some(decree), "entries are archived in order");
+        self.require_sound_disk()?;
         let continued = self.newest.filter(|newest| decree.follows(newest.last) && newest.len < SEGMENT_LEN);
         match (&mut self.open, continued) {
             (Some(open), Some(newest)) => {
@@ -215,6 +223,7 @@ impl Store {
         self.position = Some(decree);
         extend_runs(&mut self.runs, Range { first: decree, last: decree });
         self.witnesses.add(&entry.vote);
+        self.decisions.note(&entry.vote);
         Ok(())
     }
 
@@ -226,12 +235,11 @@ impl Store {
         entry.put(&mut bytes);
         let name = segment_name(first);
         write_whole(&*self.disk, &self.dir, &name, &bytes)?;
-        self.disk.sync_dir(&self.dir)?;
 
         let file = self.disk.open(&self.dir.join(name), OpenMode::Write)?;
         let len = bytes.len() as u64;
         self.open = Some(OpenSegment { file, written: len, buffer: Vec::new() });
-        self.newest = Some(Extent { first, last: first, len });
+        self.closed.extend(self.newest.replace(Extent { first, last: first, len }));
         self.durable = self.newest;
         Ok(())
     }
@@ -243,43 +251,98 @@ impl Store {
     }
 
     fn sync(&mut self) -> io::Result<()> {
+        self.require_sound_disk()?;
         if let Some(open) = &mut self.open
             && self.durable != self.newest
         {
-            open.flush()?;
-            open.file.sync()?;
+            // A second sync would succeed without the bytes of the first.
+            let synced = open.flush().and_then(|()| open.file.sync());
+            synced.inspect_err(|error| self.failure = Some((error.kind(), error.to_string())))?;
             open.file.leave_cache_before(open.written);
-            self.synced_at = Instant::now();
+            self.synced_at = (self.clock)().steady;
         }
         self.durable = self.newest;
         self.durably_caught_up = self.caught_up;
         Ok(())
     }
 
-    /// Syncs the segment and writes the index, each if it is due.
+    /// Syncs the segment, looks at the files and writes the index, each if it is due.
     pub(super) fn tick(&mut self) -> io::Result<()> {
-        if self.durable == self.newest || self.synced_at.elapsed() >= SYNC_INTERVAL {
+        let now = (self.clock)().steady;
+        self.doubt_future();
+        let is_index_due = now >= self.index_due;
+        if is_index_due {
+            self.index_due = now + INDEX_INTERVAL;
+            self.check_files(now).inspect_err(|_| self.forget_caught_up())?;
+        }
+        if self.durable == self.newest || now >= self.synced_at + SYNC_INTERVAL {
             self.sync()?;
         }
-        if Instant::now() < self.index_due {
+        if !is_index_due {
             return Ok(());
-        }
-        self.index_due = Instant::now() + INDEX_INTERVAL;
-        // Writes to an open file succeed even if somebody has deleted it.
-        let segment = self.newest.map(|newest| segment_name(newest.first));
-        for name in segment.into_iter().chain(self.bases.last().map(Base::name)) {
-            let opened = self.disk.open(&self.dir.join(&name), OpenMode::Read);
-            opened.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;
         }
         // The index stays one interval behind the files, so that a copy which takes it last is complete too.
         let present = self.index();
         let index = self.next_index.replace(present.clone()).unwrap_or(present);
         let is_current = self.written_index.as_ref().is_some_and(|(written, at)| {
-            let may_keep_time = at.elapsed() < IDLE_INDEX_INTERVAL && written.caught_up.is_some();
-            let caught_up = if may_keep_time { &written.caught_up } else { &index.caught_up };
-            *written == Index { caught_up: caught_up.clone(), ..index.clone() }
+            let has_time_advanced = written.caught_up.is_some() && written.caught_up < index.caught_up;
+            let may_keep_time = has_time_advanced || written.caught_up == index.caught_up;
+            written.is_like(&index) && may_keep_time && now < *at + IDLE_INDEX_INTERVAL
         });
-        if is_current { Ok(()) } else { self.write_index(index) }
+        // Without an index, a restore takes the archive for a copy that broke off.
+        if is_current { Ok(()) } else { self.write_index(index).inspect_err(|_| self.doubt_index()) }
+    }
+
+    /// Writes to an open file succeed even if somebody has deleted it. So this looks at the newest files each
+    /// time, and once a minute at all from the base of a restore on.
+    fn check_files(&mut self, now: Instant) -> io::Result<()> {
+        let mut bases: Vec<&Held> = self.usable().collect();
+        let mut segments = Vec::from_iter(self.durable);
+        let is_thorough = now >= self.check_due;
+        let version = self.decisions.version_with(&self.held);
+        let first = bases.iter().rposition(|held| is_thorough && held.is_first(version));
+        bases.drain(..first.unwrap_or(bases.len().saturating_sub(1)));
+        if is_thorough {
+            let after = bases.first().map(|held| held.base.decree).unwrap_or_default();
+            segments.extend(self.closed.iter().filter(|segment| segment.last > after));
+        }
+        let bases = bases.iter().map(|held| (held.base.name(), held.len));
+        for (name, len) in
+            bases.chain(segments.iter().map(|segment| (segment_name(segment.first), segment.len)))
+        {
+            let size = self.disk.open(&self.dir.join(&name), OpenMode::Read).and_then(|file| file.size());
+            if size.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))? < len {
+                return Err(io::Error::other(format!("{name}: it is cut")));
+            }
+        }
+
+        let is_lost = |(index, _): &mut (Index, Instant)| {
+            self.disk.open(&self.dir.join(INDEX), OpenMode::Read).is_err()
+                || (is_thorough && !index.is_in(&*self.disk, &self.dir))
+        };
+        self.written_index.take_if(is_lost);
+        if is_thorough {
+            self.check_due = now + CHECK_INTERVAL;
+        }
+        Ok(())
+    }
+
+    fn doubt_index(&mut self) {
+        if self.written_index.is_none() {
+            self.forget_caught_up();
+        }
+    }
+
+    /// A time from a clock that was ahead would silence the alerts until it has come.
+    fn doubt_future(&mut self) {
+        if self.caught_up.max(self.durably_caught_up) > Some((self.clock)().wall + TOLERANCE) {
+            self.forget_caught_up();
+        }
+    }
+
+    const fn forget_caught_up(&mut self) {
+        self.caught_up = None;
+        self.durably_caught_up = None;
     }
 
     /// Hands the appended entries to the operating system, so that a kill loses none of them.
@@ -291,19 +354,18 @@ impl Store {
     pub(super) fn commit(&mut self) -> io::Result<()> {
         self.sync()?;
         self.next_index = None;
-        self.write_index(self.index())?;
-        self.disk.sync_dir(&self.dir)
+        self.write_index(self.index())
     }
 
     fn write_index(&mut self, index: Index) -> io::Result<()> {
         index.clone().write(&*self.disk, &self.dir)?;
-        self.written_index = Some((index, Instant::now()));
+        self.written_index = Some((index, (self.clock)().steady));
         Ok(())
     }
 
     fn index(&self) -> Index {
-        let bases: Vec<Base> =
-            self.bases.iter().filter(|base| base.decree >= self.kept_from).copied().collect();
+        let listed = self.held.iter().filter(|held| !self.is_expiring(held));
+        let bases: Vec<Base> = self.usable().map(|held| held.base).collect();
         let durable_last = self.durable.map_or(Decree::ZERO, |durable| durable.last);
         let runs: Vec<Range> =
             self.runs.iter().map(|run| Range { last: run.last.min(durable_last), ..*run }).collect();
@@ -315,40 +377,105 @@ impl Store {
             set: self.set.to_string(),
             members: self.members.clone(),
             caught_up: self.durably_caught_up.map(|time| humantime::format_rfc3339_millis(time).to_string()),
-            bases: bases.iter().map(Base::name).collect(),
+            bases: listed.clone().map(|held| held.base.name()).collect(),
             newest_segment: newest.map(|newest| [newest.first.0, newest.last.0]),
             spans: spans(&bases, &runs).iter().map(|span| [span.first.0, span.last.0]).collect(),
             keep: self.keep.map(|keep| keep.as_secs()),
             checksum: String::new(),
+            notes: Some(Notes {
+                synced: self.durable.map(|durable| [durable.first.0, durable.len]),
+                idle: self.idle,
+                doubts: (listed.filter(|held| held.standing != Standing::Confirmed))
+                    .map(|held| (held.base.name(), held.standing))
+                    .collect(),
+                decisions: self.decisions,
+                dates: self.calendar.dates(),
+                checksum: String::new(),
+            }),
         }
     }
 
-    /// Records that every request that was acknowledged before `time` is appended.
-    pub(super) fn note_caught_up(&mut self, time: SystemTime) {
-        if self.needed_base().is_none() {
+    /// Records that every request that was acknowledged before `time` is appended, and that any further votes
+    /// up to `passed` are empty.
+    pub(super) fn note_caught_up(&mut self, time: SystemTime, passed: Decree) {
+        if let Some(position) = self.position.filter(|position| *position < passed) {
+            self.idle = Some([position.0, passed.0]);
+        }
+        if self.needed_base().is_none() && !self.lacks_lost_end() {
             self.caught_up = Some(time);
         }
+    }
+
+    /// Whether a restore of all would be refused, because the files have lost decrees that are not back yet.
+    pub(super) fn lacks_lost_end(&self) -> bool {
+        self.lost_end.is_some_and(|lost| lost.last > self.last_archived())
+    }
+
+    /// The last decree that a segment or a base has.
+    pub(super) fn last_archived(&self) -> Decree {
+        self.newest
+            .map(|newest| newest.last)
+            .max(self.newest_base().map(|base| base.decree))
+            .unwrap_or_default()
     }
 
     pub(super) const fn durably_caught_up(&self) -> Option<SystemTime> {
         self.durably_caught_up
     }
 
-    pub(super) fn bases(&self) -> &[Base] {
-        &self.bases
+    pub(super) fn held(&self) -> &[Held] {
+        &self.held
     }
 
-    /// If no base leads to the newest entry, returns the lowest decree of a base that would.
+    fn is_expiring(&self, held: &Held) -> bool {
+        self.expiry.as_ref().is_some_and(|expiry| expiry.takes(&held.base))
+    }
+
+    /// The bases from which a restore picks.
+    fn usable(&self) -> impl DoubleEndedIterator<Item = &Held> {
+        self.held.iter().filter(|held| held.standing != Standing::Withdrawn && !self.is_expiring(held))
+    }
+
+    pub(super) fn bases(&self) -> Vec<Base> {
+        self.usable().map(|held| held.base).collect()
+    }
+
+    pub(super) fn newest_base(&self) -> Option<Base> {
+        self.usable().next_back().map(|held| held.base)
+    }
+
+    /// The newest base, if its source has not confirmed it.
+    pub(super) fn unconfirmed_base(&self) -> Option<Base> {
+        self.usable().next_back().filter(|held| held.standing != Standing::Confirmed).map(|held| held.base)
+    }
+
+    /// If no base leads to the state that the set has after the newest entry, returns the lowest decree of a
+    /// base that would.
     pub(super) fn needed_base(&self) -> Option<Decree> {
+        self.base_for_log().max(self.base_for_choice())
+    }
+
+    /// The lowest decree of a base from which the entries lead to the newest one, if there is no such base.
+    pub(super) fn base_for_log(&self) -> Option<Decree> {
         let Some(position) = self.position else { return Some(Decree(1)) };
         let run = self.runs.last().filter(|run| run.last == position);
         let lowest = run.map_or(position, |run| run.first.previous());
-        self.bases.last().is_none_or(|base| base.decree < lowest).then_some(lowest)
+        self.newest_base().is_none_or(|base| base.decree < lowest).then_some(lowest)
+    }
+
+    /// The lowest decree of a base that `rsl choose-state` has made necessary.
+    pub(super) fn base_for_choice(&self) -> Option<Decree> {
+        self.usable().next_back()?.lacks(self.decisions.choice?)
+    }
+
+    /// Like [`base_for_choice`](Self::base_for_choice), for a later record, which no checkpoint may follow.
+    pub(super) fn base_for_newest_chosen(&self) -> Option<Decree> {
+        self.usable().next_back()?.lacks(self.decisions.newest_chosen?)
     }
 
     /// The number of holes after the oldest base, including one that no base follows yet.
     pub(super) fn gaps(&self) -> usize {
-        let mut spans = spans(&self.bases, &self.runs);
+        let mut spans = spans(&self.bases(), &self.runs);
         // A base that is ahead of the log is no sign of a gap.
         spans.retain(|span| Some(span.first) <= self.position);
         let is_open = spans.last().is_some_and(|span| Some(span.last) < self.position);
@@ -357,12 +484,26 @@ impl Store {
 
     /// Lists a base whose file is durable. The segment ends, so that retention can delete it with the
     /// previous base.
-    pub(super) fn add_base(&mut self, base: Base) -> io::Result<()> {
-        if !self.bases.contains(&base) {
-            self.bases.push(base);
-            self.bases.sort_unstable();
-        }
+    pub(super) fn add_base(&mut self, base: Base, standing: Standing) -> io::Result<()> {
+        let held = Held::read(&*self.disk, &self.dir, base, Some(standing)).map_err(io::Error::other)?;
+        self.held.retain(|other| other.base != base);
+        self.held.push(held);
+        self.held.sort_unstable_by_key(|held| held.base);
         self.end_segment()
+    }
+
+    pub(super) fn set_standing(&mut self, base: Base, standing: Standing) -> io::Result<()> {
+        for held in self.held.iter_mut().filter(|held| held.base == base) {
+            held.standing = standing;
+        }
+        self.note_loss_of_base();
+        if standing == Standing::Withdrawn { self.commit() } else { Ok(()) }
+    }
+
+    fn note_loss_of_base(&mut self) {
+        if self.base_for_log().is_some() {
+            self.forget_caught_up();
+        }
     }
 
     /// The time to keep without `--keep`. A run by hand must not delete what the service has kept.
@@ -370,78 +511,35 @@ impl Store {
         self.keep.unwrap_or_default().max(DEFAULT_KEEP)
     }
 
-    /// The base that retention must keep, if there are bases before it.
-    pub(super) fn oldest_to_keep(&self, keep: Duration, now: SystemTime) -> Option<Base> {
-        let is_old = |base: &&Base| now.duration_since(base.taken).is_ok_and(|age| age > keep);
-        // Counting from the oldest one, a base from a time when the clock was behind deletes nothing early.
-        self.bases.iter().take_while(is_old).skip(1).last().copied()
+    /// What retention may delete now.
+    pub(super) fn expired(&mut self, keep: Duration) -> Option<Expiry> {
+        let today = self.calendar.advance((self.clock)(), keep);
+        Expiry::of(&self.held, self.decisions.version_with(&self.held), keep, today)
     }
 
-    /// Takes the bases before `kept` out of the index, before [`delete_before`] deletes them.
-    pub(super) fn begin_deleting(&mut self, kept: &Base) {
-        self.kept_from = kept.decree;
+    /// Takes the bases out of the index, before [`Expiry::delete`] deletes them.
+    pub(super) fn begin_deleting(&mut self, expiry: &Expiry) {
+        self.expiry = Some(expiry.clone());
         // On a full disk the index cannot be written until the files are deleted.
         drop(self.commit());
     }
 
-    pub(super) fn end_deleting(&mut self, kept: &Base, result: &Result<(), NotDeleted>) {
-        self.kept_from = Decree::ZERO;
+    pub(super) fn end_deleting(&mut self, expiry: &Expiry, result: &Result<(), NotDeleted>) {
+        self.expiry = None;
         match result {
             Ok(()) => {
-                self.bases.retain(|base| base >= kept);
+                self.held.retain(|held| !expiry.takes(&held.base));
                 let newest = self.runs.last().copied();
-                self.runs.retain(|run| run.last > kept.decree || Some(*run) == newest);
+                self.runs.retain(|run| run.last > expiry.oldest.decree || Some(*run) == newest);
+                self.closed.retain(|segment| segment.last > expiry.oldest.decree);
             }
-            Err(NotDeleted::Damaged(_)) => self.bases.retain(|base| base != kept),
+            Err(NotDeleted::Damaged(base, _)) => self.held.retain(|held| held.base != *base),
             Err(NotDeleted::Io(_)) => {
                 let is_present =
-                    |base: &Base| self.disk.open(&self.dir.join(base.name()), OpenMode::Read).is_ok();
-                self.bases = self.bases.iter().copied().filter(is_present).collect();
+                    |base: Base| self.disk.open(&self.dir.join(base.name()), OpenMode::Read).is_ok();
+                self.held = self.held.iter().copied().filter(|held| is_present(held.base)).collect();
             }
         }
+        self.note_loss_of_base();
     }
-}
-
-/// Reads the segments of `run` from the newest one backwards, until one has an entry that is not empty.
-fn witnesses_of(outline: &Outline, run: Range) -> Witnesses {
-    let mut witnesses = Witnesses::after(run.last);
-    for segment in outline.segments.iter().rev().take_while(|segment| segment.first >= run.first) {
-        let mut found = Witnesses::after(segment.first.previous());
-        let read = outline.entries(segment.first.previous(), segment.last, |entry| {
-            found.add(&entry.vote);
-            ControlFlow::Continue(())
-        });
-        if read.is_err() {
-            break;
-        }
-        witnesses = found;
-        if !witnesses.is_empty() {
-            break;
-        }
-    }
-    witnesses
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum NotDeleted {
-    #[error("{0}; so the files before it stay")]
-    Damaged(String),
-    #[error("old files cannot be deleted: {0}")]
-    Io(#[from] io::Error),
-}
-
-/// Deletes the bases before `kept`, and the segments that it covers, if it is intact. The newest segment
-/// stays.
-pub(super) fn delete_before(disk: &dyn Disk, dir: &Path, kept: &Base) -> Result<(), NotDeleted> {
-    check_base(disk, dir, kept, Depth::Everything).map_err(NotDeleted::Damaged)?;
-    let listing = Listing::read(disk, dir)?;
-    for base in listing.bases.iter().filter(|base| *base < kept && base.set == kept.set) {
-        disk.remove(&dir.join(base.name()))?;
-    }
-    // A base that came back after a power failure would make its segments look lost.
-    disk.sync_dir(dir)?;
-    for pair in listing.segments.windows(2).take_while(|pair| pair[1].0 <= kept.decree.next()) {
-        disk.remove(&dir.join(segment_name(pair[0].0)))?;
-    }
-    Ok(disk.sync_dir(dir)?)
 }

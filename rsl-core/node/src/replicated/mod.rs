@@ -32,8 +32,8 @@ mod value_check;
 
 pub use crate::service_data::{
     BadRequest, Basis, Clients, DigestRecord, Fingerprint, KEY_COST, Key, Kind, NoAnswer, Position, Request,
-    RequestHash, RequestId, Rules, TIMEKEEPING, Time, UNREADABLE_COMMAND, cure_of_unreadable, load_head,
-    saved_by,
+    RequestHash, RequestId, Rules, TIMEKEEPING, Time, TimePlace, TimeSearch, UNREADABLE_COMMAND,
+    cure_of_unreadable, load_head, saved_by,
 };
 pub use crate::shared::Traits;
 pub use alarm::Alarm;

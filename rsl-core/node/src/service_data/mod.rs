@@ -8,6 +8,7 @@
 //! | `keys` | the idempotency keys with their answers |
 //! | `fingerprint` | whether a repeat has the same command |
 //! | `digest_record` | a digest in the log |
+//! | `time_search` | the place of a time among the timestamps of a log |
 //! | `unreadable` | the words that mark a command that this build cannot decode |
 
 pub(crate) mod clients;
@@ -16,6 +17,7 @@ mod fingerprint;
 mod keys;
 pub(crate) mod request;
 pub(crate) mod rules;
+mod time_search;
 mod unreadable;
 
 pub use self::clients::{Clients, NoAnswer};
@@ -24,6 +26,7 @@ pub use self::fingerprint::Fingerprint;
 pub use self::keys::KEY_COST;
 pub use self::request::{BadRequest, Key, Kind, Request, RequestHash, RequestId, TIMEKEEPING, Time};
 pub use self::rules::{Rules, load_head, saved_by};
+pub use self::time_search::{TimePlace, TimeSearch};
 pub use self::unreadable::{UNREADABLE_COMMAND, cure_of_unreadable};
 pub use crate::types::CommandPosition as Position;
 

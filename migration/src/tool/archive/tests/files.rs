@@ -1,64 +1,61 @@
 //! Damage, gaps, power failures and retention, as a restore sees them.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rsl_core::node::replicated::{Clients, Kind, Rules, Time};
-use rsl_core::storage::tools::{BackupFile, ChosenVotes as _};
-use rsl_core::storage::{Disk, MemDisk, SAVED_BY};
-use rsl_core::types::{CommandPosition, SetId};
+use rsl_core::storage::tools::ChosenVotes as _;
+use rsl_core::types::CommandPosition;
 
-use super::super::names::{Base, INDEX, segment_name};
+use super::super::clock::{Calendar, Now};
+use super::super::names::{INDEX, segment_name};
 use super::super::outline::{Depth, Outline};
 use super::super::plan::plan;
+use super::super::resume::lock;
 use super::super::segment::Entry;
-use super::super::store::{Store, delete_before, lock};
+use super::super::show::Purpose;
+use super::super::standing::Standing;
+use super::super::store::Store;
+use super::history::copy_base;
 use super::*;
 
-const DIR: &str = "/archive";
-const SET: SetId = SetId::derived(1, 2);
-
-fn shared(disk: &MemDisk) -> Arc<dyn Disk> {
-    Arc::new(disk.clone())
-}
-
-fn path(name: &str) -> PathBuf {
+pub(super) fn path(name: &str) -> PathBuf {
     Path::new(DIR).join(name)
 }
 
-fn outline(disk: &MemDisk) -> Option<Outline> {
+pub(super) fn outline(disk: &MemDisk) -> Option<Outline> {
     Outline::read(&shared(disk), Path::new(DIR), Depth::Everything).unwrap()
 }
 
-fn open(disk: &MemDisk) -> Store {
+pub(super) fn open(disk: &MemDisk) -> Store {
+    open_at(disk, arrival(20))
+}
+
+/// The clock of the archiver stands still.
+pub(super) fn open_at(disk: &MemDisk, wall: SystemTime) -> Store {
     drop(lock(disk, Path::new(DIR)).unwrap());
-    Store::open(&shared(disk), Path::new(DIR), SET, outline(disk).as_ref()).unwrap()
+    let now = Now { wall, steady: Instant::now() };
+    Store::open(&shared(disk), Path::new(DIR), SET, outline(disk).as_ref(), Arc::new(move || now)).unwrap()
 }
 
 /// In these tests, everything of decree N arrives N minutes after 1970.
-fn arrival(decree: u64) -> SystemTime {
+pub(super) fn arrival(decree: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(60 * decree)
 }
 
 fn add_base(store: &mut Store, decree: u64, state: &[u8]) {
-    let base = Base::new(Decree(decree), arrival(decree), SET);
-    let path = path(&base.name());
-    let file = BackupFile { disk: &store.disk, path: &path, random: 0, protect: &|_, _| Ok(()) };
-    file.write_state(base.decree, 1, members(), |into| into.write_all(state)).unwrap();
-    if store.position() < Some(base.decree) {
-        store.continue_after(base.decree);
+    if store.position() < Some(Decree(decree)) {
+        store.continue_after(Decree(decree));
     }
-    store.add_base(base).unwrap();
+    copy_base(store, decree, arrival(decree), state, Standing::Confirmed).unwrap();
 }
 
-fn append(store: &mut Store, request: &[u8]) -> std::io::Result<()> {
+pub(super) fn append(store: &mut Store, request: &[u8]) -> std::io::Result<()> {
     let decree = store.position().unwrap().0 + 1;
     let vote = Vote::new(header(decree, 1), &content(request)).unwrap();
     store.append(&Entry { received: Time::reaching(arrival(decree)), vote })
 }
 
-fn append_through(store: &mut Store, last: u64) -> std::io::Result<()> {
+pub(super) fn append_through(store: &mut Store, last: u64) -> std::io::Result<()> {
     while store.position() < Some(Decree(last)) {
         append(store, b"request")?;
     }
@@ -76,7 +73,7 @@ fn three_segments() -> MemDisk {
 }
 
 /// The base and the cut of a restore, or its refusal.
-fn restore(disk: &MemDisk, until: &str) -> String {
+pub(super) fn restore(disk: &MemDisk, until: &str) -> String {
     let until = (!until.is_empty()).then(|| until.parse().unwrap());
     match plan(&shared(disk), Path::new(DIR), until, None) {
         Ok(plan) => format!("{} to {}", plan.point.backup_decree(), plan.point.cut()),
@@ -85,14 +82,14 @@ fn restore(disk: &MemDisk, until: &str) -> String {
 }
 
 #[track_caller]
-fn assert_has(text: &str, part: &str) {
+pub(super) fn assert_has(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in {text}");
 }
 
 /// Asserts that the restore names the file, and offers a point that works and is at least `sound`.
 #[track_caller]
 fn assert_named(disk: &MemDisk, name: &str, sound: u64) {
-    assert_has(&outline(disk).unwrap().problems.join("\n"), name);
+    assert_has(&outline(disk).unwrap().all_problems(Purpose::Verify).join("\n"), name);
     let refusal = restore(disk, "");
     assert_has(&refusal, name);
     let offer =
@@ -162,21 +159,13 @@ fn the_index_is_rebuilt_from_the_files() {
     assert_has(&restore(&disk, ""), "needs a later release");
 
     disk.remove(&path(INDEX)).unwrap();
+    assert_named(&disk, INDEX, 20);
+    let found = outline(&disk).unwrap();
+    assert_eq!([Purpose::Inspect, Purpose::Verify].map(|purpose| found.all_problems(purpose).len()), [0, 1]);
+    open_at(&disk, arrival(19)).commit().unwrap();
     assert_eq!(restore(&disk, ""), "10 to 20.0");
-    open(&disk).commit().unwrap();
-    assert_eq!(disk.get(&path(INDEX)).unwrap(), index.as_bytes());
-}
-
-/// [V7-63]
-#[test]
-fn a_restore_warns_of_a_base_that_the_earlier_build_refuses() {
-    let disk = three_segments();
-    let mut store = open(&disk);
-    add_base(&mut store, 16, &[&SAVED_BY[..], &2_u32.to_le_bytes()].concat());
-    store.commit().unwrap();
-    let warnings = |base| plan(&shared(&disk), Path::new(DIR), None, base).unwrap().warnings.concat();
-    assert_has(&warnings(None), "need a build of version 2 or later");
-    assert_eq!(warnings(Some(Decree(10))), "");
+    let rebuilt = String::from_utf8(disk.get(&path(INDEX)).unwrap()).unwrap();
+    assert_eq!(rebuilt.split("\"dates").next(), index.split("\"dates").next());
 }
 
 #[test]
@@ -200,7 +189,13 @@ fn a_gap_is_no_damage_and_no_cut_lies_inside_it() {
             "inside a gap. The nearest cuts that work are --until 20.0 and --until 32.0",
         );
     }
-    let times = ["1970-01-01T00:15Z", "1970-01-01T00:32:30Z", "1999-01-01T00:00Z"];
+    let times = ["1970-01-01T00:15Z", "1970-01-01T00:32:30Z", "1970-01-01T00:40Z"];
+    assert_has(
+        &restore(&disk, times[2]),
+        "after the end of the archive. The last sound point is --until 34.0",
+    );
+    store.note_caught_up(arrival(40), Decree(33));
+    store.commit().unwrap();
     assert_eq!(times.map(|until| restore(&disk, until)), ["10 to 15.0", "31 to 33.0", "31 to 34.0"]);
 }
 
@@ -210,19 +205,6 @@ fn a_base_with_the_unproved_last_vote_leaves_no_gap() {
         let disk = three_segments();
         add_base(&mut open(&disk), decree, b"later state");
         assert_eq!(outline(&disk).unwrap().gaps().len(), gaps);
-    }
-}
-
-#[test]
-fn a_run_without_keep_deletes_nothing_that_the_previous_one_has_kept() {
-    let days = |count: u64| Duration::from_secs(count * 86_400);
-    let disk = three_segments();
-    assert_eq!(open(&disk).default_keep(), days(7));
-    for (previous, default) in [(90, 90), (1, 7)] {
-        let mut store = open(&disk);
-        store.keep = Some(days(previous));
-        store.commit().unwrap();
-        assert_eq!(open(&disk).default_keep(), days(default));
     }
 }
 
@@ -299,22 +281,24 @@ fn retention_keeps_the_newest_old_base_unless_it_is_damaged() {
     let disk = three_segments();
     let mut store = open(&disk);
     [15, 18].into_iter().for_each(|decree| add_base(&mut store, decree, b"later state"));
-    let kept = |minutes: u64| store.oldest_to_keep(Duration::from_secs(60 * minutes), arrival(20));
+    store.calendar = Calendar::new(None, (store.clock)());
+    let mut expired = |minutes: u64| store.expired(Duration::from_secs(60 * minutes));
     assert_eq!(
-        [11, 6, 4, 1].map(|minutes| kept(minutes).map(|base| base.decree.0)),
+        [11, 6, 4, 1].map(|minutes| expired(minutes).map(|expiry| expiry.kept.decree.0)),
         [None, None, Some(15), Some(18)]
     );
-    let kept = kept(4).unwrap();
+    let expiry = expired(4).unwrap();
+    let kept = expiry.kept;
 
     let damaged = disk.fork();
     let mut bytes = damaged.get(&path(&kept.name())).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     damaged.put(&path(&kept.name()), &bytes);
-    assert!(delete_before(&damaged, Path::new(DIR), &kept).is_err());
+    assert!(expiry.delete(&damaged, Path::new(DIR)).is_err());
     assert_eq!(damaged.paths(), disk.paths());
 
-    store.begin_deleting(&kept);
-    delete_before(&disk, Path::new(DIR), &kept).unwrap();
+    store.begin_deleting(&expiry);
+    expiry.delete(&disk, Path::new(DIR)).unwrap();
     let left = outline(&disk).unwrap();
     assert_eq!((left.bases[0], left.segments[0].first, left.problems), (kept, Decree(14), vec![]));
     assert_eq!(restore(&disk, "16"), "15 to 16.0");

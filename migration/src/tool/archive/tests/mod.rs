@@ -1,11 +1,26 @@
 //! Tests of the proofs, and of the files on a disk in memory. `tests/archive` has those with processes.
 
+mod bases;
 mod files;
+mod history;
 mod proofs;
+mod restores;
+mod schedules;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
+use rsl_core::storage::{Disk, MemDisk};
+use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion, SetId};
 use rsl_core::wire::{Header, Vote, VoteContent};
+
+const DIR: &str = "/archive";
+const SET: SetId = SetId::derived(1, 2);
+
+fn shared(disk: &MemDisk) -> Arc<dyn Disk> {
+    Arc::new(disk.clone())
+}
 
 fn header(decree: u64, ballot: u32) -> Header {
     let member = MemberId::from_number(1);
