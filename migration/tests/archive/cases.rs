@@ -9,11 +9,11 @@ use libtest_mimic::Trial;
 use serde_json::json;
 use test_support::{until, until_ok};
 
-use crate::fixture::{Plan, legacy, newest_log, state};
+use crate::fixture::{Plan, RSL, legacy, newest_log, state};
 use crate::scene::{Scene, Service, assert_has, copy_files, name};
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let cases: [(&str, fn()); 14] = [
+    let cases: [(&str, fn()); 17] = [
         ("checkpoints_of_one_member_cause_no_gap", || checkpoints_cause_no_gap(1, 100)),
         ("checkpoints_of_three_members_cause_no_gap", || checkpoints_cause_no_gap(3, 20)),
         ("a_deposed_primary_is_not_archived_at_version_6", || {
@@ -35,6 +35,9 @@ pub(crate) fn trials() -> Vec<Trial> {
         ("retention_keeps_one_old_base_and_all_after_it", retention_keeps_one_old_base_and_all_after_it),
         ("a_frozen_source_is_replaced", a_frozen_source_is_replaced),
         ("the_kept_archive_is_restored", the_kept_archive_is_restored),
+        ("the_kept_notes_choose_the_base", the_kept_notes_choose_the_base),
+        ("a_legacy_primary_is_caught_up_with", a_legacy_primary_is_caught_up_with),
+        ("a_chosen_state_gets_a_confirmed_base", a_chosen_state_gets_a_confirmed_base),
     ];
     let trial = |(name, case): (&str, fn())| {
         Trial::test(format!("cases::{name}"), move || {
@@ -355,4 +358,47 @@ fn the_kept_archive_is_restored() {
     assert!(shown["ok"] == true && shown["gaps"].as_array().unwrap().len() == 1, "{shown}");
     scene.assert_restores(1, &["--until", "16"], &(Some(6), "575007ec8334c969".into()));
     scene.assert_restores(1, &[], &(Some(28), "7a7c6f90e961633b".into()));
+}
+
+/// See `directories/README.md`.
+fn the_kept_notes_choose_the_base() {
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories/archive-with-notes");
+    let into = tempfile::tempdir().unwrap();
+    let mut restore = std::process::Command::new(RSL);
+    restore
+        .arg("restore")
+        .arg(kept)
+        .args(["--members", "1@127.0.0.1:4000", "--json", "--into"])
+        .arg(into.path());
+    let made: serde_json::Value = serde_json::from_slice(&restore.output().unwrap().stdout).unwrap();
+    assert_eq!([&made["base"], &made["warnings"]], [&json!(19), &json!([])], "{made}");
+}
+
+fn a_legacy_primary_is_caught_up_with() {
+    let mut scene = archived(Service::Ported, 3, &[]);
+    scene.stop_archiver();
+    scene.set.cluster.kill(2);
+    scene.set.cluster.set_template(2, &legacy());
+    scene.set.restart(2);
+    scene.set.promote(2);
+    let state = scene.last_state();
+    scene.archive_once().unwrap();
+    scene.assert_restores(1, &[], &state);
+}
+
+/// [V7-58]
+fn a_chosen_state_gets_a_confirmed_base() {
+    let mut scene = archived(Service::Checked, 1, &[]);
+    scene.stop_archiver();
+    scene.write(2);
+    let state = scene.last_state();
+    scene.rsl(&["choose-state", scene.set.dir(0).to_str().unwrap(), "101"]).unwrap();
+    let said = scene.archive_once().unwrap();
+    assert!(said.contains("a new base has the state") && !said.contains("warning"), "{said}");
+    let made = scene.assert_restores(1, &[], &state);
+    assert_eq!(made["warnings"], json!([]), "{made}");
+
+    let oldest = scene.json(&["inspect", "archive"])["bases"][0]["decree"].to_string();
+    let made = scene.assert_restores(1, &["--base", &oldest], &state);
+    assert_has(&made["warnings"].to_string(), "`rsl choose-state` has chosen a state");
 }

@@ -24,6 +24,8 @@ pub(crate) enum Service {
     /// A `Replicated`.
     InMemory,
     OnDisk,
+    /// A state on disk with a digest, which takes administrative commands.
+    Checked,
 }
 
 impl Service {
@@ -42,6 +44,7 @@ impl Service {
             Service::Pipelined => Service::Ported.template().with_arguments(["--pipelining"]),
             Service::InMemory => own("memory").unwrap(),
             Service::OnDisk => own("disk").unwrap(),
+            Service::Checked => own("checked").unwrap(),
         }
     }
 }

@@ -10,7 +10,7 @@ use std::{env, fs};
 use rsl_core::replica::ByteSize;
 use rsl_core::replicated::{
     Application, Batch, DiskApplication, Member, Notes, Replicable, Replicated, Settings, Snapshot,
-    StoreResult,
+    StateDigest, StoreResult,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -53,6 +53,13 @@ impl Application for Chain {
 struct ChainFile {
     path: PathBuf,
     kept: (Chain, BTreeMap<u32, Vec<u8>>),
+    has_digest: bool,
+}
+
+impl StateDigest for ChainFile {
+    fn digest(&self) -> StoreResult<u64> {
+        Ok(self.kept.0.hash)
+    }
 }
 
 impl DiskApplication for ChainFile {
@@ -72,6 +79,10 @@ impl DiskApplication for ChainFile {
         let new = self.path.with_extension("new");
         fs::write(&new, serde_json::to_vec(&self.kept)?)?;
         Ok(fs::rename(new, &self.path)?)
+    }
+
+    fn state_digest(&self) -> Option<&dyn StateDigest> {
+        self.has_digest.then_some(self)
     }
 
     fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>> {
@@ -171,6 +182,10 @@ pub(crate) fn run_if_asked() {
         let tls = migration::tls::with_certificate(thumbprint, certificates).unwrap();
         settings = settings.setup(move |setup| setup.tls(tls.clone()));
     }
+    let has_digest = *kind == "checked";
+    if has_digest {
+        settings = settings.setup(|setup| setup.set("admin", "socket").unwrap());
+    }
     let port = port.parse().unwrap();
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         if *kind == "memory" {
@@ -179,7 +194,8 @@ pub(crate) fn run_if_asked() {
             let path = store_of(Path::new(dir));
             let kept =
                 fs::read(&path).map(|bytes| serde_json::from_slice(&bytes).unwrap()).unwrap_or_default();
-            let member = Replicated::start_on_disk(settings, ChainFile { path, kept }).await.unwrap();
+            let member =
+                Replicated::start_on_disk(settings, ChainFile { path, kept, has_digest }).await.unwrap();
             serve(member, |file| file.kept.0, port).await;
         }
     });

@@ -351,16 +351,17 @@ impl Archiver<'_> {
         let bases = self.bases.step(&mut self.store, view, may_copy)?;
 
         self.follower.step(&mut self.store, view)?;
-        self.confirmer.step(&mut self.store, view, self.progress)?;
+        let has_judged = self.confirmer.step(&mut self.store, view, self.progress)?;
         self.note_reached(view);
         self.store.tick()?;
-        Ok(bases)
+        // A verdict on a base can let another one expire, or make a new one due.
+        Ok(if has_judged { State::Busy } else { bases })
     }
 
     fn note_reached(&mut self, view: &Arc<View>) {
         let confirmed = view.ballot.map(|_| Arc::clone(view));
         let is_covered =
-            |view: &Arc<View>| self.follower.covers(&self.store, view) && !self.store.lacks_lost_end();
+            |view: &Arc<View>| self.follower.covers(&self.store, view) && self.store.lost_decree().is_none();
         if let Some(reached) = confirmed.clone().filter(is_covered).or(self.goal.clone().filter(is_covered)) {
             self.store.note_caught_up(reached.asked, reached.passed);
             self.reached = Some(reached);

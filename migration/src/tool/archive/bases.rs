@@ -138,7 +138,8 @@ impl Bases {
         let is_due =
             |newest: &Base| is_old(newest) && (self.pace == Pace::Continuous || self.taken != Some(*newest));
         let by_age = store.newest_base().filter(is_due).map(|newest| newest.decree.next());
-        let wanted = by_age.or_else(|| store.base_for_newest_chosen());
+        // The log of an idle set does not bring back the last vote of a lost base.
+        let wanted = by_age.or_else(|| store.base_for_newest_chosen()).or_else(|| store.lost_decree());
         let needed = store.needed_base();
         let at_least = needed.or(wanted);
         let can_be_taken = at_least.is_some_and(|at_least| self.known.is_worth_asking(view, at_least));
@@ -151,6 +152,7 @@ impl Bases {
             return Ok(State::Busy);
         }
         if !can_be_taken {
+            self.copy_retry = None;
             return Ok(match needed {
                 // The members save the chosen state by themselves.
                 Some(_) if needed == store.base_for_choice() => State::Waits(AWAITS_CHOSEN_STATE.to_owned()),

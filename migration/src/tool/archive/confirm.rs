@@ -32,10 +32,12 @@ impl Confirmer {
         view.members.iter().any(|member| !waiting_for(store, member).is_empty())
     }
 
-    pub(super) fn step(&mut self, store: &mut Store, view: &View, progress: &Progress) -> io::Result<()> {
+    /// Returns whether it has confirmed or withdrawn a base.
+    pub(super) fn step(&mut self, store: &mut Store, view: &View, progress: &Progress) -> io::Result<bool> {
         if self.asked.is_some_and(|asked| asked.elapsed() < INTERVAL) {
-            return Ok(());
+            return Ok(false);
         }
+        let mut has_judged = false;
         let too_early = std::mem::take(&mut self.too_early);
         for member in &view.members {
             let bases = waiting_for(store, member);
@@ -48,22 +50,23 @@ impl Confirmer {
                 continue;
             };
             for base in bases {
-                match self.judge(member, store.set, &findings, base, too_early.get(&base).copied()) {
-                    Some(Standing::Withdrawn) => {
-                        progress.warn(format_args!(
-                            "the base of decree {} is withdrawn, because the state of member {} is in doubt",
-                            base.decree,
-                            member.id()
-                        ));
-                        store.set_standing(base, Standing::Withdrawn)?;
-                    }
-                    Some(standing) => store.set_standing(base, standing)?,
-                    None => {}
+                let too_early = too_early.get(&base).copied();
+                let Some(standing) = self.judge(member, store.set, &findings, base, too_early) else {
+                    continue;
+                };
+                if standing == Standing::Withdrawn {
+                    progress.warn(format_args!(
+                        "the base of decree {} is withdrawn, because the state of member {} is in doubt",
+                        base.decree,
+                        member.id()
+                    ));
                 }
+                store.set_standing(base, standing)?;
+                has_judged = true;
             }
         }
         self.asked = Some(Instant::now());
-        Ok(())
+        Ok(has_judged)
     }
 
     fn judge(

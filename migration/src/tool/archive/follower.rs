@@ -122,7 +122,7 @@ impl Follower {
                 "no member sends decree {}; after `rsl checkpoint`, the archive continues with a gap",
                 position.next()
             )
-        } else if store.lacks_lost_end() {
+        } else if store.lost_decree().is_some() {
             "the archive has lost its newest entries, and no member has sent them again yet".to_owned()
         } else {
             "the archive is behind the set".to_owned()

@@ -57,7 +57,7 @@ impl Outline {
         let mut best = self.held(last).map_err(NoPlan::Unreadable)?;
         let mut verdicts = self.verdicts(last.decree, cut).map_err(NoPlan::Unreadable)?;
         if !best.is_first(verdicts.version) || !verdicts.chosen.is_empty() {
-            verdicts = self.verdicts(self.bases[0].decree, cut).map_err(NoPlan::Unreadable)?;
+            verdicts = self.verdicts(Decree::ZERO, cut).map_err(NoPlan::Unreadable)?;
             // A replay across a choice is known to go wrong, and a base that ranks second only may.
             let rank = |held: &Held| {
                 let lacking = verdicts.chosen.iter().filter(|choice| held.lacks(**choice).is_some()).count();
@@ -125,8 +125,12 @@ impl Outline {
         })?;
         // The archiver has seen the records that retention has deleted since.
         let noted = self.index.as_ref().and_then(|index| index.notes.as_ref()).map(|notes| notes.decisions);
-        if let Some(Decisions { choice: Some(first), through, .. }) = noted {
-            choices.retain(|choice: &Choice| choice.recorded <= first.recorded || choice.recorded > through);
+        if let Some(noted @ Decisions { choice: Some(first), newest_chosen: Some(newest), .. }) = noted {
+            for (list, known) in [(&mut choices, first), (&mut chosen, newest)] {
+                list.retain(|choice: &Choice| {
+                    choice.recorded <= known.recorded || choice.recorded > noted.through
+                });
+            }
         }
         let newest = self.bases.last().map(|base| self.held(base)).transpose()?;
         let version = decisions.version_with(newest.as_slice()).max(noted.map_or(0, |noted| noted.version));

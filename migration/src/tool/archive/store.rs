@@ -401,14 +401,14 @@ impl Store {
         if let Some(position) = self.position.filter(|position| *position < passed) {
             self.idle = Some([position.0, passed.0]);
         }
-        if self.needed_base().is_none() && !self.lacks_lost_end() {
+        if self.needed_base().is_none() && self.lost_decree().is_none() {
             self.caught_up = Some(time);
         }
     }
 
-    /// Whether a restore of all would be refused, because the files have lost decrees that are not back yet.
-    pub(super) fn lacks_lost_end(&self) -> bool {
-        self.lost_end.is_some_and(|lost| lost.last > self.last_archived())
+    /// The last decree that the files have lost, unless it is back. A restore of all is refused until then.
+    pub(super) fn lost_decree(&self) -> Option<Decree> {
+        self.lost_end.map(|lost| lost.last).filter(|last| *last > self.last_archived())
     }
 
     /// The last decree that a segment or a base has.

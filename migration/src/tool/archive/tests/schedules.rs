@@ -293,7 +293,11 @@ impl World {
         } else {
             self.disk.end_process();
         }
-        drop(lock(&self.disk, Path::new(DIR)).unwrap());
+        if let Err(why) = lock(&self.disk, Path::new(DIR)) {
+            // A damaged index alone could be the file of another program, so the operator has to remove it.
+            assert!(why.contains("it holds index.json and no archive"), "{why}");
+            self.disk.remove(&Path::new(DIR).join("index.json")).unwrap();
+        }
     }
 
     fn mend_disk(&self) {
