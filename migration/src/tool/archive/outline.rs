@@ -139,10 +139,8 @@ impl Outline {
                 self.problems.push(format!("{}: it belongs to another set than {}", base.name(), self.set));
                 continue;
             }
-            let is_withdrawn = self.is_withdrawn(base);
-            if !is_withdrawn {
-                self.end = self.end.max(base.decree);
-            }
+            self.end = self.end.max(base.decree);
+            let is_withdrawn = self.standing_of(base) == Some(Standing::Withdrawn);
             match check_base(&*self.disk, &self.dir, base, depth) {
                 Ok(()) if is_withdrawn => self.withdrawn.push(*base),
                 Ok(()) => self.bases.push(*base),
@@ -155,10 +153,6 @@ impl Outline {
         self.index.as_ref()?.standing_of(base)
     }
 
-    fn is_withdrawn(&self, base: &Base) -> bool {
-        self.standing_of(base) == Some(Standing::Withdrawn)
-    }
-
     /// Lets a withdrawn base of this decree count, unless another base has the decree.
     pub(super) fn admit(&mut self, decree: Decree) {
         if let Some(place) = self.withdrawn.iter().rposition(|base| base.decree == decree)
@@ -166,7 +160,6 @@ impl Outline {
         {
             self.bases.push(self.withdrawn.remove(place));
             self.bases.sort_unstable();
-            self.end = self.end.max(decree);
         }
     }
 
@@ -251,7 +244,8 @@ impl Outline {
     /// The end of the archive that its files have lost, from the beginning of the segment that had it.
     pub(super) fn lost_end(&self) -> Option<Range> {
         let last_entry = self.runs.last().map(|run| run.last);
-        let sound = last_entry.max(self.bases.last().map(|base| base.decree)).unwrap_or_default();
+        let last_base = self.bases.iter().chain(&self.withdrawn).map(|base| base.decree).max();
+        let sound = last_entry.max(last_base).unwrap_or_default();
         let in_index = self.newest_in_index().filter(|newest| newest.last > sound);
         let first = in_index.map_or(sound.next(), |newest| newest.first);
         (self.end > sound).then_some(Range { first, last: self.end })
@@ -279,9 +273,7 @@ impl Outline {
         }
         let bases = self.index.iter().flat_map(|index| &index.bases).filter_map(|name| Base::parse(name));
         for base in bases.filter(|base| !listing.bases.contains(base)) {
-            if !self.is_withdrawn(&base) {
-                self.end = self.end.max(base.decree);
-            }
+            self.end = self.end.max(base.decree);
             self.problems.push(format!("{}: it is missing", base.name()));
         }
     }

@@ -406,9 +406,11 @@ impl Store {
         }
     }
 
-    /// The last decree that the files have lost, unless it is back. A restore of all is refused until then.
+    /// The last decree that the files have lost or only a withdrawn base has, unless it is back. A restore of
+    /// all is refused until then.
     pub(super) fn lost_decree(&self) -> Option<Decree> {
-        self.lost_end.map(|lost| lost.last).filter(|last| *last > self.last_archived())
+        let of_bases = self.held.last().map(|held| held.base.decree);
+        self.lost_end.map(|lost| lost.last).max(of_bases).filter(|last| *last > self.last_archived())
     }
 
     /// The last decree that a segment or a base has.
@@ -501,7 +503,7 @@ impl Store {
     }
 
     fn note_loss_of_base(&mut self) {
-        if self.base_for_log().is_some() {
+        if self.base_for_log().is_some() || self.lost_decree().is_some() {
             self.forget_caught_up();
         }
     }
@@ -533,7 +535,14 @@ impl Store {
                 self.runs.retain(|run| run.last > expiry.oldest.decree || Some(*run) == newest);
                 self.closed.retain(|segment| segment.last > expiry.oldest.decree);
             }
-            Err(NotDeleted::Damaged(base, _)) => self.held.retain(|held| held.base != *base),
+            Err(NotDeleted::Damaged(base, _)) => {
+                self.held.retain(|held| held.base != *base);
+                // The file still tells a restore that the archive has had its decree.
+                let first = self.last_archived().next();
+                if base.decree >= first && self.lost_decree() < Some(base.decree) {
+                    self.lost_end = Some(Range { first, last: base.decree });
+                }
+            }
             Err(NotDeleted::Io(_)) => {
                 let is_present =
                     |base: Base| self.disk.open(&self.dir.join(base.name()), OpenMode::Read).is_ok();

@@ -244,8 +244,6 @@ impl World {
         if !self.dice.one_in(3) {
             return store.set_standing(base, Standing::Confirmed);
         }
-        // The entries that only this base had are given up with it.
-        self.durable = self.durable.min(store.position().unwrap_or_default());
         store.set_standing(base, Standing::Withdrawn)?;
         if store.bases().iter().all(|other| other.decree != base.decree) {
             self.truth.withdrawn.push(base.decree);
