@@ -70,8 +70,17 @@ async fn a_read_sees_no_state_of_a_later_run() {
     begin(ready.as_mut());
     primary.inner.replica.resume();
     primary.ready().await.unwrap();
-    primary.transfer_leadership().await;
-    progress.wait_for(|progress| progress.run != run).await.unwrap();
+    // Only a leader that hands over restarts. After a stall, an election can depose it first.
+    let mut wait = test_support::Wait::begin();
+    while progress.borrow().run == run {
+        tokio::time::sleep(wait.next_pause("no restart in place")).await;
+        let leads = primary.transfer_leadership_to(primary.inner.replica.node().id).await;
+        if leads && progress.borrow().run == run {
+            primary.transfer_leadership().await;
+            let restart = progress.wait_for(|progress| progress.run != run);
+            drop(tokio::time::timeout(Duration::from_secs(5), restart).await);
+        }
+    }
     assert_eq!(primary.members().len(), 3);
     let after_ready = async { ready.await.map(|()| primary.read_local(|count| count.0)) };
     assert_eq!(tokio::join!(read, after_ready), (Ok(20), Ok(20)));
