@@ -131,3 +131,27 @@ fn a_kept_unchecked_backup_has_its_mark_and_its_state() {
         assert_eq!(set.same_state(|sum| sum.total).await, 5);
     });
 }
+
+/// [HARD-70]
+#[test]
+fn the_tools_name_an_unfinished_restore_and_its_repeat_finishes_it() {
+    let place = tempfile::tempdir().unwrap();
+    let backup = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories/unchecked.backup");
+    let run = |words: &[&str]| {
+        let mut command = std::process::Command::new(crate::fixture::RSL);
+        let output = command.args(words).current_dir(&place).output().unwrap();
+        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    let members = "1@127.0.0.1:4000,2@127.0.0.1:4002";
+    let restore = ["restore", backup.to_str().unwrap(), "--members", members, "--into", "new"];
+    assert!(run(&restore).0);
+    // The command has ended between the removals of its two marks.
+    fs::write(place.path().join("new/2/restoring"), "").unwrap();
+    for tool in ["inspect", "verify"] {
+        let (succeeds, printed) = run(&[tool, "new/2"]);
+        assert!(!succeeds && printed.contains("a restore into this directory has not finished"), "{printed}");
+    }
+    assert!(run(&restore).0);
+    assert!(run(&["inspect", "new/2"]).0);
+    assert!(run(&restore).1.contains("is not empty"));
+}

@@ -47,6 +47,8 @@ pub struct Restart {
     pub store: Option<StoredPosition>,
     /// What a legacy replica would do.
     pub legacy: LegacyRestart,
+    /// Whether a restore into the directory has not finished.
+    is_being_restored: bool,
 }
 
 impl Restart {
@@ -61,6 +63,7 @@ impl Restart {
             ours,
             identity: IdentityAtStart::read(&ToolDisk::InPlace, &dir.path),
             legacy: legacy::restart(dir, members.are_passed())?,
+            is_being_restored: tools::is_being_restored(&ToolDisk::InPlace, &dir.path)?,
         })
     }
 
@@ -76,6 +79,7 @@ impl Restart {
     /// The error that the start would report.
     pub fn start(&self) -> Result<&PlannedStart, String> {
         match (&self.identity, &self.ours.outcome) {
+            _ if self.is_being_restored => Err(tools::UNFINISHED_RESTORE.to_owned()),
             (IdentityAtStart::Unreadable(_), _) => Err(self.identity.to_string()),
             (_, Ok(start)) => Ok(start),
             (_, Err(error)) => Err(error.to_string()),
