@@ -377,7 +377,7 @@ impl Store {
             set: self.set.to_string(),
             members: self.members.clone(),
             caught_up: self.durably_caught_up.map(|time| humantime::format_rfc3339_millis(time).to_string()),
-            bases: listed.clone().map(|held| held.base.name()).collect(),
+            bases: listed.map(|held| held.base.name()).collect(),
             newest_segment: newest.map(|newest| [newest.first.0, newest.last.0]),
             spans: spans(&bases, &runs).iter().map(|span| [span.first.0, span.last.0]).collect(),
             keep: self.keep.map(|keep| keep.as_secs()),
@@ -385,7 +385,8 @@ impl Store {
             notes: Some(Notes {
                 synced: self.durable.map(|durable| [durable.first.0, durable.len]),
                 idle: self.idle,
-                doubts: (listed.filter(|held| held.standing != Standing::Confirmed))
+                // A deletion that breaks off must not bring a withdrawn base back.
+                doubts: (self.held.iter().filter(|held| held.standing != Standing::Confirmed))
                     .map(|held| (held.base.name(), held.standing))
                     .collect(),
                 decisions: self.decisions,
