@@ -277,6 +277,27 @@ fn an_archiver_fetches_again_what_its_newest_segment_has_lost() {
 }
 
 #[test]
+fn a_deleted_or_cut_segment_shows_within_a_minute() {
+    let name = segment_name(Decree(14));
+    for is_cut in [false, true] {
+        let disk = three_segments();
+        let mut store = open(&disk);
+        store.note_caught_up(arrival(19), Decree(19));
+        store.tick().unwrap();
+        assert_eq!(store.durably_caught_up(), Some(arrival(19)));
+        if is_cut {
+            disk.put(&path(&name), &disk.get(&path(&name)).unwrap()[..200]);
+        } else {
+            disk.remove(&path(&name)).unwrap();
+        }
+        let now = (store.clock)();
+        store.clock = Arc::new(move || Now { steady: now.steady + Duration::from_secs(60), ..now });
+        assert_has(&store.tick().unwrap_err().to_string(), &name);
+        assert_eq!((store.durably_caught_up(), open(&disk).needed_base()), (None, Some(Decree(16))));
+    }
+}
+
+#[test]
 fn retention_keeps_the_newest_old_base_unless_it_is_damaged() {
     let disk = three_segments();
     let mut store = open(&disk);

@@ -1,6 +1,8 @@
 //! Seeded schedules of faults against `Store`, `Outline` and the plan. `restores.rs` has what must hold after
 //! each step. `RSL_ARCHIVE_SEEDS=FIRST..END` runs other seeds.
 
+#![expect(clippy::print_stderr, reason = "the test harness captures it")]
+
 use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
