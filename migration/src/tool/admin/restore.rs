@@ -37,8 +37,8 @@ use crate::tool::verify::unchecked_note;
 /// then. A cut that needs a gap or a damaged file is refused, with the nearest cuts that work. So is a time
 /// that a wrong clock has made ambiguous, and an archive without its index unless --until is given.
 ///
-/// A time for --until needs its zone. A service without `Replicated` can be cut only between two decrees. With
-/// --logs, a time among commands without timestamps is refused.
+/// A time for --until needs its zone. A service without `Replicated` can be cut only between two decrees.
+/// With --logs, a time among commands without timestamps is refused.
 ///
 /// The logs of different members end at different positions. So omit --until only on the first machine, and
 /// give the position that it prints on the others. The last entry of a log is never restored, because only a

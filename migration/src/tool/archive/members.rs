@@ -327,7 +327,7 @@ impl View {
         let passed = members.iter().filter_map(|member| Some(member.description.as_ref()?.passed)).max();
         let passed = passed.unwrap_or_default();
         let confirmed = members.iter().filter_map(|member| member.ballot).max();
-        // A legacy primary names no set, and cannot ask its majority. A member that follows it vouches for it.
+        // A legacy primary names no set, and cannot ask its majority. Its follower vouches for it.
         let newest_ballot = members.iter().map(|member| member.answer.status.header.ballot).max();
         let legacy =
             legacy_primaries.iter().find(|vote| confirmed.is_none() && Some(vote.ballot) == newest_ballot);
