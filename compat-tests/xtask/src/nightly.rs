@@ -52,7 +52,9 @@ pub(crate) fn run(Args { minutes, fuzz_seconds, first_seed, only }: Args) -> Res
     let mut steps = Steps::only(only).within(minutes.map(Duration::from_mins));
     let count = minutes.map_or(SEEDS, |minutes| minutes * SEEDS_PER_MINUTE);
     let seeds = format!("{first_seed}..{}", first_seed.saturating_add(count));
-    for profile in ["swarm", "belonging", "releases", "ci", "mixed", "pipelining", "damage", "nightly"] {
+    for profile in
+        ["swarm", "belonging", "releases", "ci", "mixed", "pipelining", "damage", "overload", "nightly"]
+    {
         steps.run(&format!("simulator: {profile}"), || steps::command(&mut simulator(&seeds, profile)));
     }
     let rsl = built_binary("release", "rsl");

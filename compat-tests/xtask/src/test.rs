@@ -23,7 +23,7 @@ const COMPLETE: &[&str] =
     &["wire.md", "storage.md", "protocol.md", "transfer.md", "api.md", "cabi.md", "managed.md", "tls.md"];
 
 /// The simulator's steps: what follows "simulator" in the name, the number of seeds, and the profile.
-const SIMULATIONS: [(&str, u32, &str); 8] = [
+const SIMULATIONS: [(&str, u32, &str); 9] = [
     (", with any faults together", 2000, "swarm"),
     (", with the slips of operators", 700, "belonging"),
     (", with releases of a service", 200, "releases"),
@@ -32,6 +32,7 @@ const SIMULATIONS: [(&str, u32, &str); 8] = [
     (", with many votes in flight", 400, "pipelining"),
     (", with damaged disks", 400, "damage"),
     (", with a minority down", 200, "minority"),
+    (", with and without the limit on writes", 320, "overload"),
 ];
 
 /// The tests run one of this many seeds, and `--rest` runs the others.

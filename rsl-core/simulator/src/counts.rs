@@ -80,12 +80,14 @@ pub struct Counts {
     pub legacy_remains: u64,
     /// Faults that were drawn and not injected.
     pub skipped: u64,
+    /// Workloads that do not overload their set, so that the limit on its writes was checked.
+    pub fitting: u64,
 }
 
 impl Counts {
     /// All counts with their names.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, u64); 38] {
+    pub const fn named(&self) -> [(&'static str, u64); 39] {
         [
             ("turns", self.turns),
             ("messages", self.messages),
@@ -125,6 +127,7 @@ impl Counts {
             ("legacy forgets", self.legacy_forgets),
             ("legacy remains", self.legacy_remains),
             ("faults not injected", self.skipped),
+            ("fitting workloads", self.fitting),
         ]
     }
 }

@@ -13,6 +13,7 @@
 //! | `world/` | the scheduler, and the machines, disks, network, processes, clients and operators |
 //! | `faults/` | what goes wrong: failures of machines, and mistakes of operators and services |
 //! | `checks/` | the rules of safety and liveness, the fault model, and the excuses |
+//! | `overload/` | workloads that run with and without the limit on a member's writes |
 //! | `rng.rs`, `trace.rs`, `counts.rs` | random choices; the trace and its hash; event counters |
 //!
 //! # What is checked, and where
@@ -47,6 +48,7 @@
 //! | V7-50, V7-52 | a mistake of the service was planted | `World::attend_incident`: the manual's procedure ends the incident; a command is skipped everywhere or nowhere |
 //! | V7-51 | a request gets its time | `Population::admit`: wrong clocks of a minority do not affect that time |
 //! | V7-53 | a service executes a decree | `Audit::executed`: the set has the version that a command needs; `World::note_service_end`: no original member is too old |
+//! | V7-68, no harm | a workload has run twice | `overload::simulate`: the limit fails no write of a set that is not overloaded, and delays none by much |
 //! | stored state | a replica starts | `Start::run`: a state on disk fits its sound directory |
 //! | liveness | the faults have ended | `World::poll_liveness`, `World::must_serve`: a sound majority serves |
 //! | liveness | a minority stays broken | `World::watch_outage`: the others serve in time, without an operator |
@@ -66,6 +68,7 @@ mod busy;
 mod checks;
 mod counts;
 mod faults;
+mod overload;
 mod plan;
 mod rng;
 #[cfg(test)]
@@ -105,8 +108,25 @@ pub struct Outcome {
     pub violation: Option<Violation>,
 }
 
+impl Outcome {
+    fn of(world: &World<'_>, violation: Option<Violation>) -> Outcome {
+        Outcome {
+            seed: world.plan.seed,
+            trace: world.trace_hash(),
+            simulated: Duration::from_micros(world.now().0),
+            counts: world.counts(),
+            rare: RareBranch::ALL.iter().map(|branch| branch.take_count()).collect(),
+            excuses: world.checker.excuses,
+            violation,
+        }
+    }
+}
+
 /// Simulates a seed; `print` takes the log. A panic of the code under test counts as a violation.
 pub fn simulate(seed: u64, profile: Profile, print: Option<Printer<'_>>) -> Outcome {
+    if profile == Profile::Overload {
+        return overload::simulate(seed, print);
+    }
     simulate_plan(&Plan::new(seed, profile), print)
 }
 
@@ -127,21 +147,16 @@ fn violation_of(run: impl FnOnce() -> Result<(), Violation>) -> Option<Violation
 fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
     let mut world = World::new(plan, Trace::new(print));
     let violation = violation_of(|| world.run());
-    Outcome {
-        seed: plan.seed,
-        trace: world.trace_hash(),
-        simulated: Duration::from_micros(world.now().0),
-        counts: world.counts(),
-        rare: RareBranch::ALL.iter().map(|branch| branch.take_count()).collect(),
-        excuses: world.checker.excuses,
-        violation,
-    }
+    Outcome::of(&world, violation)
 }
 
 /// Describes the faults that a failing seed needs in order to fail. It leaves faults out as long as the same
-/// rule is still broken, for at most `attempts` runs.
+/// rule is still broken, for at most `attempts` runs. `None` if the seed passes, or its profile has no faults.
 #[must_use]
 pub fn shrink(seed: u64, profile: Profile, attempts: usize) -> Option<Vec<String>> {
+    if profile == Profile::Overload {
+        return None;
+    }
     let mut plan = Plan::new(seed, profile);
     let rule = simulate_plan(&plan, None).violation?.rule;
     let mut runs_left = attempts;

@@ -69,6 +69,8 @@ pub enum Profile {
     /// Like [`Swarm`](Self::Swarm), and an operator rolls right and wrong builds of a `Replicated` out and
     /// back.
     Releases,
+    /// Sets without faults, whose workload runs with and without the limit on a member's writes.
+    Overload,
 }
 
 /// Delays and losses of messages.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::calls::with_deadline;
 use super::handle::answer_of;
-use super::machine::cookie_of;
+use super::machine::timed_cookie;
 use super::{Replicable, Replicated, RequestId, WriteError};
 use crate::node::replicated::{Failure, Kind, Next};
 use crate::replica::{Cookie, Refused, timer};
@@ -67,7 +67,7 @@ impl<A: Replicable> Replicated<A> {
 
         loop {
             let call = machine.calls.begin_until(until + REFUSAL_TIMEOUT);
-            let submitted = self.submit_for_forwarding(&request, cookie_of(call.number()), until);
+            let submitted = self.submit_for_forwarding(&request, timed_cookie(call.number()), until);
 
             // Return a final result. Otherwise classify the failure, so that `retries` can judge it.
             let (failure, error) = match submitted {

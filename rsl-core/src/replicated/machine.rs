@@ -32,6 +32,8 @@ use crate::wire::Vote;
 
 /// This bit is set in the cookie of a request that holds a permit of [`Machine::numbered_slots`].
 const HAS_SLOT: u64 = 1 << 63;
+/// This bit is set in the cookie of a write with a timeout.
+const IS_TIMED: u64 = 1 << 62;
 
 /// The result that the caller of a successful request gets.
 pub(super) enum Reply<T> {
@@ -265,13 +267,19 @@ impl<A: Replicable> CoreHost for Machine<A> {
 struct WaitingCalls<'a, A: Replicable> {
     machine: &'a Machine<A>,
     decree: Decree,
-    /// Returns the cookie of the decree's next request.
+    /// The cookie of the decree's next request, and the source of the further ones.
+    cookie: Cookie,
     cookies: &'a mut dyn FnMut() -> Cookie,
     /// The answers that have not been passed to their callers yet.
     held: Answers<A::Answer>,
 }
 
 impl<A: Replicable> Callers<Typed<A::Answer>> for WaitingCalls<'_, A> {
+    #[inline]
+    fn is_next_own(&self) -> bool {
+        self.cookie.0 & IS_TIMED != 0
+    }
+
     #[inline]
     fn hold(&mut self, done: Done<Typed<A::Answer>>) {
         let machine = self.machine;
@@ -290,7 +298,7 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for WaitingCalls<'_, A> {
             // Such a request has no command and no caller, so this outcome is dropped below.
             Done::Alarm => Err(WriteError::Stopped.into()),
         };
-        let cookie = (self.cookies)();
+        let cookie = std::mem::replace(&mut self.cookie, (self.cookies)());
         if let Some(call) = machine.end_request(cookie) {
             self.held.push((call, outcome));
         }
@@ -348,9 +356,14 @@ pub(super) const fn cookie_with_slot(call: usize) -> Cookie {
     Cookie(cookie_of(call).0 | HAS_SLOT)
 }
 
-/// The inverse of `cookie_of` and `cookie_with_slot`. Returns `None` for cookie 0.
+/// Like `cookie_of`, for a write with a timeout.
+pub(super) const fn timed_cookie(call: usize) -> Cookie {
+    Cookie(cookie_of(call).0 | IS_TIMED)
+}
+
+/// The inverse of these three functions. Returns `None` for cookie 0.
 fn call_of(cookie: Cookie) -> Option<usize> {
-    let call = (cookie.0 & !HAS_SLOT).checked_sub(1)?;
+    let call = (cookie.0 & !(HAS_SLOT | IS_TIMED)).checked_sub(1)?;
     usize::try_from(call).ok()
 }
 
@@ -393,7 +406,8 @@ impl<A: Replicable> node::Host for Machine<A> {
 
     /// The result would ask for a checkpoint. It is always false, because `hold` requests checkpoints itself.
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
-        let mut waiting = WaitingCalls { machine: self, decree: vote.decree(), cookies, held: Vec::new() };
+        let (decree, cookie) = (vote.decree(), cookies());
+        let mut waiting = WaitingCalls { machine: self, decree, cookie, cookies, held: Vec::new() };
         let _wakes_reads_on_drop = self.turnstile.close();
         let Err(failure) = self.core.execute(vote, self, &mut waiting) else {
             if crate::CHECKS_INVARIANTS {

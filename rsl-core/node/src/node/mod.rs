@@ -8,7 +8,6 @@
 //! | `batch.rs` | the records of a turn, and the small files that are written with them |
 //! | `log/` | the writes that are not durable yet, the messages that wait for them, and when requests go to the engine |
 //! | `readiness/` | whether the set can count on this replica and on its peers |
-//! | `pauses.rs` | the pauses of the application, which the engine must not take for an overload |
 //! | `member.rs` | calls the parts below in their order |
 //! | `right_to_vote/` | the identity and the metadata of this directory, and the check of every sender's set, address, history and directory |
 //! | `peers/` | the connections to the other members, their releases, and the sources of a copy |
@@ -34,7 +33,6 @@ mod legacy;
 mod log;
 mod member;
 pub(crate) mod membership;
-mod pauses;
 mod peers;
 mod queries;
 mod readiness;
@@ -57,7 +55,6 @@ pub use self::interface::{Action, Environment, NodeEvent, Observation};
 pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
 pub use self::membership::{CookieMaker, Wish, WishState, check_list, edited, is_met, is_settled, named_by};
-use self::pauses::Pauses;
 pub(crate) use self::peers::releases;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::{MetadataWrite, could_found_second_set};
@@ -86,6 +83,9 @@ pub struct NodeSettings {
     pub client_address: Option<Bytes>,
     /// If true, the replica stops when its application's answers differ from those of a majority.
     pub stop_if_answers_differ: bool,
+    /// If true, a member of a `Replicated` limits its writes under overload. Only the simulator turns this
+    /// off, to compare two runs [V7-68].
+    pub limits_overload: bool,
 }
 
 impl From<Parameters> for NodeSettings {
@@ -99,6 +99,7 @@ impl From<Parameters> for NodeSettings {
             last_stop: None,
             client_address: None,
             stop_if_answers_differ: false,
+            limits_overload: true,
         }
     }
 }
@@ -123,7 +124,8 @@ pub struct ReplicaNode {
     cx: Context,
     member: Member,
     dispatcher: Dispatcher,
-    pauses: Pauses,
+    /// As last reported to the engine.
+    time_in_apply: Duration,
     /// The arrival time of the oldest unhandled bookkeeping event. The event loop does not have to handle
     /// such events immediately.
     waiting_since: Option<Instant>,
@@ -160,7 +162,7 @@ impl ReplicaNode {
             dispatcher: Dispatcher::new(&cx.settings.engine, state, &started.files),
             cx,
             member,
-            pauses: Pauses::default(),
+            time_in_apply: Duration::ZERO,
             waiting_since: None,
             arrived: Vec::new(),
             last_checked: None,
@@ -178,7 +180,7 @@ fn prepare<J>(settings: &mut NodeSettings, state: &NodeState, started: &mut Star
     restart.progress = started.progress;
     restart.lacks_state = state.progress.lacks_state();
     settings.engine.stores_state = state.stored.is_on();
-    settings.engine.limits_overload = state.service.is_on();
+    settings.engine.limits_overload = settings.limits_overload && state.service.is_on();
     state.service.applied.lock().command_checksums.set_limits(settings.engine.limits);
     let own_address = settings.client_address.clone().map(|address| (settings.engine.member, address));
     state.client_addresses.lock().extend(own_address);

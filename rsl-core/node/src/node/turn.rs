@@ -120,7 +120,11 @@ impl ReplicaNode {
         let turn = Turn { now, is_periodic: now >= self.cx.absences.check_at(), environment };
         self.dispatcher.note_served_logs(&mut self.cx.events);
         self.member.begin_turn(&mut self.cx, turn, actions);
-        self.pauses.watch(&mut self.cx, now);
+        let apply_time = self.cx.state.service.apply_totals.lock().report();
+        if mem::replace(&mut self.time_in_apply, apply_time.all) != apply_time.all {
+            // It precedes the news of the decrees that have taken this time.
+            self.cx.events.insert(0, Event::ApplyTime(apply_time));
+        }
         let core = &self.cx.core;
         self.dispatcher.add_requests(now, core.role(), core.is_pipelining(), &mut self.cx.events, actions);
         match self.concern(turn) {

@@ -104,6 +104,10 @@ pub trait CoreHost {
 
 /// The callers that wait for the requests of one decree.
 pub trait Callers<Answer> {
+    /// Whether the next request is a write with a timeout that was submitted at this member [V7-68].
+    fn is_next_own(&self) -> bool {
+        false
+    }
     /// Stores the outcome of the next request. The request's submitter must not receive the outcome before
     /// [`release`](Self::release) is called.
     fn hold(&mut self, done: Done<Answer>);

@@ -21,6 +21,7 @@ use rsl_core_protocol::format::Unfinished;
 use rsl_core_protocol::types::{Decree, Instant, RareBranch};
 use rsl_core_protocol::wire::Vote;
 
+use super::meter::Meter;
 use super::state::BatchInput;
 use super::state_check::canary::Canary;
 use super::state_check::proof::caught;
@@ -202,12 +203,20 @@ impl<A: ByteApplication> Core<A> {
         // The indexes of the requests that are not applied. Streams leave them out.
         let mut unapplied = Vec::new();
         let mut done_count = 0;
+        let count = vote.request_count();
+        let mut state = self.state.write();
+        let meter = Meter::begin(host, callers.is_next_own());
         let mut on_done = |done| {
             if matches!(done, Done::Repeated(_) | Done::Skipped) {
                 unapplied.push(done_count);
             }
             done_count += 1;
             callers.hold(done);
+            if done_count < count {
+                meter.begin_request(done_count, callers.is_next_own());
+            } else {
+                meter.end_requests(count);
+            }
             // With a state on disk, no answer is delivered before the end of the batch, because the
             // transaction may still fail.
             if done_count % ANSWERS_PER_RELEASE == 0 && !self.is_on_disk() {
@@ -215,14 +224,13 @@ impl<A: ByteApplication> Core<A> {
             }
         };
 
-        let mut state = self.state.write();
         let head = Head::of(vote, state.time);
         // The state counts as half-applied until the batch is complete, so every early return leaves it so.
         state.is_torn = true;
         let outcome = match TooOld::check(head.version, self.traits.version) {
             Ok(()) => {
                 self.prepare_batch(&mut state, vote, head, &service);
-                self.apply(&mut state, vote, host, &service, &mut on_done)
+                self.apply(&mut state, vote, &meter, &service, &mut on_done)
             }
             Err(too_old) => Err(Ended::from(too_old)),
         };
@@ -232,7 +240,7 @@ impl<A: ByteApplication> Core<A> {
             self.end_term();
             return Err(ended);
         }
-        if done_count != vote.request_count() {
+        if done_count != count {
             let why = if service.is_abandoned() {
                 "a batch is incomplete"
             } else {
@@ -243,6 +251,8 @@ impl<A: ByteApplication> Core<A> {
 
         // The batch is complete. Publish it, and answer the remaining callers.
         state.is_torn = false;
+        let took = meter.end(count);
+        service.apply_totals.lock().add(took);
         self.recent.add(vote, state.time, unapplied, state.answers.take());
         self.publish(&mut state, &service, Some(head));
         drop(state);
@@ -317,10 +327,11 @@ impl<A: ByteApplication> Core<A> {
         &self,
         state: &mut State<A>,
         vote: &Vote,
-        host: &impl CoreHost,
+        meter: &Meter<'_, impl CoreHost>,
         service: &Arc<ServiceState>,
         done: &mut dyn FnMut(Done<A::Answer>),
     ) -> Result<(), Ended> {
+        let host = meter.host;
         let decree = vote.decree();
         // The command that is being applied, which a failure is attributed to.
         let mut unfinished = None;
@@ -331,6 +342,9 @@ impl<A: ByteApplication> Core<A> {
         let mut on_command = |index: Option<u32>| {
             let has_begun_commands = index.is_some() || unfinished.is_some();
             if has_begun_commands {
+                if unfinished.is_none() {
+                    meter.begin_commands();
+                }
                 unfinished = Some(Unfinished { decree, index });
             }
             if is_traced && let Some(position) = unfinished {

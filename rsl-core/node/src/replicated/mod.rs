@@ -21,6 +21,7 @@ mod application;
 mod batch;
 mod handover;
 mod machine;
+mod meter;
 mod notes;
 mod recent;
 mod state;

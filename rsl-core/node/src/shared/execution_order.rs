@@ -124,8 +124,6 @@ pub struct ExecutionOrder {
     saves: Vec<SaveRequest>,
     /// A snapshot is being written. The next save waits, so that the engine gets the results in order.
     is_saving_snapshot: bool,
-    /// The execution thread performs a save, or waits to begin one.
-    is_at_save: bool,
     /// The executed decree that asked for a checkpoint. Execution waits until the engine sends `Save` or
     /// `Release` for that decree.
     awaits_save_decision: Option<Decree>,
@@ -312,7 +310,6 @@ impl ExecutionOrder {
         let awaits_delivery = self.delivered_count < self.due_count && !self.is_stopping;
         let executed = state.progress.executed();
         let due_save = self.saves.iter().position(|save| save.at <= executed);
-        self.is_at_save = due_save.is_some();
         if !awaits_delivery && let Some(index) = due_save {
             if self.is_saving_snapshot {
                 return Due::Nothing;
@@ -499,10 +496,6 @@ impl ExecutionOrder {
     #[must_use]
     pub fn stands_at_save(&self) -> bool {
         !self.saves.is_empty() || !self.has_loop() || self.has_gap
-    }
-
-    pub(crate) const fn waits_for_save(&self) -> bool {
-        self.is_at_save
     }
 
     pub(crate) const fn set_saving_snapshot(&mut self, yes: bool) {

@@ -1,5 +1,6 @@
 //! What the loop of a node shares with the threads of the application.
 
+mod apply_totals;
 mod callbacks;
 mod clocks;
 mod execution_order;
@@ -21,6 +22,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+pub(crate) use self::apply_totals::{ApplyTotals, BatchTime};
 pub use self::callbacks::{CallbackLock, Inside};
 pub use self::clocks::CLOCK_TOLERANCE;
 pub(crate) use self::clocks::{LatestClock, MajorityClock, Offset};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::{ExecutionRecord, MajorityClock, UnknownValues};
+use super::{ApplyTotals, ExecutionRecord, MajorityClock, UnknownValues};
 use crate::format::{Repair, Repairs};
 use crate::service_data::{Basis, Kind, Position, Time};
 use crate::state_check::Applied;
@@ -56,6 +56,7 @@ pub struct ServiceState {
     checks: OnceLock<Checks>,
     pub(crate) traits: OnceLock<Traits>,
     pub(crate) applied: Mutex<Applied>,
+    pub(crate) apply_totals: Mutex<ApplyTotals>,
     /// The majority's clock. `None` while too few clocks are known.
     pub(crate) clock: Mutex<Option<MajorityClock>>,
     /// The repairs that an operator has ordered, as stored in `repairs.dat`.

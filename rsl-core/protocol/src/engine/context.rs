@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use super::input::{Origin, PeerLink};
+use super::input::{ApplyTime, Origin, PeerLink};
 use super::log_book::{AcceptorState, LogBook};
 use super::settings::Parameters;
 use super::status::PeerVote;
@@ -148,6 +148,7 @@ pub(super) struct Context {
     pub(super) passed: Decree,
     /// The last decree that the application has executed.
     pub(super) executed: Decree,
+    pub(super) apply_time: ApplyTime,
     pub(super) log: LogBook,
 }
 

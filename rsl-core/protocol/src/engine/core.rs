@@ -10,6 +10,7 @@ use super::emitter::Emitter;
 use super::forwarding::Forwarder;
 use super::handover::Handover;
 use super::heartbeats::Heartbeats;
+use super::input::ApplyTime;
 use super::lagging::LaggingMembers;
 use super::leadership::Leadership;
 use super::learner::Learner;
@@ -126,6 +127,7 @@ impl Engine {
                 excuses_lag: false,
                 passed: disk.executed,
                 executed: disk.executed,
+                apply_time: ApplyTime::default(),
                 log: LogBook::new(disk.logs, log_limit),
             },
         };

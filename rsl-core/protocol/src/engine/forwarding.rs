@@ -14,6 +14,7 @@
 
 mod overload;
 mod recognition;
+mod steps;
 mod trips;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -36,6 +37,8 @@ use crate::wire::{BatchId, Forward, Named, Placement};
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// The bytes that each request adds to the size of a batch, beside its payload.
 const REQUEST_OVERHEAD: usize = 8;
+/// Up to this many bytes, the time of a message or a commit hardly depends on its size.
+const SMALL_BYTES: usize = 32 << 10;
 
 /// A request to forward to the current primary.
 #[derive(Debug)]
@@ -143,13 +146,9 @@ impl Forwarder {
         !self.waiting.is_empty() || !self.sent.is_empty()
     }
 
-    /// Whether a write has arrived that is neither refused nor applied here.
-    pub(super) fn has_unapplied_writes(&self) -> bool {
-        !self.waiting.is_empty() || self.overload.trips.under_way() > 0
-    }
-
-    pub(super) const fn set_execution_paused(&mut self, is_paused: bool) {
-        self.overload.is_execution_paused = is_paused;
+    /// Called when the time in `apply` has grown.
+    pub(super) fn on_applied(&mut self, cx: &Context) {
+        self.overload.trips.steps.note(cx, cx.apply_time.longest_step);
     }
 
     /// Forgets a batch, and returns its requests in order.
@@ -296,8 +295,7 @@ impl Forwarder {
             return self.shut_down();
         }
         if !self.overload.trips.is_idle() {
-            let is_paused = self.overload.is_execution_paused || !self.can_send(cx, proposer, subscription);
-            self.overload.trips.update(cx, is_paused);
+            self.overload.trips.update(cx);
         }
         if !self.has_writes() {
             self.overload.relax(cx);
@@ -371,7 +369,28 @@ impl Forwarder {
 
     fn can_send(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
         let term_is_open = self.term == cx.term() && self.ended_term != Some(self.term);
-        term_is_open && has_live_primary(cx, proposer, subscription)
+        term_is_open && self.has_live_primary(cx, proposer, subscription)
+    }
+
+    /// Returns true if there is a live primary to forward requests to, which may be this replica. If its
+    /// connection has closed or it has fallen silent, the primary may be dead or stalled. Forwarded requests
+    /// would then wait a long time, and sending long batches would make the primary look alive.
+    fn has_live_primary(&self, cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
+        let is_alive = || hears_primary(cx, subscription) || self.receives_long_message(cx, subscription);
+        let follows = cx.role == Role::Secondary && is_alive() && cx.has_usable_state();
+        fence(cx, proposer, subscription).is_some() && (follows || proposer.takes_writes(cx))
+    }
+
+    /// Whether a long message of the primary is arriving, after which its heartbeats wait. The driver does
+    /// not report the direction of a long message, so it must not be a batch of this replica [V7-39].
+    fn receives_long_message(&self, cx: &Context, subscription: &Subscription) -> bool {
+        let primary = cx.peers.get(&cx.promised.member);
+        let progress_at = primary.and_then(|primary| primary.long_message_progress_at);
+        let is_long =
+            |number| self.sent[&number].payloads.iter().map(Bytes::len).sum::<usize>() > SMALL_BYTES;
+        !subscription.is_closed()
+            && progress_at.is_some_and(|at| cx.now.since(at) < cx.election_delay)
+            && !self.unconfirmed().any(is_long)
     }
 
     fn newest_sent(&self) -> Option<u64> {
@@ -543,14 +562,6 @@ fn fence(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> Opti
     let (heartbeat, _) = subscription.last_heartbeat(cx)?;
     // A primary that does not know its fence yet sends 0.
     if heartbeat.fence > Decree::ZERO { Some(heartbeat.fence) } else { None }
-}
-
-/// Returns true if there is a live primary to forward requests to, which may be this replica. If its
-/// connection has closed or its heartbeats have stopped, the primary may be dead or stalled. Forwarded
-/// requests would then wait a long time, and sending long batches would make the primary look alive.
-fn has_live_primary(cx: &Context, proposer: &Proposer, subscription: &Subscription) -> bool {
-    let follows = cx.role == Role::Secondary && hears_primary(cx, subscription) && cx.has_usable_state();
-    fence(cx, proposer, subscription).is_some() && (follows || proposer.takes_writes(cx))
 }
 
 fn hears_primary(cx: &Context, subscription: &Subscription) -> bool {

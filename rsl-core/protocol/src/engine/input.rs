@@ -14,6 +14,20 @@ use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{LogRange, Message, PrimaryCookie, StatusResponse};
 
+/// The time that the application has spent on batches since the replica started. Saves, digests and waits
+/// for reads do not count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ApplyTime {
+    /// On the batches of all members.
+    pub all: Duration,
+    /// On this member's writes with a timeout.
+    pub own: Duration,
+    /// What a small batch takes beside its commands, such as the commit of a store.
+    pub per_batch: Duration,
+    /// The most that one batch since the previous report has taken.
+    pub longest_step: Duration,
+}
+
 /// Identifies a connection. The driver never reuses an id while the replica runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
@@ -198,9 +212,8 @@ pub enum Event {
     /// Sets whether the secondaries are expected to lag because they are computing a digest for the primary.
     /// If so, the primary does not throttle writes [V7-65].
     ExcusesLag(bool),
-    /// Sets whether the application saves, computes a digest or catches up. Its backlog then shows no
-    /// overload [V7-68].
-    ExecutionPaused(bool),
+    /// The time that the application has spent on batches has grown to this [V7-68].
+    ApplyTime(ApplyTime),
     /// The free space on the disk, in bytes [V7-64].
     FreeSpace(u64),
     /// Makes a primary propose another vote, even an empty one. The acknowledgements show which members can

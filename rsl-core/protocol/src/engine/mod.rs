@@ -223,7 +223,8 @@ pub use effect::{
 };
 pub use forwarding::{Fate, Write};
 pub use input::{
-    Answer, Command, ConnectionId, Direction, Event, FetchOutcome, Origin, PeerLink, Request, SaveOutcome,
+    Answer, ApplyTime, Command, ConnectionId, Direction, Event, FetchOutcome, Origin, PeerLink, Request,
+    SaveOutcome,
 };
 pub use limits::Limits;
 pub use outbox::Outbox;

@@ -68,12 +68,6 @@ pub struct PeerVote {
 }
 
 impl Engine {
-    /// Whether a request that this replica forwards is neither refused nor applied here yet.
-    #[must_use]
-    pub fn has_unapplied_writes(&self) -> bool {
-        self.forwarder.has_unapplied_writes()
-    }
-
     /// The role. Cheaper than [`status`](Self::status).
     #[must_use]
     pub const fn role(&self) -> Role {

@@ -162,7 +162,10 @@ impl Engine {
             Event::Offers(offered) => self.checkpoints.set_offer_for_older_builds(offered),
             Event::SavesItself(yes) => self.checkpoints.set_saves_itself(&self.cx, yes),
             Event::ExcusesLag(yes) => self.cx.excuses_lag = yes,
-            Event::ExecutionPaused(yes) => self.forwarder.set_execution_paused(yes),
+            Event::ApplyTime(time) => {
+                self.cx.apply_time = time;
+                self.forwarder.on_applied(&self.cx);
+            }
             Event::FreeSpace(bytes) => self.checkpoints.set_free_space(bytes),
             Event::NeedsVote => self.handover.request_vote(),
             Event::SavesAside => self.checkpoints.on_save_in_background(),

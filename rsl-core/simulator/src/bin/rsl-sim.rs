@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use rsl_core_protocol::types::RareBranch;
 use rsl_sim::{Excuse, Outcome, Profile, Scope, shrink, simulate};
 
-const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases] [--json] [--keep-going]
+const USAGE: &str = "usage: rsl-sim --seeds FROM..TO [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases|overload] [--json] [--keep-going]
                [--jobs N] [--no-shrink] [--reach-all]
-       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases] [--log full]
+       rsl-sim --seed N [--profile ci|nightly|mixed|pipelining|damage|minority|swarm|belonging|releases|overload] [--log full]
 
 Every seed is one simulated cluster. Exit code 1 when a rule was broken; the seed, the faults that it takes (not with
 --no-shrink, which saves their search) and the command that replays it are printed. The same seed always goes the same
@@ -88,6 +88,7 @@ fn parse() -> Option<Options> {
                     "swarm" => Profile::Swarm,
                     "belonging" => Profile::Belonging,
                     "releases" => Profile::Releases,
+                    "overload" => Profile::Overload,
                     _ => return None,
                 };
             }
@@ -117,6 +118,7 @@ const fn profile_name(profile: Profile) -> &'static str {
         Profile::Swarm => "swarm",
         Profile::Belonging => "belonging",
         Profile::Releases => "releases",
+        Profile::Overload => "overload",
     }
 }
 

@@ -234,7 +234,6 @@ impl Checker {
         self.acknowledged.len() as u64
     }
 
-    #[cfg(test)]
     pub(crate) fn acknowledged_requests(&self) -> &[Vec<u8>] {
         &self.acknowledged
     }

@@ -109,7 +109,8 @@ impl World<'_> {
                 // very long.
                 let is_late = self.now.since(examination.since) > self.plan.patience() / 2;
                 let mut open = self.checker.open_requests(examination.node);
-                self.queued_bytes() == 0 && open.all(|token| is_late && process.forwarded.contains(token))
+                self.queued_bytes() == 0
+                    && open.all(|token| is_late && process.machine.forwarded.contains(token))
             }
             Task::Forward => self.checker.has_acknowledged(examination.token),
             Task::TakeOver => process.node.role() == Role::Primary && process.state.request_queue.is_open(),

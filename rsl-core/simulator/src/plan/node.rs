@@ -25,6 +25,8 @@ pub(crate) struct NodePlan {
     /// 7 prevents the way back.
     pub(crate) swaps: bool,
     pub(crate) limits: Limits,
+    /// The members never limit their writes. No real replica runs like that.
+    pub(crate) ignores_overload: bool,
 }
 
 impl Plan {
@@ -50,6 +52,7 @@ impl Plan {
             waits_for_all_founders: rng.chance(150) && self.liar.is_none(),
             swaps: false,
             limits: limits(self.seed),
+            ignores_overload: false,
             applies_on_loop: false,
             spreads_primaries: false,
         };

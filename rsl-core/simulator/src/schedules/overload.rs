@@ -8,7 +8,6 @@ use self::callers::{Callers, Offer, Tally, more_plans, plans};
 use super::SECOND;
 use crate::plan::member;
 use crate::world::disk::Crash;
-use rsl_core_protocol::engine::Event;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// The commands that a member applies in a second, and the time of one.
@@ -37,15 +36,6 @@ fn assert_none_fails(mut callers: Callers, tally: Tally) {
     let rest = callers.run(SECOND * 20, &[]);
     assert!(tally.answered + rest.answered > 0);
     assert_eq!(tally.failed + rest.failed, 0, "seed {}: {tally:?}", callers.world.plan.seed);
-}
-
-/// Makes the first follower begin a save that `lasts`.
-fn save_slowly(callers: &mut Callers, lasts: Duration) {
-    let [_, follower, _] = callers.members();
-    let world = &mut callers.world;
-    world.nodes[follower].conditions.hung_save_until = world.now + lasts;
-    let decree = world.checker.history.last_executed();
-    world.give_event(world.pid_of(follower).unwrap(), Event::OrderCheckpoint(decree));
 }
 
 /// [V7-68]
@@ -126,7 +116,8 @@ fn a_stall_does_not_weaken_the_limit() {
         callers.run(SECOND, &offers(&[0, 1, 2], 30, SECOND * 10));
         callers.world.plan.durations.steady_sync = None;
         let overload = offers(&[0, 1, 2], CAPACITY * 3, SECOND * 10);
-        callers.run(SECOND * 25, &overload);
+        // The stall makes long steps, beside which the limit begins only when the overload is certain.
+        callers.run(SECOND * 35, &overload);
         assert!(!assert_answers(&mut callers, &overload, CAPACITY, 85).was_unready);
     }
 }
@@ -177,7 +168,7 @@ fn a_quick_primary_answers_what_two_slow_followers_apply() {
     for (plan, times) in plans().flat_map(|plan| [(plan.clone(), 2), (plan.clone(), 3), (plan, 10)]) {
         let mut callers = Callers::new(&plan, APPLY_TAKES * 2);
         let [primary, ..] = callers.members();
-        callers.apply_takes[primary] = Duration::ZERO;
+        callers.world.nodes[primary].costs.slowness = 0;
         let overload = offers(&[primary], CAPACITY / 2 * times, TIMEOUT);
         callers.run(SECOND * 25, &overload);
         assert_answers(&mut callers, &overload, CAPACITY / 2, 70);
@@ -215,7 +206,7 @@ fn slow_disks_cost_no_write() {
 fn callers_with_large_commands() -> impl Iterator<Item = (Callers, usize)> {
     plans().zip([1, 3]).map(|(plan, writers)| {
         let mut callers = Callers::new(&plan, Duration::ZERO);
-        callers.command_len = 40_000;
+        callers.command.len = 40_000;
         (callers, writers)
     })
 }
@@ -254,9 +245,11 @@ fn one_large_write_does_not_delay_the_limit_on_narrow_links() {
         let mut callers = Callers::new(&plan, Duration::ZERO);
         callers.world.network.byte_takes = SECOND / (CAPACITY * 5 * 150);
         let overload = offers(&callers.members()[..1], CAPACITY * 15, TIMEOUT);
-        callers.command_len = 150_000;
+        // A member takes its very first commit for the usual one.
+        callers.run(SECOND, &offers(&callers.members()[..1], 5, TIMEOUT));
+        callers.command.len = 150_000;
         callers.write(Offer { timeout: SECOND * 10, ..overload[0] });
-        callers.command_len = 0;
+        callers.command.len = 115;
         callers.run(MILLISECOND * 20, &[]);
         callers.run(SECOND * 15, &overload);
         assert_answers(&mut callers, &overload, CAPACITY * 5, 70);
@@ -356,7 +349,7 @@ fn a_long_save_costs_no_write() {
         let [_, follower, _] = callers.members();
         let load = offers(&[follower], CAPACITY, SECOND * 10);
         callers.run(SECOND * 2, &load);
-        save_slowly(&mut callers, SECOND * 9);
+        callers.world.save_slowly(follower, SECOND * 9);
         let tally = callers.run(SECOND * 15, &load);
         assert!(tally.slowest_answer > SECOND * 7, "{tally:?}");
         assert_none_fails(callers, tally);
@@ -365,15 +358,18 @@ fn a_long_save_costs_no_write() {
 
 /// The first writes of such a save time out without any limit too.
 #[test]
-fn a_save_that_outlasts_the_timeout_makes_no_write_busy() {
+fn a_save_that_outlasts_the_timeout_costs_no_further_answers() {
     for mut plan in plans() {
         plan.service.saves_aside = false;
-        let mut callers = Callers::new(&plan, APPLY_TAKES / 5);
-        let load = offers(&[0, 1, 2], 450, SECOND * 12);
-        callers.run(SECOND * 2, &load);
-        save_slowly(&mut callers, SECOND * 16);
-        assert!(callers.run(SECOND * 35, &load).failed > 0);
-        assert_eq!(callers.world.checker.busy, 0);
+        let [with, without] = [false, true].map(|ignores_overload| {
+            plan.node.ignores_overload = ignores_overload;
+            let mut callers = Callers::new(&plan, APPLY_TAKES / 5);
+            let load = offers(&[0, 1, 2], 450, SECOND * 12);
+            callers.run(SECOND * 2, &load);
+            callers.world.save_slowly(callers.members()[1], SECOND * 16);
+            callers.run(SECOND * 45, &load)
+        });
+        assert!(without.failed > 0 && with.failed <= without.failed * 21 / 20, "{with:?}, {without:?}");
     }
 }
 
@@ -388,5 +384,81 @@ fn an_election_refuses_no_write() {
         let tally = callers.run(SECOND * 10, &load);
         assert!(tally.answered > CAPACITY / 2 * 9, "{tally:?}");
         assert_eq!(callers.world.checker.busy, 0);
+    }
+}
+
+/// A restarted member is behind, so it learns late what its writes cost.
+#[test]
+fn an_overloaded_set_stays_ready_when_a_member_restarts() {
+    for (plan, percent) in plans().zip([120, 300]) {
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let members = callers.members();
+        let overload = |members| offers(members, CAPACITY * percent / 100, SECOND * 30);
+        callers.run(SECOND * 12, &overload(&members));
+        // One stall of the disks is no reason to send the backlog.
+        for node in &mut callers.world.nodes {
+            node.conditions.hung_disk_until = callers.world.now + MILLISECOND * 800;
+        }
+        callers.run(SECOND * 3, &overload(&members));
+        callers.world.keep_down(members[2], Crash::Kill, SECOND * 8);
+        callers.run(SECOND * 8, &overload(&members[..2]));
+        let tally = callers.run(SECOND * 20, &overload(&members));
+        assert!(tally.none_ready < 3 && tally.answered > CAPACITY * 17, "{percent} %: {tally:?}");
+    }
+}
+
+/// Each write is a batch of its own until the limit merges them.
+#[test]
+fn a_store_whose_commits_are_too_slow_answers_all_writes() {
+    for (mut plan, writers) in plans().zip([1, 3]) {
+        plan.service.stores_state = true;
+        let mut callers = Callers::new(&plan, Duration::ZERO);
+        for node in &mut callers.world.nodes {
+            node.costs.per_batch = MILLISECOND * 20;
+        }
+        let load = offers(&callers.members()[..writers], 150, SECOND * 10);
+        callers.run(SECOND * 15, &load);
+        assert_eq!(assert_answers(&mut callers, &load, 150, 85).failed, 0);
+    }
+}
+
+#[test]
+fn a_save_during_a_limit_does_not_make_later_writes_busy() {
+    for mut plan in plans() {
+        plan.service.saves_aside = false;
+        let mut callers = Callers::new(&plan, APPLY_TAKES);
+        let [_, follower, _] = callers.members();
+        callers.run(SECOND * 5, &offers(&[follower], CAPACITY * 2, SECOND * 20));
+        callers.world.save_slowly(follower, SECOND * 9);
+        let tally = callers.run(SECOND * 20, &offers(&[follower], CAPACITY / 2, SECOND * 20));
+        assert!(tally.slowest_answer > SECOND * 10, "{tally:?}");
+        assert_none_fails(callers, tally);
+    }
+}
+
+/// Each long vote keeps the heartbeats from the follower for several election delays [V7-39].
+#[test]
+fn large_writes_at_the_leader_do_not_starve_a_follower() {
+    for plan in plans() {
+        let mut callers = Callers::new(&plan, Duration::ZERO);
+        callers.world.network.byte_takes = SECOND / 200_000;
+        let [primary, follower, _] = callers.members();
+        let users = offers(&[follower], 20, SECOND * 30);
+        let upload = offers(&[primary], 1, SECOND * 30)[0];
+        let mut uploads = 0;
+        let mut slowest = Duration::ZERO;
+        for _ in 0..800 {
+            let tally = callers.run(MILLISECOND * 50, &[]);
+            assert_eq!(tally.failed, 0, "{tally:?}");
+            slowest = slowest.max(tally.slowest_answer);
+            if uploads == 0 || tally.answered_at[primary] > 0 {
+                uploads += 1;
+                callers.command.len = 500_000;
+                callers.write(upload);
+                callers.command.len = 0;
+            }
+            callers.write(users[0]);
+        }
+        assert!(uploads > 10 && slowest < SECOND * 10, "{uploads} uploads, {slowest:?}");
     }
 }

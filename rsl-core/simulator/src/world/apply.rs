@@ -79,10 +79,31 @@ impl World<'_> {
             self.counts.saves_begun += 1;
             duration += self.pause_of_save();
         }
-        if let Some(process) = self.process(pid) {
-            process.work = Some(Work::Step(step));
+        if let Step::Execute { vote, .. } = &step {
+            duration = duration.max(self.nodes[pid.node].costs.of_vote(vote));
         }
-        self.after(duration, Event::Worked(pid));
+        let now = self.now;
+        let Some(process) = self.process(pid) else { return };
+        process.work = Some(Work::Step(step));
+        process.step_takes = duration;
+        let ends_at = process.locked_until.max(now) + duration;
+        process.locked_until = ends_at;
+        self.at(ends_at, Event::Worked(pid));
+    }
+
+    /// Begins a read that holds the state's lock for this long, once it has the lock.
+    pub(crate) fn hold_state_lock(&mut self, node: usize, lasts: Duration) {
+        if let Some(process) = &mut self.nodes[node].process {
+            process.locked_until = process.locked_until.max(self.now) + lasts;
+        }
+    }
+
+    /// Orders a checkpoint whose save ends after this time.
+    pub(crate) fn save_slowly(&mut self, node: usize, lasts: Duration) {
+        self.nodes[node].conditions.hung_save_until = self.now + lasts;
+        if let Some(pid) = self.pid_of(node) {
+            self.give_event(pid, EngineEvent::OrderCheckpoint(self.checker.history.last_executed()));
+        }
     }
 
     /// The extra time of a callback. Slow calls are a fault, so they end with the safety phase.
@@ -215,9 +236,17 @@ impl World<'_> {
             }
         }
         self.prepare_call(pid.node);
+        let costs = self.nodes[pid.node].costs;
         let Some(process) = self.process(pid) else { return Ok(()) };
         let now = process.machine.now.get();
+        if let Some(service) = process.machine.service() {
+            service.clock.begin_step(costs, process.step_takes);
+        }
         let performed = process.machine.executor().perform(step, &*process.files, now);
+        // A step that has not reached `apply` has left the clock behind.
+        if let Some(service) = process.machine.service() {
+            service.clock.end_step();
+        }
         if process.machine.is_digesting() {
             // The step ends only with its digest, in `end_digest`.
             return self.begin_digest(pid);
@@ -330,7 +359,7 @@ impl World<'_> {
             if let Some(process) = self.process(pid)
                 && let Some(last) = process.last_request
                 && token > last
-                && !process.forwarded.contains(&token)
+                && !process.machine.forwarded.contains(&token)
             {
                 let text = format!("node {} executes token {token} after its last request {last}", pid.node);
                 return Err(Violation::new("PROTO-99", text));

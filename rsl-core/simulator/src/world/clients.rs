@@ -189,19 +189,6 @@ impl World<'_> {
         self.envelope(pid, payload, way)
     }
 
-    /// Like [`request`](Self::request), with a payload of at least `length` bytes.
-    #[cfg(test)]
-    pub(crate) fn padded_request(
-        &mut self,
-        pid: ProcessId,
-        way: Way,
-        length: usize,
-    ) -> Result<Option<Bytes>, Violation> {
-        let mut payload = self.payload();
-        payload.resize(payload.len().max(length), b'x');
-        self.envelope(pid, payload, way)
-    }
-
     /// Draws the payload of a new request, and advances `self.requests` to its token.
     fn payload(&mut self) -> Vec<u8> {
         self.requests += 1;
@@ -220,7 +207,7 @@ impl World<'_> {
     }
 
     /// Wraps a payload as `Replicated` would. A service with callbacks gets it unchanged.
-    fn envelope(
+    pub(crate) fn envelope(
         &mut self,
         pid: ProcessId,
         mut payload: Vec<u8>,
@@ -272,17 +259,24 @@ impl World<'_> {
             let Some(request) = self.request(pid, Way::Plain)? else { break };
             requests.push((request, Cookie(self.requests)));
         }
-        let tokens: Vec<u64> = requests.iter().map(|(_, Cookie(token))| *token).collect();
-        let Some(process) = self.process(pid) else { return Ok(()) };
-        if process.state.request_queue.submit_all(requests).is_ok() {
-            if process.state.request_queue.is_due() {
-                self.wake_soon(pid);
-            }
-            for token in tokens {
-                self.checker.issued(pid.node, token);
-            }
-        }
+        self.submit_all(pid, requests);
         Ok(())
+    }
+
+    /// Returns whether the replica accepts the requests.
+    pub(crate) fn submit_all(&mut self, pid: ProcessId, requests: Vec<(Bytes, Cookie)>) -> bool {
+        let tokens: Vec<u64> = requests.iter().map(|(_, Cookie(token))| *token).collect();
+        let Some(process) = self.process(pid) else { return false };
+        if process.state.request_queue.submit_all(requests).is_err() {
+            return false;
+        }
+        if process.state.request_queue.is_due() {
+            self.wake_soon(pid);
+        }
+        for token in tokens {
+            self.checker.issued(pid.node, token);
+        }
+        true
     }
 
     /// Asks a primary to step down, after the requests that it has accepted.
@@ -292,19 +286,22 @@ impl World<'_> {
         }
     }
 
-    /// Submits the newest request to any member, which forwards it to the primary.
-    pub(crate) fn forward(&mut self, pid: ProcessId, payload: Bytes, timeout: Duration) {
+    /// Submits the newest request to any member, which forwards it to the primary. Returns whether the member
+    /// accepts it.
+    pub(crate) fn forward(&mut self, pid: ProcessId, payload: Bytes, timeout: Duration) -> bool {
         let token = self.requests;
         let until = self.now + timeout;
-        let Some(process) = self.process(pid) else { return };
+        let Some(process) = self.process(pid) else { return false };
         let write = Write { payload, token: RequestToken(token), until: process.clock.shows(until) };
-        if process.state.forward(write).is_ok() {
-            process.forwarded.insert(token);
-            if process.state.request_queue.is_due() {
-                self.wake_soon(pid);
-            }
-            self.checker.issued(pid.node, token);
+        if process.state.forward(write).is_err() {
+            return false;
         }
+        process.machine.forwarded.insert(token);
+        if process.state.request_queue.is_due() {
+            self.wake_soon(pid);
+        }
+        self.checker.issued(pid.node, token);
+        true
     }
 
     /// Submits a request that begins with `start` and `argument` to a primary. Returns whether one has

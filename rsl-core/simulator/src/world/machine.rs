@@ -2,6 +2,7 @@
 //! afterwards.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -63,6 +64,8 @@ pub(crate) struct Machine {
     /// How long a digest takes while the process starts. No other thread runs yet, so such a digest only
     /// advances `now`.
     pub(crate) start_digest: Cell<Option<Duration>>,
+    /// The tokens of the requests that the replica has forwarded.
+    pub(crate) forwarded: BTreeSet<u64>,
     calls: RefCell<Vec<Call>>,
 }
 
@@ -99,6 +102,7 @@ impl Machine {
             restored_from: Cell::default(),
             digest: RefCell::default(),
             start_digest: Cell::new(Some(Duration::ZERO)),
+            forwarded: BTreeSet::new(),
             calls: RefCell::default(),
         }
     }
@@ -166,7 +170,9 @@ impl Machine {
     /// Executes a vote, and aborts the requests that a failure leaves unanswered. Returns whether to save a
     /// checkpoint after this decree.
     fn execute_replicated(&self, service: &Service, vote: &Vote, mut cookies: Vec<Cookie>) -> bool {
-        let mut executed = service.execute(vote, *self.state.set_identity.lock(), self.now.get());
+        let are_own = cookies.iter().map(|Cookie(token)| self.forwarded.contains(token)).collect();
+        let mut executed =
+            service.execute_with_own(vote, are_own, *self.state.set_identity.lock(), self.now.get());
         assert!(!self.is_digesting(), "a digest ends before the next decree begins");
         self.digest.replace(executed.due_digest.take());
         if let Some(duration) = self.start_digest.get()

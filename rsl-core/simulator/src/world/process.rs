@@ -120,6 +120,10 @@ pub(crate) struct Process {
 
     // The threads that call the application.
     pub(crate) work: Option<Work>,
+    /// How long the application takes for the present step, without the wait for the state's lock.
+    pub(crate) step_takes: Duration,
+    /// A read or a step holds the state's lock until this time.
+    pub(crate) locked_until: Instant,
     /// The loop's own thread runs `work`, in place of the execution thread.
     pub(crate) is_lent: bool,
     pub(crate) snapshot: Option<Box<SnapshotSave>>,
@@ -132,8 +136,6 @@ pub(crate) struct Process {
     pub(crate) begins: Decree,
     /// The node from which the replica has last fetched votes.
     pub(crate) last_source: usize,
-    /// The tokens of the requests that the replica has forwarded.
-    pub(crate) forwarded: BTreeSet<u64>,
     pub(crate) forwards: Forwards,
     /// The token of the last request that a draining primary accepts [PROTO-99].
     pub(crate) last_request: Option<u64>,
@@ -191,6 +193,8 @@ impl Process {
             last_send: BTreeMap::new(),
             transfers: BTreeMap::new(),
             work: None,
+            step_takes: Duration::ZERO,
+            locked_until: Instant(0),
             is_lent: false,
             snapshot: None,
             callbacks: VecDeque::new(),
@@ -198,7 +202,6 @@ impl Process {
             last_change: LastChange::default(),
             begins: Decree::ZERO,
             last_source: 0,
-            forwarded: BTreeSet::new(),
             forwards: Forwards::default(),
             last_request: None,
             reads: BTreeMap::new(),

@@ -13,7 +13,7 @@ use super::event::Event;
 use super::network::{Network, ProcessId};
 use super::operator::Change;
 use super::process::{DIRECTORY, Process};
-use super::service::{Build, Store};
+use super::service::{Build, Costs, Store};
 use crate::checks::checker::{Checker, Violation};
 use crate::checks::examination::Examination;
 use crate::checks::identity::REDIAL_INTERVAL;
@@ -80,6 +80,7 @@ pub(crate) struct Node {
     pub(crate) store: Store,
     /// The build of the service that the node runs.
     pub(crate) build: Build,
+    pub(crate) costs: Costs,
     /// The store was deleted, and the member has not had a state since.
     pub(crate) has_lost_store: bool,
     /// Why the replica last stopped, if it restarts in place.
@@ -303,6 +304,7 @@ impl<'a> World<'a> {
             disk: SimDisk::with_directory(Path::new(DIRECTORY)),
             store: Store::default(),
             build: Build::first(&self.plan, &self.incident_state.mended),
+            costs: Costs::default(),
             has_lost_store: false,
             last_stop: None,
             version: self.plan.versions.get(node).copied().unwrap_or(ProtocolVersion::V6),
@@ -398,6 +400,15 @@ impl<'a> World<'a> {
         Ok(())
     }
 
+    /// Runs the next event, or advances the time to `until` if that comes first.
+    pub(crate) fn step_until(&mut self, until: Instant) -> Check {
+        if self.events.first_key_value().is_some_and(|((at, _), _)| *at > until) {
+            self.now = self.now.max(until);
+            return Ok(());
+        }
+        self.step()
+    }
+
     /// Schedules an event. A time in the past means now.
     pub(crate) fn at(&mut self, at: Instant, event: Event) {
         self.serial += 1;
@@ -484,6 +495,9 @@ impl<'a> World<'a> {
                     self.events.insert(key, event);
                 }
             }
+        }
+        if let Some(process) = self.process(pid).filter(|process| process.locked_until >= horizon) {
+            process.locked_until = now;
         }
         if let Some(process) = self.process(pid).filter(|process| process.frozen_until > horizon) {
             process.frozen_until = now;

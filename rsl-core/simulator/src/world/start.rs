@@ -221,6 +221,7 @@ impl Start<'_> {
             last_stop: self.last_stop.clone(),
             client_address: None,
             stop_if_answers_differ: plan.service.stops_for_answers,
+            limits_overload: !plan.node.ignores_overload,
             engine,
         }
     }

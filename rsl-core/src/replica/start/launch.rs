@@ -245,6 +245,7 @@ fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
         last_stop: shared.last_stop.clone(),
         client_address: setup.client_address.clone(),
         stop_if_answers_differ: config.stop_if_answers_differ,
+        limits_overload: true,
     }
 }
 

@@ -46,7 +46,7 @@ impl Lag {
     }
 
     /// Whether decrees wait that were committed before the replica became primary or secondary.
-    pub(crate) fn is_catching_up(&self, executed: Decree) -> bool {
+    fn is_catching_up(&self, executed: Decree) -> bool {
         executed < self.caught_up_to
     }
 

@@ -1,12 +1,15 @@
 //! Keeps an overloaded set answering. A write that is sent must be committed and applied, even if its caller
 //! has given up. So under overload, writes wait at this member, where they can still be refused [V7-68].
 //!
-//! 1. Nothing is held until a write has been under way for longer than the *threshold*, or this primary
-//!    throttles its votes. A limit that always applied would starve a set whose commits are merely slow.
-//! 2. The member then keeps only a *window* of writes under way. That is as many as its last trip says can be
-//!    applied within the *target*, which is usually half the threshold.
+//! 1. Nothing is held until this member's own writes have delayed one for longer than the *threshold*, or
+//!    this primary throttles its votes. Holding writes cannot shorten a delay that has another cause.
+//! 2. The member then keeps only a *window* of writes under way. That is as many as its last trip says cause
+//!    the *target* delay, which is usually half the threshold.
 //! 3. When its turn comes, a held write is refused if it has less time left than the recent writes have
 //!    needed. Otherwise only writes that are about to time out would be sent.
+//!
+//! Beside long [steps](super::steps), such as those of an import, nothing is held until the overload is
+//! *certain*, which takes most of the timeout.
 //!
 //! The limit ends when no write has been late or held for as long as the threshold. If it has refused none,
 //! it also ends as soon as no write is open.
@@ -14,7 +17,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::trips::{Trip, Trips};
+use super::trips::{Trip, Trips, members};
 use crate::engine::context::Context;
 use crate::types::{Instant, RareBranch};
 
@@ -27,6 +30,10 @@ const CHECKS_PER_TARGET: u32 = 32;
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// Held writes leave in portions. If each left alone, its vote could take more of a narrow link than itself.
 const PORTIONS_PER_WINDOW: u64 = 8;
+/// A limit is certain once a write is applied that was sent this many thresholds after it began.
+const STEADY_THRESHOLDS: u32 = 2;
+/// An overload is certain by an estimate only if that is at most this many times the measured work.
+const MAX_EXTRAPOLATION: u32 = 8;
 /// A slow trip counts for less as it ages. It takes this many times its length to be forgotten.
 const SLOW_TRIP_MEMORY: u32 = 16;
 
@@ -78,21 +85,31 @@ pub(super) struct Demand {
 /// The lengths of a trip that the limit goes by.
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
-    /// A longer trip shows an overload.
+    /// A longer trip shows that a steady load is too high.
     threshold: Duration,
+    /// A longer trip shows an overload, whatever the load is like.
+    patience: Duration,
     /// The trip that the member aims at.
     target: Duration,
+    /// Commits and batches are so quick that held writes can leave in small portions.
+    are_batches_cheap: bool,
 }
 
 impl Bounds {
-    /// `timeout` is the longest of the open writes, and `base` the time of a commit without a queue.
-    fn new(cx: &Context, timeout: Duration, base: Duration) -> Bounds {
-        let threshold = (timeout / 3 * 2).min(cx.majority_timeout());
+    /// `timeout` is the longest of the open writes, and `commit` the time of a commit without a queue.
+    fn new(cx: &Context, timeout: Duration, commit: Duration) -> Bounds {
+        let per_batch = cx.apply_time.per_batch;
+        let base = commit + per_batch;
+        let usual = (timeout / 3 * 2).min(cx.majority_timeout());
+        let threshold = usual.max(base * COMMITS_PER_THRESHOLD);
+        // On a narrow link, the trip of a secondary is twice the primary's, because the news of a commit
+        // queues behind further votes.
+        let target = (usual / 2).max(base * COMMITS_PER_TARGET);
         Bounds {
-            threshold: threshold.max(base * COMMITS_PER_THRESHOLD),
-            // On a narrow link, the trip of a secondary is twice the primary's, because the news of a commit
-            // queues behind further votes.
-            target: (threshold / 2).max(base * COMMITS_PER_TARGET),
+            threshold,
+            patience: threshold.max(timeout / 5 * 3),
+            target,
+            are_batches_cheap: commit.max(per_batch * 2 * members(cx)) < target / CHECKS_PER_TARGET,
         }
     }
 }
@@ -105,6 +122,9 @@ struct Limit {
     /// When a write was last late or held.
     needed_at: Instant,
     has_refused: bool,
+    /// The set is known to be overloaded, so long steps do not end the limit.
+    is_certain: bool,
+    next_portion_at: Instant,
     window: u64,
     /// When the window of a throttled primary may next grow.
     grows_at: Instant,
@@ -120,6 +140,8 @@ impl Limit {
             began_at: now,
             needed_at: now,
             has_refused: false,
+            is_certain: false,
+            next_portion_at: now,
             window: u64::MAX,
             grows_at: now,
             slow_trip: Duration::ZERO,
@@ -127,16 +149,31 @@ impl Limit {
         }
     }
 
-    /// Sizes the window so that each write takes about the target. A member gets at least an equal share of
-    /// what the set applies, because the others would starve it otherwise.
-    fn estimate_window(&self, cx: &Context, trip: Trip) -> u64 {
-        let members = cx.peers.len() as u64 + 1;
-        let writes = trip.own_writes.max(trip.requests / members);
-        let work = u128::from(writes) * self.bounds.target.as_micros();
-        let took = trip.took.as_micros().max(1);
+    /// Sizes the window so that this member's writes cause about the target delay.
+    fn estimate_window(&self, trip: Trip) -> u64 {
+        let work = u128::from(trip.own_writes) * self.bounds.target.as_micros();
+        let took = trip.caused.as_micros().max(1);
         // A small window must be able to grow, and to shrink to the one write that measures the base.
-        let window = if trip.took > self.bounds.target { work / took } else { work.div_ceil(took) };
+        let window = if trip.caused > self.bounds.target { work / took } else { work.div_ceil(took) };
         u64::try_from(window).unwrap_or(u64::MAX).max(1)
+    }
+
+    /// How many of the waiting writes may leave now.
+    fn room(&mut self, now: Instant, under_way: u64, demand: Demand) -> u64 {
+        let room = self.window.saturating_sub(under_way);
+        if room >= demand.waiting {
+            return room;
+        }
+        if room == 0 || room < self.window / PORTIONS_PER_WINDOW || now < self.next_portion_at {
+            return 0;
+        }
+        // A throttle makes the portions itself, and would end if it had none to hold.
+        if !self.bounds.are_batches_cheap || demand.is_throttled {
+            return room;
+        }
+        // Portions would merge over time, until they looked like the steps of a job.
+        self.next_portion_at = now + self.bounds.target / CHECKS_PER_TARGET;
+        room.min(self.window.div_ceil(PORTIONS_PER_WINDOW))
     }
 
     /// The largest window of a throttled primary. The throttle alternates between half and twice the pace of
@@ -156,7 +193,8 @@ impl Limit {
     }
 
     fn note_trip(&mut self, trip: Trip, timeout: Duration) {
-        let took = trip.ended_at.since(trip.oldest_at).min(timeout);
+        // A save will be over when the next writes are applied.
+        let took = trip.without_pauses.min(timeout);
         if self.was_within_window(trip) && took > self.slow_trip(trip.ended_at) {
             self.slow_trip = took;
             self.slow_trip_at = trip.ended_at;
@@ -179,8 +217,6 @@ pub(super) struct Overload {
     pub(super) trips: Trips,
     timeouts: Timeouts,
     limit: Option<Limit>,
-    /// The application saves, computes a digest or catches up, so its backlog says nothing about the load.
-    pub(super) is_execution_paused: bool,
 }
 
 impl Overload {
@@ -215,8 +251,22 @@ impl Overload {
         Some(cx.now + interval.max(MIN_CHECK_INTERVAL))
     }
 
+    /// Whether writes are about to miss their timeouts, or a steady load has needed the limit for a while.
+    fn is_overload_certain(&self, cx: &Context, bounds: Bounds) -> bool {
+        let has_lasted = |limit: Limit| {
+            let steady_at = limit.began_at + bounds.threshold * STEADY_THRESHOLDS;
+            limit.is_certain || self.trips.last().is_some_and(|trip| trip.oldest_at > steady_at)
+        };
+        // The first few writes say little about the mean cost.
+        let knows_cost = cx.apply_time.own > bounds.patience / MAX_EXTRAPOLATION;
+        self.limit.is_some_and(has_lasted)
+            || self.trips.is_late(cx, bounds.patience)
+            || (knows_cost && self.trips.expected_work(cx).is_some_and(|work| work > bounds.patience))
+    }
+
     /// Decides how many of the waiting writes go to a live primary now.
     pub(super) fn allowance(&mut self, cx: &Context, demand: Demand) -> Allowance {
+        self.trips.is_throttled = demand.is_throttled;
         if demand.waiting == 0 || !cx.settings.limits_overload {
             self.relax(cx);
             return Allowance::UNLIMITED;
@@ -224,11 +274,18 @@ impl Overload {
         let under_way = self.trips.under_way();
         let timeout = self.timeouts.longest(under_way + demand.waiting);
         let bounds = Bounds::new(cx, timeout, self.trips.base());
-        let is_late = self.trips.is_late(cx.now, bounds.threshold, timeout);
+        let is_late = self.trips.is_late(cx, bounds.threshold);
         if self.limit.is_none() && !is_late && !demand.is_throttled {
             return Allowance::UNLIMITED;
         }
+        let is_certain = self.is_overload_certain(cx, bounds);
+        let late_since = self.limit.map_or(cx.now, |limit| limit.began_at);
+        if !is_certain && self.trips.steps.explain_delay(cx, late_since) {
+            self.limit = None;
+            return Allowance::UNLIMITED;
+        }
         let limit = self.limit.get_or_insert(Limit::new(cx.now, bounds));
+        limit.is_certain = is_certain;
         limit.bounds = bounds;
 
         // Without a trip to go by, the writes under way have to end first.
@@ -237,20 +294,17 @@ impl Overload {
             limit.note_trip(trip, timeout);
             // The base may stem from one stall, and on a narrow link no quick commit corrects it. So it is
             // given up if the window that it allows makes writes time out.
-            let fills_target = trip.took > timeout.max(bounds.target * 5 / 6);
+            let fills_target = trip.caused > timeout.max(bounds.target * 5 / 6);
             if limit.has_refused && limit.was_within_window(trip) && fills_target {
-                self.trips.doubt_base(timeout / (2 * COMMITS_PER_THRESHOLD));
+                self.trips.lower_base(timeout / (2 * COMMITS_PER_THRESHOLD));
             }
-            window = limit.estimate_window(cx, trip);
+            window = limit.estimate_window(trip);
         }
         if demand.is_throttled {
             window = window.min(limit.ceiling(cx.now, under_way));
         }
         limit.window = window;
-        let mut room = window.saturating_sub(under_way);
-        if room < demand.waiting.min(window / PORTIONS_PER_WINDOW) {
-            room = 0;
-        }
+        let mut room = limit.room(cx.now, under_way, demand);
         // What still counts may be a batch whose placement was lost. The next placement settles it.
         if !demand.awaits_commit && cx.execution_is_idle() {
             room = room.max(1);
@@ -265,8 +319,7 @@ impl Overload {
         }
         RareBranch::WritesHeld.reached();
         // A write whose turn has not come may yet find the way free, as at the end of a burst.
-        let may_refuse = room > 0 && !self.is_execution_paused;
-        let needed = if may_refuse { limit.time_needed(cx.now, timeout) } else { Duration::ZERO };
+        let needed = if room > 0 { limit.time_needed(cx.now, timeout) } else { Duration::ZERO };
         Allowance { writes: usize::try_from(room).unwrap_or(usize::MAX), min_deadline: cx.now + needed }
     }
 }

@@ -21,6 +21,7 @@ impl Scope {
             Profile::Damage => [0.5, 25.0, 60.0],
             Profile::Minority => [0.5, 20.0, 20.0],
             Profile::Swarm | Profile::Releases => [3.0, 32.0, 15.0],
+            Profile::Overload => [0.5, 0.5, 0.5],
             Profile::Belonging => [10.0, 30.0, 5.0],
         };
         match self {

@@ -8,7 +8,7 @@ use rsl_core_node::replicated::{
 use rsl_core_protocol::types::Decree;
 use rsl_core_protocol::wire::checksum;
 
-use super::{Build, Defect, FAILED_DIGEST, Flaw, POISON, STRAY, Store};
+use super::{ApplyClock, Build, Defect, FAILED_DIGEST, Flaw, POISON, STRAY, Store};
 use crate::world::app::App;
 
 /// One of this many commands sets the alarm.
@@ -125,6 +125,7 @@ pub(super) struct Model {
     pub(super) has_snapshots: bool,
     pub(super) is_timed: bool,
     pub(super) build: Build,
+    pub(super) clock: ApplyClock,
     /// The version of the set, as the core has last told the application.
     pub(super) version: u32,
 }
@@ -201,6 +202,7 @@ impl ByteApplication for Model {
                 }
                 return Err(io::Error::other("poison"));
             }
+            self.clock.pass_command(command);
             let mut answer = data.execute(command, at, self.is_timed);
             data.is_spoiled |= self.build.spoils_commands_of(at.decree);
             let strays = self.build.strays && !self.build.mended.is_done();
@@ -210,6 +212,7 @@ impl ByteApplication for Model {
             }
             Ok(answer)
         })?;
+        self.clock.end_step();
         self.commit(data, notes)
     }
 

@@ -3,6 +3,7 @@
 mod application;
 mod audit;
 mod build;
+mod costs;
 mod forks;
 mod population;
 mod store;
@@ -30,6 +31,8 @@ pub(crate) use build::{
     Build, Defect, DigestChange, FAILED_DIGEST, Flaw, Mended, NEWEST_VERSION, POISON, Planted, STRAY,
     without_version,
 };
+use costs::ApplyClock;
+pub(crate) use costs::{Costs, costly_payload};
 use forks::StateId;
 pub(crate) use population::{
     Admission, Population, WriteAttempt, YEAR, is_of_library, payload_of, with_payload,
@@ -51,6 +54,8 @@ pub(crate) struct Executed {
     pub(crate) error: Option<Ended>,
     /// The decree has asked for this digest.
     pub(crate) due_digest: Option<DueDigest>,
+    /// Whether each request is a write with a timeout that was submitted at this member.
+    are_own: Vec<bool>,
     /// The outcomes that the core has not released yet.
     held: Vec<Done<Vec<u8>>>,
     /// What the application itself has seen: the number of commands, their time, and the version of the set.
@@ -63,6 +68,10 @@ pub(crate) struct Executed {
 }
 
 impl Callers<Vec<u8>> for Executed {
+    fn is_next_own(&self) -> bool {
+        self.are_own.get(self.outcomes.len() + self.held.len()) == Some(&true)
+    }
+
     fn hold(&mut self, done: Done<Vec<u8>>) {
         self.wants_checkpoint |= done == Done::Checkpoint;
         self.held.push(done);
@@ -84,14 +93,16 @@ struct AlarmTimer {
 /// The member during one call of the core.
 struct Member<'a> {
     set: Option<SetId>,
+    /// When the call ends.
     now: Instant,
+    clock: &'a ApplyClock,
     timer: &'a Mutex<AlarmTimer>,
     shared: &'a Arc<ServiceState>,
 }
 
 impl CoreHost for Member<'_> {
     fn now(&self) -> Instant {
-        self.now
+        self.clock.now(self.now)
     }
 
     fn set_identity(&self) -> Option<SetId> {
@@ -111,6 +122,7 @@ impl CoreHost for Member<'_> {
 /// The service in one process. Its methods mirror the callbacks of a state machine.
 pub(crate) struct Service {
     core: Core<Model>,
+    pub(crate) clock: ApplyClock,
     timer: Mutex<AlarmTimer>,
     subscriber: Mutex<Subscriber>,
     shared: Arc<ServiceState>,
@@ -127,15 +139,18 @@ impl Service {
     pub(crate) fn in_memory(has_snapshots: bool, is_timed: bool, build: &Build) -> Service {
         let Build { objects, stream_memory, .. } = *build;
         let build = build.clone();
+        let clock = ApplyClock::default();
+        let clock_of_models = clock.clone();
         let create: Create<Model> = Box::new(move || Model {
             data: Data::default(),
             store: None,
             has_snapshots,
             is_timed,
             build: build.clone(),
+            clock: clock_of_models.clone(),
             version: 0,
         });
-        Service::new(Core::new(create(), Some(create), stream_memory).with_objects(objects))
+        Service::new(Core::new(create(), Some(create), stream_memory).with_objects(objects), clock)
     }
 
     pub(crate) fn on_disk(store: &Store, build: &Build) -> Service {
@@ -145,14 +160,23 @@ impl Service {
             data.is_spoiled = true;
         }
         let store = Some(store.clone());
-        let model =
-            Model { data, store, has_snapshots: true, is_timed: true, build: build.clone(), version: 0 };
-        Service::new(Core::new(model, None, build.stream_memory))
+        let clock = ApplyClock::default();
+        let model = Model {
+            data,
+            store,
+            has_snapshots: true,
+            is_timed: true,
+            build: build.clone(),
+            clock: clock.clone(),
+            version: 0,
+        };
+        Service::new(Core::new(model, None, build.stream_memory), clock)
     }
 
-    fn new(core: Core<Model>) -> Service {
+    fn new(core: Core<Model>, clock: ApplyClock) -> Service {
         Service {
             core,
+            clock,
             timer: Mutex::default(),
             subscriber: Mutex::default(),
             shared: Arc::default(),
@@ -166,7 +190,7 @@ impl Service {
     }
 
     const fn member(&self, set: Option<SetId>, now: Instant) -> Member<'_> {
-        Member { set, now, timer: &self.timer, shared: &self.shared }
+        Member { set, now, clock: &self.clock, timer: &self.timer, shared: &self.shared }
     }
 
     pub(crate) fn load(
@@ -187,9 +211,21 @@ impl Service {
         self.core.failed_load_is_fatal(error, had_saved_state)
     }
 
+    /// Executes a vote whose requests come from other members.
+    #[cfg(test)]
     pub(crate) fn execute(&self, vote: &Vote, set: Option<SetId>, now: Instant) -> Executed {
+        self.execute_with_own(vote, Vec::new(), set, now)
+    }
+
+    pub(crate) fn execute_with_own(
+        &self,
+        vote: &Vote,
+        are_own: Vec<bool>,
+        set: Option<SetId>,
+        now: Instant,
+    ) -> Executed {
         assert!(vote.request_count() > 0, "a decree without requests does not reach the application");
-        let mut executed = Executed::default();
+        let mut executed = Executed { are_own, ..Executed::default() };
         let commands_before = self.core.state().application().data.app.count;
         executed.from = self.state_id();
         let member = self.member(set, now);

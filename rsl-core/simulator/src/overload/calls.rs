@@ -1,0 +1,161 @@
+//! Begins writes in a set without faults, and reports how each one ends for its caller.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::checks::checker::Violation;
+use crate::world::clients::Way;
+use crate::world::network::ProcessId;
+use crate::world::service::{costly_payload, payload_of};
+use crate::world::{Check, World};
+use bytes::Bytes;
+use rsl_core_node::Cookie;
+use rsl_core_protocol::types::Instant;
+
+/// A call of `Replicated` waits this much longer than its timeout.
+const GRACE: Duration = Duration::from_millis(250);
+
+/// A command, apart from the token that makes it unique.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Command {
+    pub(crate) cost: Duration,
+    /// The least length of its payload.
+    pub(crate) len: usize,
+}
+
+/// A write that has not ended. `Caller` identifies who waits for it.
+struct Open<Caller> {
+    caller: Caller,
+    began_at: Instant,
+    timeout: Option<Duration>,
+}
+
+pub(crate) struct Ended<Caller> {
+    pub(crate) caller: Caller,
+    /// How long the answer took. `None` if the write has failed.
+    pub(crate) answered_in: Option<Duration>,
+}
+
+pub(crate) struct Calls<Caller> {
+    /// The open writes at each member, by their tokens.
+    open: Vec<BTreeMap<u64, Open<Caller>>>,
+    /// The writes that have ended, until the owner takes them.
+    pub(crate) ended: Vec<Ended<Caller>>,
+    /// The token of the last answer to a write with a timeout, at each member.
+    last_answered: Vec<u64>,
+    seen_answers: usize,
+    seen_aborts: u64,
+}
+
+impl<Caller: Copy> Calls<Caller> {
+    pub(crate) fn new(members: usize) -> Calls<Caller> {
+        Calls {
+            open: (0..members).map(|_| BTreeMap::new()).collect(),
+            ended: Vec::new(),
+            last_answered: vec![0; members],
+            seen_answers: 0,
+            seen_aborts: 0,
+        }
+    }
+
+    pub(crate) fn are_open(&self) -> bool {
+        self.open.iter().any(|open| !open.is_empty())
+    }
+
+    /// Calls `write_anywhere`.
+    pub(crate) fn write(
+        &mut self,
+        world: &mut World<'_>,
+        pid: ProcessId,
+        caller: Caller,
+        (command, timeout): (Command, Duration),
+    ) -> Check {
+        let request = request(world, pid, command)?;
+        if world.forward(pid, request, timeout) {
+            let open = Open { caller, began_at: world.now, timeout: Some(timeout) };
+            self.open[pid.node].insert(world.requests, open);
+        } else {
+            self.ended.push(Ended { caller, answered_in: None });
+        }
+        Ok(())
+    }
+
+    /// Calls `write_many` at the leader. Each command counts as a write.
+    pub(crate) fn write_many(
+        &mut self,
+        world: &mut World<'_>,
+        caller: Caller,
+        commands: &[Command],
+    ) -> Check {
+        let refusals = commands.iter().map(|_| Ended { caller, answered_in: None });
+        let Some(&leader) = world.serving_primaries().first() else {
+            self.ended.extend(refusals);
+            return Ok(());
+        };
+        let first_token = world.requests + 1;
+        let mut requests = Vec::new();
+        for command in commands {
+            requests.push((request(world, leader, *command)?, Cookie(world.requests)));
+        }
+        if world.submit_all(leader, requests) {
+            let open = |token| (token, Open { caller, began_at: world.now, timeout: None });
+            self.open[leader.node].extend((first_token..=world.requests).map(open));
+        } else {
+            self.ended.extend(refusals);
+        }
+        Ok(())
+    }
+
+    /// Moves the writes that the last event has ended to `ended`.
+    pub(crate) fn collect(&mut self, world: &World<'_>) -> Check {
+        while let Some(request) = world.checker.acknowledged_requests().get(self.seen_answers) {
+            self.seen_answers += 1;
+            if let Some(token) = token_of(request) {
+                self.answer(token, world.now)?;
+            }
+        }
+        let aborts = world.checker.aborted;
+        if std::mem::replace(&mut self.seen_aborts, aborts) == aborts {
+            return Ok(());
+        }
+        for (node, open) in self.open.iter_mut().enumerate() {
+            // Both lists are sorted, and the tokens of the checker include ours.
+            let mut at_member = world.checker.open_requests(node).copied().peekable();
+            let has_ended = |token: &u64, _: &mut _| {
+                while at_member.next_if(|other| other < token).is_some() {}
+                at_member.peek() != Some(token)
+            };
+            let failed = open.extract_if(.., has_ended);
+            self.ended.extend(failed.map(|(_, Open { caller, .. })| Ended { caller, answered_in: None }));
+        }
+        Ok(())
+    }
+
+    fn answer(&mut self, token: u64, now: Instant) -> Check {
+        let mut members = self.open.iter_mut().enumerate();
+        let Some((node, open)) = members.find_map(|(node, open)| Some((node, open.remove(&token)?))) else {
+            return Ok(());
+        };
+        if open.timeout.is_some() && token < std::mem::replace(&mut self.last_answered[node], token) {
+            return Err(Violation::new("V7-68", format!("node {node} answers token {token} out of order")));
+        }
+        let took = now.since(open.began_at);
+        let is_in_time = open.timeout.is_none_or(|timeout| took <= timeout + GRACE);
+        self.ended.push(Ended { caller: open.caller, answered_in: is_in_time.then_some(took) });
+        Ok(())
+    }
+}
+
+/// The next request. Its token is `world.requests`.
+fn request(world: &mut World<'_>, pid: ProcessId, command: Command) -> Result<Bytes, Violation> {
+    world.requests += 1;
+    let mut payload = costly_payload(world.requests, command.cost);
+    payload.resize(payload.len().max(command.len), b'x');
+    let request = world.envelope(pid, payload, Way::Plain)?;
+    request.ok_or_else(|| Violation::new("V7-51", "a set without faults knows too few clocks"))
+}
+
+fn token_of(request: &[u8]) -> Option<u64> {
+    let word = payload_of(request).split(|byte| *byte == b' ').nth(1)?;
+    str::from_utf8(word).ok()?.parse().ok()
+}

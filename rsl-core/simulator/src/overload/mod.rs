@@ -1,0 +1,257 @@
+//! The profile `overload`, which checks that the limit on a member's writes does no harm [V7-68].
+//!
+//! A seed draws a [workload], which runs without the limit and then with it. The workload *fits* if the first
+//! run answers every write within half the shortest timeout. Then no write may fail in the second run, and
+//! the slowest may take at most twice as long, plus the threshold of the limit.
+
+pub(crate) mod calls;
+mod workload;
+
+use std::time::Duration;
+
+use self::calls::{Calls, Ended};
+use self::workload::{Call, Delay, Rhythm, Source, Workload};
+use crate::checks::checker::Violation;
+use crate::plan::{Durations, Plan, Profile, Service, Weather};
+use crate::trace::{Printer, Trace};
+use crate::world::{Check, World};
+use crate::{Outcome, violation_of};
+use rsl_core_protocol::types::{Instant, ProtocolVersion};
+
+/// The time in which a set is founded, and its members learn each other's clocks.
+pub(crate) const START_TAKES: Duration = Duration::from_secs(10);
+/// The threshold with the default settings, unless all timeouts are short.
+const MAX_THRESHOLD: Duration = Duration::from_secs(2);
+/// A write that is open this long after the workload has ended counts as failed.
+const LAST_ANSWER: Duration = Duration::from_secs(40);
+
+/// A set of a `Replicated` with the shipped defaults, quick disks, no faults, and no clients that write.
+pub(crate) fn quiet_set(seed: u64, members: usize) -> Plan {
+    let plans = (0..).map(|step: u64| Plan::new(seed.wrapping_add(step << 48), Profile::Belonging));
+    let mut plans = plans.filter(|plan| plan.service.is_replicated);
+    let drawn = plans.next().expect("half of all plans have a `Replicated`");
+    let mut plan = Plan {
+        seed,
+        initial: members,
+        begins_as_legacy: vec![false; members],
+        versions: vec![ProtocolVersion::V6; members],
+        slips: None,
+        preferred: None,
+        journal: None,
+        journal_in_memory: false,
+        non_voting: 0,
+        faults: Vec::new(),
+        safety: Duration::from_secs(1000),
+        load: Duration::from_secs(1),
+        writes: 0,
+        weather: Weather::FAIR,
+        sync: Duration::from_millis(1),
+        durations: Durations::default(),
+        interruptions: 0,
+        long_packet_takes: Duration::ZERO,
+        service: Service { has_digest: true, incident: None, ..drawn.service },
+        ..drawn
+    };
+    plan.settings.max_log_len = 100 << 20;
+    plan.settings.max_cache_len = 50 << 20;
+    plan.node.queue_limit = 1 << 30;
+    plan.node.execution_limit = 1 << 30;
+    plan.node.skips_batching = false;
+    plan.node.applies_on_loop = false;
+    plan
+}
+
+/// How the writes of one run have ended.
+#[derive(Clone, Copy, Debug, Default)]
+struct Answers {
+    answered: u32,
+    failed: u32,
+    slowest: Duration,
+}
+
+/// What a group of callers has done so far.
+#[derive(Clone, Copy)]
+struct Progress {
+    begun: u32,
+    open: u32,
+    /// `None` while it waits for its answers, and when it has finished.
+    next_at: Option<Instant>,
+}
+
+/// One run of a workload.
+struct Run<'a> {
+    world: World<'a>,
+    workload: &'a Workload,
+    /// The callers are the indexes of the sources.
+    calls: Calls<usize>,
+    progress: Vec<Progress>,
+    delays_begun: usize,
+    first_leader: usize,
+    answers: Answers,
+}
+
+/// The time of the world that is `offset` into the workload.
+fn time_of(offset: Duration) -> Instant {
+    Instant(0) + START_TAKES + offset
+}
+
+impl<'a> Run<'a> {
+    fn new(seed: u64, workload: &'a Workload, limits_overload: bool, trace: Trace<'a>) -> Run<'a> {
+        let mut plan = quiet_set(seed, workload.members);
+        plan.node.ignores_overload = !limits_overload;
+        plan.service.stores_state = workload.stores_state;
+        plan.durations.digest = workload.digest;
+        plan.weather.delay += workload.distance;
+        let begin = |source: &Source| Progress { begun: 0, open: 0, next_at: Some(time_of(source.from)) };
+        Run {
+            world: World::new(&plan, trace),
+            workload,
+            calls: Calls::new(workload.members),
+            progress: workload.sources.iter().map(begin).collect(),
+            delays_begun: 0,
+            first_leader: 0,
+            answers: Answers::default(),
+        }
+    }
+
+    /// Runs until all writes have ended, or until the answers so far `are_enough`.
+    fn run(&mut self, are_enough: impl Fn(Answers) -> bool) -> Check {
+        self.start()?;
+        let give_up_at = time_of(self.workload.lasts + LAST_ANSWER);
+        while !are_enough(self.answers) {
+            let next_at = self.begin_due()?;
+            self.count_ended();
+            if next_at.is_none() && !self.calls.are_open() && self.world.now >= time_of(self.workload.lasts) {
+                break;
+            }
+            if self.world.now >= give_up_at {
+                self.answers.failed += self.progress.iter().map(|progress| progress.open).sum::<u32>();
+                break;
+            }
+            self.world.step_until(next_at.unwrap_or(give_up_at))?;
+            self.calls.collect(&self.world)?;
+            self.count_ended();
+        }
+        self.world.checker.finish()
+    }
+
+    fn start(&mut self) -> Check {
+        let begins_at = time_of(Duration::ZERO);
+        while self.world.now < begins_at {
+            self.world.step_until(begins_at)?;
+        }
+        let leader = self.world.serving_primaries().pop();
+        self.first_leader = leader.ok_or_else(|| Violation::new("liveness", "a new set has no leader"))?.node;
+        self.world.network.byte_takes = self.workload.byte_takes;
+        for member in 0..self.workload.members {
+            let node = self.node_of(member);
+            let costs = &mut self.world.nodes[node].costs;
+            costs.per_batch = self.workload.cost_per_batch;
+            costs.slowness = if self.workload.slow_member == Some(member) { 2 } else { 1 };
+        }
+        Ok(())
+    }
+
+    const fn node_of(&self, member: usize) -> usize {
+        (self.first_leader + member) % self.workload.members
+    }
+
+    /// Begins the writes and the delays that are due. Returns when the next one is.
+    fn begin_due(&mut self) -> Result<Option<Instant>, Violation> {
+        let now = self.world.now;
+        for index in 0..self.progress.len() {
+            if self.progress[index].next_at.take_if(|at| *at <= now).is_some() {
+                self.begin_writes(index)?;
+            }
+        }
+        while let Some(&(at, delay)) = self.workload.delays.get(self.delays_begun)
+            && time_of(at) <= now
+        {
+            self.delays_begun += 1;
+            match delay {
+                Delay::Read { member, lasts } => self.world.hold_state_lock(self.node_of(member), lasts),
+                Delay::Save { member, lasts } => self.world.save_slowly(self.node_of(member), lasts),
+                Delay::Syncs(takes) => self.world.plan.durations.steady_sync = takes,
+            }
+        }
+        let next_delay_at = self.workload.delays.get(self.delays_begun).map(|(at, _)| time_of(*at));
+        Ok(self.progress.iter().filter_map(|progress| progress.next_at).chain(next_delay_at).min())
+    }
+
+    fn begin_writes(&mut self, index: usize) -> Check {
+        let source = self.workload.sources[index];
+        if self.world.now >= time_of(source.until) {
+            return Ok(());
+        }
+        let progress = &mut self.progress[index];
+        let numbers = progress.begun..progress.begun + source.writes;
+        let commands: Vec<_> = numbers.map(|number| source.command(number)).collect();
+        progress.begun += source.writes;
+        progress.open += source.writes;
+        if let Rhythm::Every(period) = source.rhythm {
+            progress.next_at = Some(self.world.now + period);
+        }
+        let Call::Timed { member, timeout } = source.call else {
+            return self.calls.write_many(&mut self.world, index, &commands);
+        };
+        let node = self.node_of(member);
+        for command in commands {
+            match self.world.pid_of(node) {
+                Some(pid) => self.calls.write(&mut self.world, pid, index, (command, timeout))?,
+                None => self.calls.ended.push(Ended { caller: index, answered_in: None }),
+            }
+        }
+        Ok(())
+    }
+
+    fn count_ended(&mut self) {
+        for Ended { caller, answered_in } in self.calls.ended.drain(..) {
+            match answered_in {
+                Some(took) => {
+                    self.answers.answered += 1;
+                    self.answers.slowest = self.answers.slowest.max(took);
+                }
+                None => self.answers.failed += 1,
+            }
+            let progress = &mut self.progress[caller];
+            progress.open -= 1;
+            if let (0, Rhythm::AfterAnswers(pause)) = (progress.open, self.workload.sources[caller].rhythm) {
+                // A call takes a moment even if it is refused.
+                progress.next_at = Some(self.world.now + pause.max(Duration::from_millis(1)));
+            }
+        }
+    }
+}
+
+/// Simulates a seed. The outcome is that of the last run, and `print` takes the log of the run with the
+/// limit.
+pub(crate) fn simulate(seed: u64, print: Option<Printer<'_>>) -> Outcome {
+    let workload = Workload::new(seed);
+    let (shortest, longest) = workload.timeouts().unwrap_or_default();
+    let is_misfit = |answers: Answers| answers.failed > 0 || answers.slowest > shortest / 2;
+
+    let mut free = Run::new(seed, &workload, false, Trace::new(None));
+    let violation = violation_of(|| free.run(is_misfit));
+    let without = free.answers;
+    if violation.is_some() || is_misfit(without) {
+        return Outcome::of(&free.world, violation);
+    }
+
+    let mut trace = Trace::new(print.map(|print| print as Printer<'_>));
+    trace.explain(|| vec![format!("{workload:?}")]);
+    let mut limited = Run::new(seed, &workload, true, trace);
+    limited.world.counts.fitting = 1;
+    let violation = violation_of(|| {
+        limited.run(|_| false)?;
+        let with = limited.answers;
+        let threshold = (longest * 2 / 3).min(MAX_THRESHOLD);
+        if with.failed > 0 || with.slowest > without.slowest * 2 + threshold {
+            return Err(Violation::new(
+                "no harm",
+                format!("{without:?} without the limit, {with:?} with it"),
+            ));
+        }
+        Ok(())
+    });
+    Outcome::of(&limited.world, violation)
+}
