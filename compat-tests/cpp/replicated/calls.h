@@ -72,6 +72,28 @@ inline void results() {
     CHECK(soon([&] { return bank.read(total_of).get() == 1010; }));
 }
 
+inline void slow_reads() {
+    Entries entries;
+    const Replica bank = Replica::start(entries.in(founder(1, 1))).value();
+    bank.ready().get();
+    // The reads would take two minutes, but hurry once the write has its answer.
+    constexpr int count = 6000;
+    std::atomic<bool> is_answered{false};
+    std::atomic<int> done{0};
+    std::vector<rsl::Call<int>> reads;
+    for (int read = 0; read < count; ++read) {
+        reads.push_back(bank.read([&](const Bank&) {
+            if (!is_answered) std::this_thread::sleep_for(20ms);
+            return ++done;
+        }));
+    }
+    CHECK(soon([&] { return done > 1; }));
+    CHECK(bank.write(add(5)).get().value == 5);
+    CHECK(done < count / 4);
+    is_answered = true;
+    for (auto& read : reads) CHECK(read.get() > 0);
+}
+
 inline void destruction() {
     // With a leader, every write that is under way gets its answer before the destructor returns.
     int answered = 0;

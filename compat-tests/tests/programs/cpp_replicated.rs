@@ -55,6 +55,7 @@ tests! {
     a_command_that_cannot_be_read_again_is_refused: "commands",
     an_exception_ends_the_member_and_not_the_process: "exceptions",
     results_come_by_waiting_future_and_callback: "results",
+    a_write_passes_a_flood_of_slow_reads: "slow_reads",
     results_come_by_co_await: "coroutines",
     the_destructor_completes_every_call: "destruction",
     calls_after_a_stop_or_a_move_are_errors: "stopped",

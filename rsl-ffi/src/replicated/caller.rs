@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Instant;
 
 use async_task::Runnable;
 use rsl_core::replicated::bindings::{Stopwatch, service_thread};
@@ -15,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::application::{AnswerBytes, Command, Table, microseconds};
 use super::callback::{Inside, Opaque};
+use super::turns::{Kind, Turns};
 use super::types::*;
 use super::waits::LAST_WAIT;
 use crate::fatal::c_text;
@@ -28,7 +30,7 @@ pub(super) struct Caller(Arc<Thread>);
 struct Thread {
     runtime: Handle,
     /// The queue of calls that are ready to be polled again.
-    woken: mpsc::UnboundedSender<Runnable>,
+    woken: mpsc::UnboundedSender<(Kind, Runnable)>,
     stopwatch: Arc<Stopwatch>,
     /// Dropping this sender ends the thread.
     _alive: oneshot::Sender<()>,
@@ -139,6 +141,29 @@ async fn yield_once() {
     .await;
 }
 
+/// Polls the calls that are woken.
+async fn run_calls(mut woken: mpsc::UnboundedReceiver<(Kind, Runnable)>, stopwatch: Arc<Stopwatch>) {
+    let mut turns = Turns::new();
+    let run = |call: Runnable| {
+        stopwatch.time(|| {
+            call.run();
+        });
+    };
+    loop {
+        if turns.is_empty() {
+            let Some((kind, call)) = woken.recv().await else { return };
+            turns.push(kind, call);
+        }
+        while let Ok((kind, call)) = woken.try_recv() {
+            turns.push(kind, call);
+        }
+        // Another task of this thread passes the answers to the writes.
+        if turns.run_round(Instant::now, run) {
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
 impl Caller {
     /// Starts the thread that runs completion callbacks. The thread holds `table`, so that the application's
     /// `release` callback does not run before every call is completed.
@@ -146,16 +171,9 @@ impl Caller {
         let failed = |error| Fail::new(RSL_E_FAILED, format!("no thread for the calls: {error}"));
         let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
         let (_alive, ended) = oneshot::channel();
-        let (woken, mut calls) = mpsc::unbounded_channel::<Runnable>();
+        let (woken, calls) = mpsc::unbounded_channel();
         let stopwatch = Arc::<Stopwatch>::default();
-        let task_stopwatch = Arc::clone(&stopwatch);
-        runtime.spawn(async move {
-            while let Some(call) = calls.recv().await {
-                task_stopwatch.time(|| {
-                    call.run();
-                });
-            }
-        });
+        runtime.spawn(run_calls(calls, Arc::clone(&stopwatch)));
         let caller = Caller(Arc::new(Thread { runtime: runtime.handle().clone(), woken, stopwatch, _alive }));
         let table = Arc::clone(table);
         let run = move || {
@@ -178,7 +196,7 @@ impl Caller {
     /// Creates the task that runs `call`. It uses `async_task`, because a tokio task cannot be polled first
     /// on the caller's thread. The future is created inside the task, because moving it in would double its
     /// memory use.
-    fn task(self, mut call: impl Call, done: Done) -> Runnable {
+    fn task(self, kind: Kind, mut call: impl Call, done: Done) -> Runnable {
         let woken = self.0.woken.clone();
         let run = async move {
             let mut polls = 0;
@@ -201,7 +219,7 @@ impl Caller {
             drop(self);
         };
         // The completion thread, which receives from `woken`, outlives every call, so the send cannot fail.
-        let (runnable, task) = async_task::spawn(run, move |call| drop(woken.send(call)));
+        let (runnable, task) = async_task::spawn(run, move |call| drop(woken.send((kind, call))));
         task.detach();
         runnable
     }
@@ -209,16 +227,17 @@ impl Caller {
     /// Runs an asynchronous call on the thread that runs the completion callbacks.
     pub(super) fn spawn<F: Future<Output = Outcome> + Send>(
         self,
+        kind: Kind,
         call: impl FnOnce() -> F + Send + 'static,
         done: Done,
     ) {
-        self.task(Once::new(call), done).schedule();
+        self.task(kind, Once::new(call), done).schedule();
     }
 
-    /// Like [`spawn`](Self::spawn), for a call that runs no callback other than its completion callback. The
+    /// Like [`spawn`](Self::spawn), for a write, which runs no callback other than its completion callback. The
     /// call begins on the calling thread, so the completion thread wakes only when the call finishes.
     pub(super) fn begin(self, call: impl Call, done: Done) {
-        self.task(call, done).run();
+        self.task(Kind::Write, call, done).run();
     }
 }
 

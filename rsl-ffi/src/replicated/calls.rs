@@ -11,6 +11,7 @@ use super::application::{Command, Foreign, INLINE_COMMAND_LEN};
 use super::callback::{Inside, Opaque};
 use super::caller::{Call, Done, Once, Outcome};
 use super::rsl_replica;
+use super::turns::Kind;
 use super::types::*;
 use super::waits::{LAST_WAIT, Wait};
 use crate::codes::{RSL_E_STATE, RSL_FAST_READ_STALE, rsl_status};
@@ -29,7 +30,7 @@ impl rsl_replica {
         let done = Done::new(done, ctx)?;
         let (member, caller) = self.running(Inside::State)?;
         let call = call(member);
-        caller.spawn(|| async move { call.await.into() }, done);
+        caller.spawn(Kind::Write, || async move { call.await.into() }, done);
         Ok(())
     }
 
@@ -43,7 +44,7 @@ impl rsl_replica {
         let (member, caller) = self.running(Inside::State)?;
         let wait = Wait::open();
         let number = wait.number;
-        caller.spawn(move || wait.run(move || call(member)), done);
+        caller.spawn(Kind::Read, move || wait.run(move || call(member)), done);
         LAST_WAIT.set(number);
         Ok(())
     }

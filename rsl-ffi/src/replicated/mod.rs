@@ -23,6 +23,7 @@ mod calls;
 pub(crate) mod logs;
 mod replica;
 mod test_set;
+mod turns;
 mod types;
 mod waits;
 mod watching;
