@@ -121,6 +121,7 @@ fn run_rest(steps: &mut Steps) {
         readme::add_steps(steps);
         steps.run("examples, built", examples::build);
         steps.run("examples", examples::test);
+        readme::add_store_step(steps);
     });
 }
 

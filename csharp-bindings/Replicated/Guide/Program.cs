@@ -7,7 +7,8 @@ var builder = WebApplication.CreateBuilder(args);
 builder.Services.AddReplicated<Sum>(builder.Configuration.GetSection("Rsl"));
 await using var app = builder.Build();
 var sum = app.Services.GetRequiredService<IReplicated<Sum>>();
-app.MapPost("/{more}", async (long more, CancellationToken token) => await sum.WriteAsync(more, token));
+WriteOptions options = new() { Timeout = TimeSpan.FromSeconds(10) }; // as long as your clients wait
+app.MapPost("/{more}", async (long more, CancellationToken token) => await sum.WriteAsync(more, options, token));
 app.MapGet("/", (CancellationToken token) => sum.ReadAsync(state => state.Data, token));
 app.MapHealthChecks("/readyz", new() { ResultStatusCodes = { [HealthStatus.Degraded] = 503 } });
 app.MapGet("/metrics", Replicated.PrometheusMetrics);

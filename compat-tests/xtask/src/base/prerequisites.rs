@@ -35,6 +35,7 @@ const FOR_TESTS: &[Need] = &[
     ("openssl", "openssl"),
     ("protoc", "protobuf-compiler libprotobuf-dev"),
     ("kill", "procps"),
+    ("curl", "curl"),
     ("mcs", "mono-mcs"),
     ("mono", "mono-runtime"),
     // Stands for the reference assemblies of .NET Framework, which are in the same package.

@@ -1,4 +1,5 @@
-//! `cargo xtask readme`: types the blocks of docs/FFI.md that bring a service up, and sees it work.
+//! `cargo xtask readme`: types the blocks of docs/FFI.md and of the README that bring a service up, and sees
+//! it work.
 //!
 //! Everything is done where the page says, at the top of the repository, and removed afterwards. Only the
 //! commands that install packages are left out: a new machine is needed to see those work.
@@ -13,6 +14,7 @@ use compat_support::sample::{Sample, counters_agree};
 use crate::base::cargo::built_binary;
 use crate::base::sources::root;
 use crate::base::steps::{Outcome, Steps};
+use crate::suites::examples;
 
 const PAGE: &str = "docs/FFI.md";
 
@@ -37,6 +39,7 @@ const SERVICES: &[Service] = &[
 pub(crate) fn run() -> Result<bool> {
     let mut steps = Steps::default();
     add_steps(&mut steps);
+    add_store_step(&mut steps);
     Ok(steps.summary())
 }
 
@@ -46,6 +49,38 @@ pub(crate) fn add_steps(steps: &mut Steps) {
         let name = service.heading.trim_start_matches("## ");
         steps.run(&format!("manual: {name}"), || service.try_out().map(|()| Outcome::check(true)));
     }
+}
+
+/// The step for the key-value store on the first screen of the README.
+pub(crate) fn add_store_step(steps: &mut Steps) {
+    steps.run("manual: the store of the README", || {
+        let built = examples::build()?;
+        try_store()?;
+        Ok(built)
+    });
+}
+
+/// The lines run in an empty directory. Its program is the one that the check of the examples has built,
+/// because `cargo build` in the project itself would compile the library once more.
+fn try_store() -> Result<()> {
+    let readme = fs::read_to_string(root().join("README.md"))?;
+    let commands = commands(&readme, "# RSL in Rust").context("the README has no commands")?;
+    let (build, lines) = commands.split_first().context("no command")?;
+    let project = build.strip_prefix("cd ").and_then(|rest| rest.strip_suffix(" && cargo build"));
+    let project = project.with_context(|| format!("{build:?} builds no project"))?;
+    ensure!(root().join(project).join("Cargo.toml").exists(), "{project} is no project");
+
+    let directory = tempfile::tempdir()?;
+    let programs = directory.path().join("target/debug");
+    fs::create_dir_all(&programs)?;
+    fs::copy(built_binary("debug", "http-store"), programs.join("http-store"))?;
+    let script = format!("set -e\ntrap 'kill $(jobs -p); wait' EXIT\n{}", lines.join("\n"));
+    let mut bash = Command::new("timeout");
+    bash.args(["120", "bash", "-c", &script]).current_dir(&directory).env("no_proxy", "*");
+    let done = bash.output()?;
+    let [output, errors] = [&done.stdout, &done.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    ensure!(done.status.success() && output.ends_with("{\"before\":null}red"), "{output}\n{errors}");
+    Ok(())
 }
 
 impl Service {
