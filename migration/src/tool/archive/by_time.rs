@@ -9,10 +9,11 @@ use super::outline::{NO_LIMIT, Outline};
 use super::plan::NoPlan;
 
 /// What a time was compared with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
     Timestamps,
-    Receipt,
+    /// With a warning if the last requests before the cut may have come after the time.
+    Receipt(Option<String>),
 }
 
 const WRONG_CLOCK: &str = "the archiver's clock was wrong for a while";
@@ -20,7 +21,7 @@ const WRONG_CLOCK: &str = "the archiver's clock was wrong for a while";
 impl Outline {
     pub(super) fn cut_at(&self, time: Time) -> Result<(CommandPosition, Rule), NoPlan> {
         let Some(search) = self.search_timestamps(time).map_err(NoPlan::Unreadable)? else {
-            return Ok((self.cut_by_receipt(time)?, Rule::Receipt));
+            return self.cut_by_receipt(time);
         };
         let cut = match search.place() {
             TimePlace::Before(decree) => CommandPosition { decree, index: 0 },
@@ -35,14 +36,14 @@ impl Outline {
                 return Err(self.ambiguity("the clock of the set was set back across that time", cuts));
             }
             TimePlace::Unstamped(_) | TimePlace::MaybeInState(_) | TimePlace::NoTimestamps => {
-                let cut = self.cut_by_receipt(time)?;
+                let (cut, rule) = self.cut_by_receipt(time)?;
                 // A batch with a later timestamp cannot have arrived before the time.
                 if let Some(latest) = search.latest_cut().filter(|latest| *latest < cut) {
                     return Err(
                         self.ambiguity("the archiver's clock was behind that of the set", [latest, cut])
                     );
                 }
-                return Ok((cut, Rule::Receipt));
+                return Ok((cut, rule));
             }
         };
         Ok((cut, Rule::Timestamps))
@@ -67,16 +68,25 @@ impl Outline {
     }
 
     /// The cut after all that the archiver had received before `time`.
-    fn cut_by_receipt(&self, time: Time) -> Result<CommandPosition, NoPlan> {
+    fn cut_by_receipt(&self, time: Time) -> Result<(CommandPosition, Rule), NoPlan> {
         // A base can be ahead of the log, but then the archiver is about to get the requests in it.
         let base = self.bases.iter().rfind(|base| base.taken <= time.system()).map(|base| base.decree);
         let mut last_before = None;
         let mut first_after = None;
         let mut has_base_later_request = false;
+        let mut highest = Time::default();
+        // The first request since the clock fell, unless the clock has passed `highest` again.
+        let mut first_doubted = None;
         let read = self.entries(Decree::ZERO, NO_LIMIT, |entry| {
             let decree = entry.vote.decree();
             if entry.received < time {
                 last_before = Some(decree);
+                if entry.received >= highest {
+                    highest = entry.received;
+                    first_doubted = None;
+                } else if !entry.vote.is_empty() {
+                    first_doubted.get_or_insert(decree);
+                }
             } else {
                 first_after.get_or_insert(decree);
                 has_base_later_request |= Some(decree) <= base && !entry.vote.is_empty();
@@ -88,7 +98,12 @@ impl Outline {
         let Some(last) = last_before.max(base) else {
             return Err(self.refusal("the archiver had received nothing by that time", Decree::ZERO));
         };
-        let Some(first_after) = first_after else { return self.cut_at_end(time, Some(last)) };
+        // The cut may well be right, because the times of receipt still split the entries in two.
+        let rule = Rule::Receipt(first_doubted.and_then(|decree| {
+            let cuts = [CommandPosition { decree, index: 0 }, CommandPosition::after(last)];
+            self.lies_between("the archiver's clock had fallen when it received the last requests", cuts)
+        }));
+        let Some(first_after) = first_after else { return Ok((self.cut_at_end(time, Some(last))?, rule)) };
         let between = [CommandPosition { decree: first_after, index: 0 }, CommandPosition::after(last)];
         if last_before > Some(first_after) {
             return Err(self.ambiguity(WRONG_CLOCK, between));
@@ -102,7 +117,7 @@ impl Outline {
         if first_after.previous() > last {
             return Err(self.refusal("the time is inside a gap", last.next()));
         }
-        Ok(CommandPosition::after(last))
+        Ok((CommandPosition::after(last), rule))
     }
 
     fn has_entries(&self, first: Decree, last: Decree) -> bool {
@@ -121,18 +136,21 @@ impl Outline {
         }
     }
 
-    /// A refusal of a time that may mean any cut between these two. It names the nearest ones that work.
-    fn ambiguity(&self, why: &str, [first, last]: [CommandPosition; 2]) -> NoPlan {
+    /// A refusal of a time that may mean any cut between these two.
+    fn ambiguity(&self, why: &str, cuts: [CommandPosition; 2]) -> NoPlan {
+        self.lies_between(why, cuts).map_or_else(|| self.refusal(why, Decree::ZERO), NoPlan::Refused)
+    }
+
+    /// Names the nearest cuts around these two that work. `None` if no cut works.
+    fn lies_between(&self, why: &str, [first, last]: [CommandPosition; 2]) -> Option<String> {
         let spans = self.spans();
-        let (Some(oldest), Some(newest)) = (spans.first(), spans.last()) else {
-            return self.refusal(why, Decree::ZERO);
-        };
+        let (oldest, newest) = spans.first().zip(spans.last())?;
         let [first, last] = [first, last].map(|cut| cut.decree.previous());
         let before = spans.iter().rfind(|span| span.first <= first).map(|span| span.last.min(first));
         let after = spans.iter().find(|span| span.last >= last).map(|span| span.first.max(last));
         let [first, last] =
             [before.unwrap_or(oldest.first), after.unwrap_or(newest.last)].map(CommandPosition::after);
-        NoPlan::Refused(format!(
+        Some(format!(
             "{why}, so the time lies between --until {first} and --until {last}. `rsl inspect ARCHIVE --commands` \
              lists the commands there"
         ))

@@ -20,7 +20,7 @@ pub(crate) struct Plan {
     pub(crate) point: RestorePoint,
     /// The time of `--until` was compared with the times at which the archiver received the entries.
     pub(crate) is_by_receipt: bool,
-    /// What is wrong with files that this restore does without, and what speaks against its base.
+    /// What is wrong with files that this restore does without, and what speaks against its base or cut.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -78,7 +78,10 @@ impl Outline {
         let mut warnings = self.problems.clone();
         warnings.extend(self.note_on_index());
         warnings.extend(pick.warnings);
-        Ok(Plan { point, is_by_receipt: rule == Some(Rule::Receipt), warnings })
+        if let Some(Rule::Receipt(doubt)) = &rule {
+            warnings.extend(doubt.clone());
+        }
+        Ok(Plan { point, is_by_receipt: matches!(rule, Some(Rule::Receipt(_))), warnings })
     }
 
     /// A refusal that names the damaged files, and the cuts next to `decree` that work.

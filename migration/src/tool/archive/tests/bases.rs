@@ -7,6 +7,7 @@ use rsl_core::node::replicated::{Basis, Kind, Time};
 use super::super::clock::{Calendar, Now};
 use super::super::names::{Base, INDEX};
 use super::super::plan::plan;
+use super::super::segment::Entry;
 use super::super::standing::Standing;
 use super::super::store::Store;
 use super::files::{append, append_through, arrival, assert_has, open, open_at, outline, path, restore};
@@ -243,4 +244,24 @@ fn a_time_is_compared_with_timestamps_unless_a_command_there_has_none() {
         &cut(&reset, 14),
         "set back across that time, so the time lies between --until 12.0 and --until 15.0",
     );
+}
+
+#[test]
+fn a_restore_warns_if_the_clock_was_behind_for_the_last_requests_before_its_time() {
+    let (disk, mut store) = begun();
+    let command = Kind::Command.bare(None);
+    for (decree, minute) in (11..).zip([11, 12, 2, 3, 20, 30]) {
+        let vote = Vote::new(header(decree, 1), &content(&command)).unwrap();
+        store.append(&Entry { received: Time::reaching(arrival(minute)), vote }).unwrap();
+    }
+    store.commit().unwrap();
+    let at = |minute: u64| {
+        let until = format!("1970-01-01T00:{minute}:00Z").parse().unwrap();
+        let plan = plan(&shared(&disk), Path::new(DIR), Some(until), None).unwrap();
+        (plan.point.cut().to_string(), plan.warnings.concat())
+    };
+    let (cut, warning) = at(15);
+    assert_eq!(cut, "15.0");
+    assert_has(&warning, "lies between --until 13.0 and --until 15.0");
+    assert_eq!(at(25), ("16.0".to_owned(), String::new()));
 }
