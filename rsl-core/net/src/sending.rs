@@ -27,7 +27,7 @@ impl PacketService {
             self.greeting.as_ref().map(|greeting| greeting.announcement.with(chosen_decree, lane));
         let frame = Frame::new(message, announcement.as_ref())?;
         let is_linked_vote = matches!(message, Message::Vote(vote) if vote.is_linked());
-        let is_pipelined = is_linked_vote || message.kind() == Kind::ForwardPlaced;
+        let is_pipelined = is_linked_vote || matches!(message.kind(), Kind::Forward | Kind::ForwardPlaced);
         self.pending_work.has_packets = true;
         match to {
             Destination::AllPeers => {
@@ -52,10 +52,11 @@ impl PacketService {
         }
     }
 
-    /// Queues a request for the peer at `index`. `is_pipelined` marks a linked vote or a `ForwardPlaced`.
-    /// They may exceed `max_outstanding` if the peer is connected, because that limit assumes one vote in
-    /// flight. A dropped vote would make the peer fetch all votes in flight, and a dropped `ForwardPlaced`
-    /// would leave its callers without their answers [WIRE-28].
+    /// Queues a request for the peer at `index`. `is_pipelined` marks a linked vote, a `Forward` or a
+    /// `ForwardPlaced`. They may exceed `max_outstanding` if the peer is connected, because that limit assumes
+    /// one vote in flight. A dropped vote would make the peer fetch all votes in flight, and the other two
+    /// would leave callers without their answers. The answers to the heartbeats that have waited behind a
+    /// long vote are enough to reach the limit [WIRE-28].
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_pipelined: bool) {
         let settings = &self.settings;
         let peer = self.peers.get_mut(index);

@@ -282,7 +282,9 @@ fn linked_votes_wait_behind_a_long_message_up_to_a_limit() {
     assert_eq!(unsent_after(&linked(10), 100), 110);
     let placed = crate::wire::Named::ForwardPlaced(header(2), crate::wire::Placement::default());
     assert_eq!(unsent_after(&placed.into(), 1), 111);
-    assert_eq!(unsent_after(&linked(4 << 20), 10), 115);
+    let forward = crate::wire::Named::Forward(header(2), crate::wire::Forward::default());
+    assert_eq!(unsent_after(&forward.into(), 1), 112);
+    assert_eq!(unsent_after(&linked(4 << 20), 10), 116);
 }
 
 /// An outbound connection accepts only answers. Other messages are dropped, and the connection stays open. An

@@ -113,6 +113,8 @@ pub(super) struct Forwarder {
     ended_term: Option<Term>,
     /// When the unconfirmed batches are sent again.
     resend_at: Instant,
+    /// Their connection has closed since they were sent, so no long message can be one of them.
+    was_reset: bool,
     occurrences: Occurrences,
     /// The highest decree that may have been fetched from another member's log. A fetched vote may carry a
     /// different ballot than it was proposed with.
@@ -232,6 +234,7 @@ impl Forwarder {
     /// has closed.
     pub(super) const fn on_reset(&mut self, cx: &Context) {
         self.resend_at = cx.now;
+        self.was_reset = true;
     }
 
     /// Fails all requests, as if every deadline had passed.
@@ -350,7 +353,8 @@ impl Forwarder {
     fn resend_if_due(&mut self, cx: &Context, out: &mut Emitter, proposer: &mut Proposer) {
         // A batch is not sent again while a long message is being transmitted between this replica and the
         // primary.
-        if let Some(primary) = cx.peers.get(&cx.promised.member)
+        if !mem::take(&mut self.was_reset)
+            && let Some(primary) = cx.peers.get(&cx.promised.member)
             && let Some(progress_at) = primary.long_message_progress_at
         {
             self.resend_at = self.resend_at.max(progress_at + cx.election_delay);

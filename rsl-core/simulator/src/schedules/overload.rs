@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use self::callers::{Callers, Offer, Tally, more_plans, plans};
 use super::SECOND;
-use crate::plan::member;
+use crate::plan::{Stop, member};
 use crate::world::disk::Crash;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -447,7 +447,13 @@ fn large_writes_at_the_leader_do_not_starve_a_follower() {
         let upload = offers(&[primary], 1, SECOND * 30)[0];
         let mut uploads = 0;
         let mut slowest = Duration::ZERO;
-        for _ in 0..800 {
+        for step in 0..800 {
+            if step == 230 {
+                // The batches that this loses are sent again, although long votes keep arriving.
+                callers.world.network.block(follower, primary, Stop::Lose, callers.world.now + SECOND * 3);
+            } else if step == 300 {
+                callers.world.network.hang_up(callers.world.pid_of(follower).unwrap(), primary, false);
+            }
             let tally = callers.run(MILLISECOND * 50, &[]);
             assert_eq!(tally.failed, 0, "{tally:?}");
             slowest = slowest.max(tally.slowest_answer);
@@ -459,6 +465,6 @@ fn large_writes_at_the_leader_do_not_starve_a_follower() {
             }
             callers.write(users[0]);
         }
-        assert!(uploads > 10 && slowest < SECOND * 10, "{uploads} uploads, {slowest:?}");
+        assert!(uploads > 10 && slowest < SECOND * 15, "{uploads} uploads, {slowest:?}");
     }
 }
