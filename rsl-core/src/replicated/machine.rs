@@ -408,7 +408,9 @@ impl<A: Replicable> node::Host for Machine<A> {
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
         let (decree, cookie) = (vote.decree(), cookies());
         let mut waiting = WaitingCalls { machine: self, decree, cookie, cookies, held: Vec::new() };
-        let _wakes_reads_on_drop = self.turnstile.close();
+        // This decree counts as pending too.
+        let has_backlog = self.replica.get().is_some_and(|replica| replica.shared().progress.pending() > 1);
+        let _wakes_reads_on_drop = self.turnstile.close_for_batch(has_backlog);
         let Err(failure) = self.core.execute(vote, self, &mut waiting) else {
             if crate::CHECKS_INVARIANTS {
                 self.core.check_invariants(&self.service());
