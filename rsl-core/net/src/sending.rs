@@ -53,10 +53,10 @@ impl PacketService {
     }
 
     /// Queues a request for the peer at `index`. `is_pipelined` marks a linked vote, a `Forward` or a
-    /// `ForwardPlaced`. They may exceed `max_outstanding` if the peer is connected, because that limit assumes
-    /// one vote in flight. A dropped vote would make the peer fetch all votes in flight, and the other two
-    /// would leave callers without their answers. The answers to the heartbeats that have waited behind a
-    /// long vote are enough to reach the limit [WIRE-28].
+    /// `ForwardPlaced`. They may exceed `max_outstanding` if the peer is connected, because that limit
+    /// assumes one vote in flight. A dropped vote would make the peer fetch all votes in flight, and the
+    /// other two would leave callers without their answers. The answers to the heartbeats that have waited
+    /// behind a long vote are enough to reach the limit [WIRE-28].
     fn send_request(&mut self, now: Instant, index: usize, frame: Frame, is_pipelined: bool) {
         let settings = &self.settings;
         let peer = self.peers.get_mut(index);

@@ -151,7 +151,7 @@ fn simulate_plan(plan: &Plan, print: Option<Printer<'_>>) -> Outcome {
 }
 
 /// Describes the faults that a failing seed needs in order to fail. It leaves faults out as long as the same
-/// rule is still broken, for at most `attempts` runs. `None` if the seed passes, or its profile has no faults.
+/// rule is still broken, for at most `attempts` runs. `None` if it passes, or its profile has no faults.
 #[must_use]
 pub fn shrink(seed: u64, profile: Profile, attempts: usize) -> Option<Vec<String>> {
     if profile == Profile::Overload {

@@ -234,8 +234,8 @@ impl Caller {
         self.task(kind, Once::new(call), done).schedule();
     }
 
-    /// Like [`spawn`](Self::spawn), for a write, which runs no callback other than its completion callback. The
-    /// call begins on the calling thread, so the completion thread wakes only when the call finishes.
+    /// Like [`spawn`](Self::spawn), for a write, which runs only its completion callback. The call begins on
+    /// the calling thread, so the completion thread wakes only when the call finishes.
     pub(super) fn begin(self, call: impl Call, done: Done) {
         self.task(Kind::Write, call, done).run();
     }

@@ -111,6 +111,7 @@ impl Workload {
         for _ in 0..rng.pick(&[0, 0, 1, 2]) {
             workload.add_delays(rng, timeout);
         }
+        workload.split_imports(&mut Rng::new(seed, 128));
         workload.delays.sort_by_key(|(at, _)| *at);
         workload
     }
@@ -147,6 +148,21 @@ impl Workload {
         let writes = rng.pick(&[1, 5, 20, 60, 200]);
         let source = self.source(rng, timeout, 500, (rhythm, writes), takes);
         self.sources.push(source);
+    }
+
+    /// Turns some imports into workers that each await one write. They begin one after another, so that
+    /// their writes do not share a batch.
+    fn split_imports(&mut self, rng: &mut Rng) {
+        for source in std::mem::take(&mut self.sources) {
+            let is_import = matches!(source.rhythm, Rhythm::AfterAnswers(Duration::ZERO));
+            if is_import && source.writes <= 60 && rng.chance(300) {
+                let gap = source.command.cost.max(MILLISECOND * 2) / 2;
+                let worker = |number| Source { writes: 1, from: source.from + gap * number, ..source };
+                self.sources.extend((0..source.writes).map(worker));
+            } else {
+                self.sources.push(source);
+            }
+        }
     }
 
     /// Draws callers whose `writes` take a given time, in `apply` or on a narrow link. `untimed` of 1000 such

@@ -468,3 +468,27 @@ fn large_writes_at_the_leader_do_not_starve_a_follower() {
         assert!(uploads > 10 && slowest < SECOND * 15, "{uploads} uploads, {slowest:?}");
     }
 }
+
+/// Each of the workers awaits one write, so their three seconds of work never form a long batch.
+#[test]
+fn users_get_their_time_beside_many_workers() {
+    for (plan, cost) in plans().zip([MILLISECOND * 2, MILLISECOND * 5]) {
+        let mut callers = Callers::new(&plan, cost);
+        let [primary, follower, _] = callers.members();
+        let users = offers(&[follower], 100, SECOND * 30);
+        let worker = offers(&[primary], 1, SECOND * 30)[0];
+        let (mut idle_workers, mut slowest) = (60, Duration::ZERO);
+        for _ in 0..5000 {
+            if idle_workers > 0 {
+                idle_workers -= 1;
+                callers.write_at_leader(worker, MILLISECOND * 50);
+            }
+            callers.write(users[0]);
+            let tally = callers.run(MILLISECOND * 10, &[]);
+            assert_eq!(tally.failed, 0, "{tally:?}");
+            idle_workers += tally.answered_at[primary];
+            slowest = slowest.max(tally.slowest_answer);
+        }
+        assert!(slowest < SECOND * 14, "{cost:?}: {slowest:?}");
+    }
+}

@@ -15,6 +15,7 @@
 //! it also ends as soon as no write is open.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::time::Duration;
 
 use super::trips::{Trip, Trips, members};
@@ -96,6 +97,11 @@ struct Bounds {
 }
 
 impl Bounds {
+    /// Whether the others have taken more of a trip than they would if they limited their writes too.
+    fn is_crowded(self, trip: Trip) -> bool {
+        trip.of_others > self.target * 5 / 4
+    }
+
     /// `timeout` is the longest of the open writes, and `commit` the time of a commit without a queue.
     fn new(cx: &Context, timeout: Duration, commit: Duration) -> Bounds {
         let per_batch = cx.apply_time.per_batch;
@@ -217,6 +223,8 @@ pub(super) struct Overload {
     pub(super) trips: Trips,
     timeouts: Timeouts,
     limit: Option<Limit>,
+    /// The end of the last trip that `note_crowded_trip` has seen.
+    checked_trip_at: Instant,
 }
 
 impl Overload {
@@ -251,11 +259,31 @@ impl Overload {
         Some(cx.now + interval.max(MIN_CHECK_INTERVAL))
     }
 
+    /// Takes a crowded trip for a long step, such as a round of many workers that each await a short write.
+    /// That needs a trip within the window, because all trips are crowded when an overload begins.
+    fn note_crowded_trip(&mut self, cx: &Context, bounds: Bounds) {
+        let Some(trip) = self.trips.last().filter(|trip| bounds.is_crowded(*trip)) else { return };
+        let is_new = mem::replace(&mut self.checked_trip_at, trip.ended_at) < trip.ended_at;
+        let is_evidence = match self.limit {
+            Some(limit) => limit.was_within_window(trip),
+            None => self.trips.steps.explain_delay(cx, cx.now),
+        };
+        if is_new && is_evidence {
+            self.trips.steps.note(cx, trip.of_others);
+            // The others alone make every write late, so there is no need to wait for further steps.
+            self.limit.take_if(|limit| !limit.is_certain && trip.of_others > bounds.threshold);
+        }
+    }
+
     /// Whether writes are about to miss their timeouts, or a steady load has needed the limit for a while.
     fn is_overload_certain(&self, cx: &Context, bounds: Bounds) -> bool {
         let has_lasted = |limit: Limit| {
             let steady_at = limit.began_at + bounds.threshold * STEADY_THRESHOLDS;
-            limit.is_certain || self.trips.last().is_some_and(|trip| trip.oldest_at > steady_at)
+            limit.is_certain
+                || self
+                    .trips
+                    .last()
+                    .is_some_and(|trip| trip.oldest_at > steady_at && !bounds.is_crowded(trip))
         };
         // The first few writes say little about the mean cost.
         let knows_cost = cx.apply_time.own > bounds.patience / MAX_EXTRAPOLATION;
@@ -274,6 +302,7 @@ impl Overload {
         let under_way = self.trips.under_way();
         let timeout = self.timeouts.longest(under_way + demand.waiting);
         let bounds = Bounds::new(cx, timeout, self.trips.base());
+        self.note_crowded_trip(cx, bounds);
         let is_late = self.trips.is_late(cx, bounds.threshold);
         if self.limit.is_none() && !is_late && !demand.is_throttled {
             return Allowance::UNLIMITED;

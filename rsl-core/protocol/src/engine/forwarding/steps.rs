@@ -1,5 +1,5 @@
 //! Tells a steady load from one that comes in long *steps*. A step is one batch in `apply`, or the wait from
-//! one commit to the next.
+//! one commit to the next, or the work of callers that nothing limits.
 //!
 //! Beside long steps, a delay does not show that the set is overloaded. A job that awaits its answers, such
 //! as an import, takes all the time that the other writes leave. Writes that are held back only make it

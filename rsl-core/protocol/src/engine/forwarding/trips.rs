@@ -35,6 +35,10 @@ impl Mark {
         Mark { at: cx.now, apply_time: cx.apply_time }
     }
 
+    fn others_since(self, cx: &Context) -> Duration {
+        (cx.apply_time.all - self.apply_time.all).saturating_sub(cx.apply_time.own - self.apply_time.own)
+    }
+
     /// The delay that this member has caused since the mark, if that includes `in_commit` before a commit.
     fn caused_since(self, cx: &Context, in_commit: Duration) -> Duration {
         let own = cx.apply_time.own - self.apply_time.own;
@@ -155,6 +159,8 @@ pub(super) struct Trip {
     pub(super) caused: Duration,
     /// The trip of the oldest write of the same decree, without saves, digests and waits for reads.
     pub(super) without_pauses: Duration,
+    /// The time in `apply` for other commands than this member's own, since that write was sent.
+    pub(super) of_others: Duration,
     /// When the oldest write of the same decree was sent, and when all were applied.
     pub(super) oldest_at: Instant,
     pub(super) ended_at: Instant,
@@ -396,6 +402,7 @@ impl Trips {
                 self.last = Some(Trip {
                     caused: own.newest.progress.caused_since(cx, own.newest_in_commit),
                     without_pauses: own.trip_without_pauses(cx),
+                    of_others: own.oldest.sent.others_since(cx),
                     oldest_at: own.oldest.sent.at,
                     ended_at: cx.now,
                     own_writes: own.newest.under_way,

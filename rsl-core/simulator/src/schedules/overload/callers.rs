@@ -109,6 +109,11 @@ impl Callers {
         self.calls.write(&mut self.world, pid, offer, (self.command, offer.timeout)).unwrap();
     }
 
+    /// Begins a write without a timeout, which counts for the member of `offer`.
+    pub(super) fn write_at_leader(&mut self, offer: Offer, cost: Duration) {
+        self.calls.write_many(&mut self.world, offer, &[Command { cost, ..self.command }]).unwrap();
+    }
+
     fn count_ended(&mut self) {
         for Ended { caller: offer, answered_in } in self.calls.ended.drain(..) {
             if let Some(took) = answered_in {
