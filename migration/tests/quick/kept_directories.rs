@@ -352,3 +352,15 @@ fn a_directory_of_a_returning_member_still_waits() {
     assert_eq!(inspected(&dir)["restart"]["returning"], true);
     assert_eq!(fs::read(dir.join("promise.dat")).unwrap(), mark);
 }
+
+/// Its files are complete, so only the mark tells that the restore has not ended [HARD-70].
+#[test]
+fn a_directory_of_an_unfinished_restore_is_recognized() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = copy("restoring", base.path());
+    let (sound, out) = inspect_json(&dir, &Members::Assumed, Vec::new()).unwrap();
+    let report = String::from_utf8(out).unwrap();
+    assert!(!sound && report.contains("a restore into this directory has not finished"), "{report}");
+    fs::remove_file(dir.join("restoring")).unwrap();
+    inspected(&dir);
+}
