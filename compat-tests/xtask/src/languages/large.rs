@@ -1,4 +1,4 @@
-//! `cargo xtask large`: what a large state costs, through the state helper of each language. PERFORMANCE
+//! `cargo xtask large`: what a large state costs, through the state helper of each language. BENCHMARKS
 //! explains the rows.
 //!
 //! Each language has a member with a map of texts of 100 bytes. Its arguments and lines have the form that

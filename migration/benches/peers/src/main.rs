@@ -102,7 +102,7 @@ struct Args {
     /// A directory on the disk to be measured. Without it: a temporary directory.
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Measure the first table of docs/PERFORMANCE.md, with its own loads and libraries, and with pauses.
+    /// Measure the first tables of docs/PERFORMANCE.md, with its own loads and libraries, and with pauses.
     #[arg(long, conflicts_with_all = ["inflight", "rate", "size", "who", "delay_ms"])]
     summary: bool,
     /// Only the figures of the summary whose name contains this.

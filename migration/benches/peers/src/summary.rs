@@ -1,4 +1,4 @@
-//! The first table of docs/PERFORMANCE.md, from one run. The libraries of a row take turns, and the
+//! The first tables of docs/PERFORMANCE.md, from one run. The libraries of a row take turns, and the
 //! row is printed when its ratio is known.
 
 use std::error::Error;
