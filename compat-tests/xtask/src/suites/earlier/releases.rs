@@ -18,8 +18,9 @@ pub(super) struct Release {
 pub(super) const V1_1: Release = Release { name: "1.1.0", commit: Some("67b4d860") };
 pub(super) const V1_2: Release = Release { name: "1.2.0", commit: Some("70dc3022") };
 pub(super) const V1_3: Release = Release { name: "1.3.0", commit: Some("7dfec82a") };
+pub(super) const V1_4: Release = Release { name: "1.4.0", commit: Some("e395bc35") };
 pub(super) const CURRENT: Release = Release { name: "current", commit: None };
-pub(super) const EARLIER: [Release; 3] = [V1_1, V1_2, V1_3];
+pub(super) const EARLIER: [Release; 4] = [V1_1, V1_2, V1_3, V1_4];
 
 /// Everything that the check writes is below this directory.
 pub(super) fn directory() -> PathBuf {
