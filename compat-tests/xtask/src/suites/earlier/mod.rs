@@ -3,7 +3,10 @@
 //! For each service and each earlier release, three sets go through the same [`course`] with the same
 //! requests. The first has only the earlier library, and its answers are the reference. The second has only
 //! this library. The third is upgraded from the earlier library to this one, and goes back.
+//!
+//! Sets that are restored from an [`archive`] of an earlier release are compared with their original.
 
+mod archive;
 mod course;
 mod expected;
 mod member;
@@ -12,15 +15,16 @@ mod overload;
 mod releases;
 mod rust_build;
 mod services;
+mod set;
 
 use std::thread;
 
 use anyhow::{Result, ensure};
 
-use self::course::{Exchange, Program};
 use self::expected::{Expected, REORDERED_COMMAND, STALE_INDEX};
-use self::releases::{CURRENT, EARLIER, Release, V1_1, V1_2};
+use self::releases::{CURRENT, EARLIER, Release, V1_1, V1_2, V1_4};
 use self::services::{SKIPPED_FIELDS, Service};
+use self::set::{Exchange, Program};
 use crate::base::steps::{Outcome, Steps};
 
 /// An answer that is not the one of the reference.
@@ -36,13 +40,25 @@ struct Comparison {
     differences: Vec<Difference>,
 }
 
-/// One step for each release and service, and one which shows that the check finds the fault of 1.2.0.
+impl Comparison {
+    fn new(set: String, reference: &[Exchange], exchanges: Vec<Exchange>) -> Result<Comparison> {
+        ensure!(exchanges.len() == reference.len(), "{set}: the sets got different requests");
+        Ok(Comparison { set, answers: exchanges.len(), differences: differences(reference, exchanges) })
+    }
+}
+
+/// One step for each release and service, one for each release that has archives, and one which shows that
+/// the check finds the fault of 1.2.0.
 pub(crate) fn add_steps(steps: &mut Steps) {
     steps.run("earlier releases: the fault of 1.2.0 is found", find_known_fault);
     for release in EARLIER {
         for service in services::ALL.iter().filter(|service| release.is_at_least(service.since)) {
             let name = format!("earlier releases, {}: {}", release.name, service.name);
             steps.run(&name, || check(service, release));
+        }
+        if release.is_at_least(V1_4) {
+            let name = format!("earlier releases, {}: Rust archive", release.name);
+            steps.run(&name, || check_archive(release));
         }
     }
 }
@@ -68,6 +84,15 @@ fn check(service: &Service, release: Release) -> Result<Outcome> {
     Ok(outcome)
 }
 
+fn check_archive(release: Release) -> Result<Outcome> {
+    let mut outcome = Outcome::none();
+    for restore in archive::run(release)? {
+        let comparison = Comparison::new(restore.name.to_owned(), &restore.original, restore.restored)?;
+        outcome = outcome.and(Outcome::check(judge(&comparison, &[])));
+    }
+    Ok(outcome)
+}
+
 /// Runs the three sets for the service of the release `old`, beside each other.
 fn compare(service: &Service, old: Release, new: Release) -> Result<[Comparison; 2]> {
     let on_old = service.build(old, old)?;
@@ -78,13 +103,9 @@ fn compare(service: &Service, old: Release, new: Release) -> Result<[Comparison;
         threads.map(|thread| thread.join().expect("a course does not panic"))
     });
     let reference = reference?;
-    let comparison = |set: String, exchanges: Vec<Exchange>| {
-        ensure!(exchanges.len() == reference.len(), "{set}: the sets got different requests");
-        Ok(Comparison { set, answers: exchanges.len(), differences: differences(&reference, exchanges) })
-    };
     Ok([
-        comparison(format!("{} in place of {}", new.name, old.name), only_new?)?,
-        comparison(format!("from {} to {} and back", old.name, new.name), upgraded?)?,
+        Comparison::new(format!("{} in place of {}", new.name, old.name), &reference, only_new?)?,
+        Comparison::new(format!("from {} to {} and back", old.name, new.name), &reference, upgraded?)?,
     ])
 }
 
@@ -112,10 +133,11 @@ fn judge(comparison: &Comparison, expected: &[Expected]) -> bool {
             println!("  {count} are expected, because {}", expected.reason);
         }
     }
-    for difference in differences {
-        if !expected.iter().any(|expected| expected.covers(&difference.exchange)) {
-            let Exchange { stage, request, answer, library, .. } = &difference.exchange;
-            let reference = &difference.reference_answer;
+    for Difference { exchange, reference_answer: reference } in differences {
+        let Exchange { stage, request, answer, library, .. } = exchange;
+        if expected.iter().any(|expected| expected.is_chance(exchange, reference)) {
+            println!("  {stage}: {} itself varies, and gives `{answer}`", library.name);
+        } else if !expected.iter().any(|expected| expected.covers(exchange)) {
             println!("  {stage}: `{request}` at {} gives `{answer}`, and not `{reference}`", library.name);
             is_sound = false;
         }
@@ -125,6 +147,7 @@ fn judge(comparison: &Comparison, expected: &[Expected]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::expected::{BUSY_BESIDE_IMPORT, NONE_IS_REFUSED};
     use super::*;
 
     fn comparison(answers: &[(&str, &str, Release)]) -> Comparison {
@@ -150,5 +173,22 @@ mod tests {
         assert!(!judge(&comparison(&[("find early", "true", CURRENT)]), &expected));
         assert!(!judge(&comparison(&[stale, ("show", "false", CURRENT)]), &expected));
         assert!(!judge(&comparison(&[stale, ("find early", "false", V1_1)]), &expected));
+    }
+
+    #[test]
+    fn only_the_earlier_release_may_vary_and_that_is_not_the_expected_difference() {
+        let passes = |answers: &[(&str, &str, Release)]| {
+            let mut comparison = comparison(answers);
+            for difference in &mut comparison.differences {
+                difference.reference_answer = "some writes are Busy".to_owned();
+            }
+            judge(&comparison, &[BUSY_BESIDE_IMPORT])
+        };
+        let cured = ("users", NONE_IS_REFUSED, CURRENT);
+        let lucky = ("users", NONE_IS_REFUSED, V1_4);
+        assert!(passes(&[cured, lucky]));
+        assert!(!passes(&[lucky]));
+        assert!(!passes(&[cured, ("users", "no write is answered", V1_4)]));
+        assert!(!passes(&[cured, ("users", "some writes are Busy", CURRENT)]));
     }
 }

@@ -1,4 +1,4 @@
-//! Builds `librsl` and the Rust programs against the library of one release.
+//! Builds `librsl`, the tool `rsl` and the Rust programs against the library of one release.
 //!
 //! Each library gets a workspace of generated manifests, which name the unchanged sources. The workspaces
 //! have the same lock file and target directory, so they share the crates of others. Every package has a name
@@ -19,8 +19,12 @@ use crate::suites::examples::joint_lock;
 /// The examples that are projects of their own.
 const PROJECTS: [&str; 4] = ["http-store", "job-queue", "locks", "sqlite"];
 /// The programs in `compat-tests/earlier/rust`: the name, the file, and the release whose interface it uses.
-const OWN_PROGRAMS: [(&str, &str, Release); 3] =
-    [("ledger", "main.rs", V1_1), ("overloaded", "overloaded.rs", V1_3), ("shop", "shop.rs", V1_3)];
+const OWN_PROGRAMS: [(&str, &str, Release); 4] = [
+    ("ledger", "main.rs", V1_1),
+    ("overloaded", "overloaded.rs", V1_3),
+    ("import", "import.rs", V1_3),
+    ("shop", "shop.rs", V1_3),
+];
 
 /// The example `name` of the release `examples`, after [`build`].
 pub(super) fn example(name: &str, examples: Release, library: Release) -> Command {
@@ -32,7 +36,24 @@ pub(super) fn own_program(name: &str, library: Release) -> Command {
     Command::new(built().join(package_name(name, library)))
 }
 
-/// Builds everything in Rust for this library, once in a process, and links `librsl.so` into its output.
+/// The `rsl` of a release, after [`build_tool`].
+pub(super) fn tool(release: Release) -> Command {
+    Command::new(release.output().join("rsl"))
+}
+
+/// Builds `rsl` in the release's own workspace, so that its dependencies add no features to the programs.
+pub(super) fn build_tool(release: Release) -> Result<()> {
+    fs::create_dir_all(release.output())?;
+    // The tools of all releases are written to the same file.
+    let _lock = lock()?;
+    release.extract()?;
+    let mut command = cargo();
+    command.args(["build", "--quiet", "--locked", "--package=rsl-cli", "--bin=rsl", "--target-dir"]);
+    native::run(command.arg(directory().join("build")).current_dir(release.sources()))?;
+    link_as(&built().join("rsl"), &release.output(), "rsl")
+}
+
+/// Builds the programs for this library, once in a process, and links `librsl.so` into its output.
 pub(super) fn build(library: Release) -> Result<()> {
     static BUILT: Mutex<Vec<Release>> = Mutex::new(Vec::new());
     let mut already_built = BUILT.lock().expect("nothing panics under this lock");
@@ -41,8 +62,7 @@ pub(super) fn build(library: Release) -> Result<()> {
     }
     fs::create_dir_all(library.output())?;
     // Another run of the check must not write the workspace while cargo reads it.
-    let lock = File::create(directory().join("build.lock"))?;
-    lock.lock()?;
+    let _lock = lock()?;
     for release in EARLIER {
         release.extract()?;
     }
@@ -64,10 +84,20 @@ pub(super) fn build(library: Release) -> Result<()> {
 
 /// Makes this file the `librsl.so` of a directory.
 pub(super) fn link(shared_library: &Path, directory: &Path) -> Result<()> {
+    link_as(shared_library, directory, "librsl.so")
+}
+
+fn link_as(file: &Path, directory: &Path, name: &str) -> Result<()> {
     // A program that runs keeps the file that it has mapped.
     let stage = tempfile::tempdir_in(directory)?;
-    fs::hard_link(shared_library, stage.path().join("librsl.so"))?;
-    Ok(fs::rename(stage.path().join("librsl.so"), directory.join("librsl.so"))?)
+    fs::hard_link(file, stage.path().join(name))?;
+    Ok(fs::rename(stage.path().join(name), directory.join(name))?)
+}
+
+fn lock() -> Result<File> {
+    let file = File::create(directory().join("build.lock"))?;
+    file.lock()?;
+    Ok(file)
 }
 
 fn built() -> PathBuf {

@@ -6,10 +6,10 @@ use std::process::Command;
 use anyhow::Result;
 use compat_support::native::root;
 
-use super::course::Program;
 use super::member::Interface;
 use super::other_builds::Build;
-use super::releases::{Release, V1_1, V1_3};
+use super::releases::{Release, V1_1, V1_3, V1_4};
+use super::set::Program;
 use super::{overload, rust_build};
 
 /// Where the code of a service is. A path is below the top of the sources.
@@ -47,6 +47,17 @@ pub(super) enum Checkpoints {
     Never,
 }
 
+/// The builds of a service. If it has several, their numbers are their versions, and it answers the request
+/// `version` with that of the set.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Builds {
+    One,
+    /// Those up to this number are rolled out in turn.
+    UpTo(u32),
+    /// The second is rolled out while the set's version is held, and is taken back.
+    SecondIsHeld,
+}
+
 /// A program, and how to use it.
 #[derive(Clone, Copy)]
 pub(super) struct Service {
@@ -56,9 +67,7 @@ pub(super) struct Service {
     is_sample: bool,
     /// The first release that can build it.
     pub(super) since: Release,
-    /// Set if it has the builds from 1 to this one, whose numbers are their versions. It then answers the
-    /// request `version` with that of the set.
-    pub(super) last_build: Option<u32>,
+    pub(super) builds: Builds,
     /// Whether it uses the callbacks, and so has the slow elections of the legacy library.
     is_ported: bool,
     pub(super) members: usize,
@@ -105,14 +114,14 @@ impl Service {
 
     /// The arguments of the member with this index in `ports`.
     pub(super) fn arguments(&self, index: usize, build: u32, ports: &[u16], http_port: u16) -> Vec<String> {
-        let members: Vec<_> = (1..).zip(ports).map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
+        let members = member_list(ports);
         let ports: Vec<_> = ports.iter().map(u16::to_string).collect();
         let text = self
             .arguments
             .replace("{index}", &index.to_string())
             .replace("{id}", &(index + 1).to_string())
             .replace("{build}", &build.to_string())
-            .replace("{members}", &members.join(","))
+            .replace("{members}", &members)
             .replace("{ports}", &ports.join(" "))
             .replace("{http}", &http_port.to_string());
         text.split(' ').map(str::to_owned).collect()
@@ -132,13 +141,19 @@ impl Service {
     }
 }
 
+/// The setting `members` of a set with these ports.
+pub(super) fn member_list(ports: &[u16]) -> String {
+    let members: Vec<_> = (1..).zip(ports).map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
+    members.join(",")
+}
+
 /// What the services have unless they say otherwise.
 const SAMPLE: Service = Service {
     name: "",
     code: Code::RustExample(""),
     is_sample: true,
     since: V1_1,
-    last_build: None,
+    builds: Builds::One,
     is_ported: false,
     members: 3,
     ports: Ports::Leased,
@@ -187,7 +202,7 @@ pub(super) const LOG_HAS_DROPPED_VALUE: &str = "log has no field for";
 
 const SHOP: Service = Service {
     since: V1_3,
-    last_build: Some(3),
+    builds: Builds::UpTo(3),
     arguments: "{build} directory=data id={id} members={members}",
     // Each member takes a write, so during a rollout each build reads the commands of the other.
     writes: |round| (0..3).map(|turn| format!("buy key{round}.{turn} item{turn}")).collect(),
@@ -234,16 +249,37 @@ pub(super) const CSHARP_OVERLOADED: Service = Service {
     ..OVERLOADED
 };
 
+pub(super) const IMPORT: Service = Service {
+    name: "Rust import",
+    code: Code::OwnRust("import", &[]),
+    since: V1_3,
+    writes: |_| ["begin import", "users", "end import"].map(str::to_owned).into(),
+    // The number of commands depends on the speed, so only the members of one set must agree on it.
+    reads: &[],
+    probe: Some("show"),
+    ..LEDGER
+};
+
 pub(super) const RUST_SHOP: Service = Service { name: "Rust shop", code: Code::OwnRust("shop", &[]), ..SHOP };
 
 pub(super) const CSHARP_SHOP: Service =
     Service { name: "C# shop", code: Code::Dotnet("compat-tests/earlier/csharp/Shop"), ..SHOP };
 
-pub(super) const ALL: [Service; 21] = [
+pub(super) const ALL: [Service; 23] = [
     SKIPPED_FIELDS,
     CONVERSIONS,
     RUST_OVERLOADED,
+    IMPORT,
     RUST_SHOP,
+    Service {
+        name: "Rust shop with a held version",
+        since: V1_4,
+        builds: Builds::SecondIsHeld,
+        // With these limits, only the hold keeps the files that build 1 needs.
+        arguments: "{build} directory=data id={id} members={members} max_checkpoints=1 max_logs=1",
+        reads: &["show", FIRST_ORDER_AGAIN, "version"],
+        ..RUST_SHOP
+    },
     Service {
         name: "Rust http-store",
         code: Code::RustExample("http-store"),
