@@ -72,6 +72,26 @@ inline void results() {
     CHECK(soon([&] { return bank.read(total_of).get() == 1010; }));
 }
 
+// A process may exit as soon as `ended` completes, so the callbacks of its answered writes must have run by then.
+inline void end_comes_last() {
+    constexpr int count = 500;
+    std::atomic<int> answered{0};
+    const Replica bank = Replica::start(founder(1, 1)).value();
+    bank.write(add(0)).get();
+    std::promise<int> at_the_end;
+    bank.ended().then([&](rsl::Result<void>) { at_the_end.set_value(answered); });
+    bank.read(total_of).then([&](auto) {
+        for (int call = 0; call < count; ++call) {
+            bank.write(add(1)).then([&](rsl::Result<Total> total) {
+                if (answered == 0) bank.stop();
+                std::this_thread::sleep_for(2ms);
+                answered += total.ok();
+            });
+        }
+    });
+    CHECK(at_the_end.get_future().get() == count);
+}
+
 inline void slow_reads() {
     Entries entries;
     const Replica bank = Replica::start(entries.in(founder(1, 1))).value();

@@ -37,6 +37,15 @@ impl rsl_replica {
     /// Like `spawn`, but the call can be cancelled. It is only for calls that have no side effects.
     pub(super) fn spawn_wait<F: Future<Output: Into<Outcome>> + Send + 'static>(
         &self,
+        done: (rsl_done_fn, *mut c_void),
+        call: impl FnOnce(Replicated<Foreign>) -> F + Send + 'static,
+    ) -> Result<(), Fail> {
+        self.spawn_wait_as(Kind::Read, done, call)
+    }
+
+    fn spawn_wait_as<F: Future<Output: Into<Outcome>> + Send + 'static>(
+        &self,
+        kind: Kind,
         (done, ctx): (rsl_done_fn, *mut c_void),
         call: impl FnOnce(Replicated<Foreign>) -> F + Send + 'static,
     ) -> Result<(), Fail> {
@@ -44,7 +53,7 @@ impl rsl_replica {
         let (member, caller) = self.running(Inside::State)?;
         let wait = Wait::open();
         let number = wait.number;
-        caller.spawn(Kind::Read, move || wait.run(move || call(member)), done);
+        caller.spawn(kind, move || wait.run(move || call(member)), done);
         LAST_WAIT.set(number);
         Ok(())
     }
@@ -340,7 +349,7 @@ pub unsafe extern "C" fn rsl_replica_ended(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
-        replica.spawn_wait((done, ctx), async |member| {
+        replica.spawn_wait_as(Kind::End, (done, ctx), async |member| {
             let why = match member.ended().await {
                 None | Some(StopReason::Unloaded) => return Ok(()),
                 Some(StopReason::ApplicationFailed(why)) => format!("the application has failed: {why}"),

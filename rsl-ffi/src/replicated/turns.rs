@@ -18,6 +18,8 @@ pub(super) enum Kind {
     Write,
     /// A call that only reads or waits.
     Read,
+    /// The wait for the replica's end. A process may exit after it, so it passes no earlier call.
+    End,
 }
 
 struct Queue<Call> {
@@ -27,29 +29,37 @@ struct Queue<Call> {
     used: Duration,
 }
 
+impl<Call> Queue<Call> {
+    const fn new() -> Queue<Call> {
+        Queue { calls: VecDeque::new(), used: Duration::ZERO }
+    }
+
+    fn first_arrival(&self) -> Option<u64> {
+        self.calls.front().map(|(number, _)| *number)
+    }
+}
+
 pub(super) struct Turns<Call> {
     writes: Queue<Call>,
     reads: Queue<Call>,
+    ends: Queue<Call>,
     arrivals: u64,
 }
 
 impl<Call> Turns<Call> {
     pub(super) const fn new() -> Turns<Call> {
-        Turns {
-            writes: Queue { calls: VecDeque::new(), used: Duration::ZERO },
-            reads: Queue { calls: VecDeque::new(), used: Duration::ZERO },
-            arrivals: 0,
-        }
+        Turns { writes: Queue::new(), reads: Queue::new(), ends: Queue::new(), arrivals: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.writes.calls.is_empty() && self.reads.calls.is_empty()
+        self.writes.calls.is_empty() && self.reads.calls.is_empty() && self.ends.calls.is_empty()
     }
 
     const fn queue(&mut self, kind: Kind) -> &mut Queue<Call> {
         match kind {
             Kind::Write => &mut self.writes,
             Kind::Read => &mut self.reads,
+            Kind::End => &mut self.ends,
         }
     }
 
@@ -66,13 +76,19 @@ impl<Call> Turns<Call> {
     /// The kind of the next call, and whether calls of the other kind wait.
     fn next(&self) -> Option<(Kind, bool)> {
         let (writes, reads) = (&self.writes, &self.reads);
-        let kind = match (writes.calls.front(), reads.calls.front()) {
+        let fronts = (writes.first_arrival(), reads.first_arrival());
+        if let Some(end) = self.ends.first_arrival()
+            && fronts.0.into_iter().chain(fronts.1).all(|other| end < other)
+        {
+            return Some((Kind::End, false));
+        }
+        let kind = match fronts {
             (None, None) => return None,
             (Some(_), None) => return Some((Kind::Write, false)),
             (None, Some(_)) => return Some((Kind::Read, false)),
             _ if reads.used > writes.used + TURN => Kind::Write,
             _ if writes.used > reads.used + TURN => Kind::Read,
-            (Some((write, _)), Some((read, _))) if write < read => Kind::Write,
+            (Some(write), Some(read)) if write < read => Kind::Write,
             (Some(_), Some(_)) => Kind::Read,
         };
         Some((kind, true))
@@ -113,11 +129,16 @@ mod tests {
     use super::*;
 
     /// Queues calls that take these milliseconds, and returns the order in which they run. A capital letter
-    /// is a write.
+    /// is a write, and a full stop waits for the end.
     fn order(calls: &str, write_takes: u64, read_takes: u64) -> String {
         let mut turns = Turns::new();
         for call in calls.chars() {
-            turns.push(if call.is_uppercase() { Kind::Write } else { Kind::Read }, call);
+            let kind = match call {
+                '.' => Kind::End,
+                'A'..='Z' => Kind::Write,
+                _ => Kind::Read,
+            };
+            turns.push(kind, call);
         }
         let clock = Cell::new(Instant::now());
         let mut order = String::new();
@@ -143,6 +164,12 @@ mod tests {
     #[test]
     fn reads_pass_slow_writes() {
         assert_eq!(order("ABCDEFGabcd", 4, 0), "ABabcdCDEFG");
+    }
+
+    #[test]
+    fn the_end_passes_no_earlier_call() {
+        assert_eq!(order("ABCD.Ea", 4, 0), "ABaCD.E");
+        assert_eq!(order("abcd.eA", 0, 4), "abAcd.e");
     }
 
     #[test]
