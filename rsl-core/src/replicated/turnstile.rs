@@ -23,8 +23,9 @@ const MAX_BLOCKING_TIME: Duration = Duration::from_millis(1);
 
 /// A shorter wait for reads earns no turn, because it is mostly the time of a wake-up.
 const LONG_WAIT: Duration = Duration::from_millis(2);
-/// A turn lasts this many times the wait before it.
-const TURN_PER_WAIT: u32 = 2;
+/// The wait before a turn is this many times as long as the turn. That is enough for many quick batches. An
+/// import always has a backlog, so beside it the reads get only what the turns leave.
+const WAIT_PER_TURN: u32 = 4;
 
 /// A guard that a read holds after it has been woken. The execution thread waits until all these guards are
 /// dropped, but no longer than `MAX_WAIT_FOR_READS`.
@@ -99,7 +100,7 @@ impl Drop for Closed<'_> {
         let _ = wake(queue).recv_timeout(MAX_WAIT_FOR_READS);
         let waited = now.elapsed().min(MAX_WAIT_FOR_READS);
         *turn = (waited >= LONG_WAIT).then(|| {
-            let ends_at = Instant::now() + waited * TURN_PER_WAIT;
+            let ends_at = Instant::now() + waited / WAIT_PER_TURN;
             let queue = Arc::clone(queue);
             (ends_at, Timer::start(ends_at, move || drop(wake(&queue))))
         });
@@ -116,7 +117,7 @@ mod tests {
         let mut slow_read = turnstile.queue();
         drop(turnstile.close());
         assert!(slow_read.try_recv().is_ok());
-        began_at + MAX_WAIT_FOR_READS * (1 + TURN_PER_WAIT)
+        began_at + MAX_WAIT_FOR_READS + MAX_WAIT_FOR_READS / WAIT_PER_TURN
     }
 
     #[test]
@@ -127,7 +128,18 @@ mod tests {
         drop(turnstile.close_for_batch(true));
         // No further batch comes.
         assert!(read.blocking_recv().is_ok());
-        assert!(Instant::now() + MAX_WAIT_FOR_READS / 5 >= ends_at);
+        assert!(Instant::now() + LONG_WAIT >= ends_at);
+    }
+
+    #[test]
+    fn reads_keep_most_of_the_time_beside_a_backlog_of_slow_batches() {
+        let turnstile = Turnstile::default();
+        begin_turn(&turnstile);
+        let batch = turnstile.close_for_batch(true);
+        let mut read = turnstile.queue();
+        std::thread::sleep(MAX_WAIT_FOR_READS / 3);
+        drop(batch);
+        assert!(read.try_recv().is_ok());
     }
 
     #[test]
