@@ -1,13 +1,15 @@
-/* A classic daemon: rsl_init with a relative path, then fork, another working directory and no inherited file, then the start. */
+/* A classic daemon: rsl_init with a relative path, then fork, another working directory and no inherited file, then the start.
+   A third argument is a file that takes the place of standard error, after the log has become impossible to open. */
 #define _GNU_SOURCE
 #include "check.h"
 
+#include <fcntl.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 int main(int count, char **words)
 {
-    CHECK(count == 3);
+    CHECK(count == 3 || count == 4);
     rsl_init_params params;
     memset(&params, 0, sizeof params);
     params.struct_size = sizeof params;
@@ -19,6 +21,10 @@ int main(int count, char **words)
         int status = 0;
         CHECK(waitpid(child, &status, 0) == child && WIFEXITED(status));
         _exit(WEXITSTATUS(status));
+    }
+    if (count == 4) {
+        CHECK(rename("diagnostics", "moved") == 0 && creat("diagnostics", 0600) >= 0);
+        CHECK(dup2(creat(words[3], 0600), 2) == 2);
     }
     CHECK(chdir("/") == 0);
     for (int descriptor = 3; descriptor < 64; descriptor++) {

@@ -171,15 +171,17 @@ pub(crate) fn restart_after_fork() {
     let restarted = match &*sink {
         Sink::Files { path, min_level, .. } => write_files(path, *min_level).unwrap_or_else(|error| {
             failure = Some(format!("log files in {}: {error}", path.display()));
-            Sink::Stderr(OnceLock::new())
+            // Descriptor 2 may be one of the daemon's own files by now.
+            Sink::Nowhere
         }),
         _ => Sink::Stderr(OnceLock::new()),
     };
+    SILENT.store(matches!(restarted, Sink::Nowhere), Ordering::Relaxed);
     // The parent's thread can be neither joined nor detached.
     std::mem::forget(std::mem::replace(&mut *sink, restarted));
     drop(sink);
     if let Some(why) = failure {
-        warn_and_notify(&format!("after the fork, the diagnostic log goes to standard error: {why}"));
+        warn_and_notify(&format!("after the fork, the diagnostic log is off: {why}"));
     }
 }
 

@@ -294,6 +294,18 @@ fn a_daemon_keeps_its_diagnostic_log() {
     assert!(text.contains("the replica was unloaded"), "{text}");
 }
 
+/// [CABI-23]
+#[cfg(target_os = "linux")]
+#[test]
+fn a_daemon_without_a_log_gets_no_lines_in_its_own_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = test_program(&program("daemon"));
+    command.current_dir(&dir).arg(dir.path().join("data")).arg(free_port()).arg("own");
+    let done = command.output().unwrap();
+    assert_eq!(std::fs::read_to_string(dir.path().join("own")).unwrap(), "");
+    assert!(done.status.success() && done.stdout == b"done\n", "{done:?}");
+}
+
 /// [CABI-44] A thousand times.
 #[cfg(target_os = "linux")]
 #[test]
