@@ -38,7 +38,8 @@ use crate::tool::verify::unchecked_note;
 /// that a wrong clock has made ambiguous, and an archive without its index unless --until is given.
 ///
 /// A time for --until needs its zone. A service without `Replicated` can be cut only between two decrees.
-/// With --logs, a time among commands without timestamps is refused.
+/// With --logs, a time among commands without timestamps is refused. If only the commands with a key have
+/// timestamps, give --logs a position, because a keyed write may have waited behind later commands.
 ///
 /// The logs of different members end at different positions. So omit --until only on the first machine, and
 /// give the position that it prints on the others. The last entry of a log is never restored, because only a

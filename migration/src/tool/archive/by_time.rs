@@ -1,26 +1,63 @@
 //! Turns the time of `--until` into a cut, by the timestamps of the log or by the times of receipt.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
-use rsl_core::node::replicated::{Time, TimePlace, TimeSearch};
+use rsl_core::node::replicated::{Dating, Time, TimePlace, TimeSearch};
 use rsl_core::types::{CommandPosition, Decree};
 
 use super::outline::{NO_LIMIT, Outline};
 use super::plan::NoPlan;
+use super::segment::Entry;
 
-/// What a time was compared with.
+/// What a time was compared with. Each has a warning if requests before the cut may have come after the time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
-    Timestamps,
-    /// With a warning if the last requests before the cut may have come after the time.
+    Timestamps(Option<String>),
     Receipt(Option<String>),
 }
 
 const WRONG_CLOCK: &str = "the archiver's clock was wrong for a while";
+const WRITE_WAITED: &str = "a write with an earlier timestamp seems to have waited behind later commands";
+const LATE: &str = "the cut is right unless a write with a key has waited for its commit, as in an outage. But \
+                    the archiver received some kept commands without a timestamp after that time";
+
+/// An archiver that receives nothing for this long has probably had all that was committed.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Commands without a timestamp that the archiver has received at or after the wanted time. A write is
+/// stamped when it is called, and may wait long for its commit. So an earlier timestamp among or after them
+/// does not prove that they are earlier too.
+#[derive(Default)]
+struct LateCommands {
+    /// The cut before the first of them.
+    first: Option<CommandPosition>,
+    /// When the last entry since then was received.
+    last_received: Option<Time>,
+    has_paused: bool,
+    /// An earlier timestamp has come after a pause, so its write has probably waited beyond the wanted time.
+    is_timestamp_stale: bool,
+}
+
+impl LateCommands {
+    fn add(&mut self, entry: &Entry, dating: Dating, wanted: Time) {
+        if entry.received < wanted {
+            // Any later time of receipt before this one came from a wrong clock.
+            *self = LateCommands::default();
+        } else if dating.has_unstamped {
+            self.first.get_or_insert(CommandPosition { decree: entry.vote.decree(), index: 0 });
+        }
+        if self.first.is_some() {
+            let last = self.last_received.replace(entry.received);
+            self.has_paused |= last.is_some_and(|last| entry.received.system() >= last.system() + PAUSE);
+            self.is_timestamp_stale |= self.has_paused && dating.is_earlier;
+        }
+    }
+}
 
 impl Outline {
     pub(super) fn cut_at(&self, time: Time) -> Result<(CommandPosition, Rule), NoPlan> {
-        let Some(search) = self.search_timestamps(time).map_err(NoPlan::Unreadable)? else {
+        let Some((search, late)) = self.search_timestamps(time).map_err(NoPlan::Unreadable)? else {
             return self.cut_by_receipt(time);
         };
         let cut = match search.place() {
@@ -46,13 +83,18 @@ impl Outline {
                 return Ok((cut, rule));
             }
         };
-        Ok((cut, Rule::Timestamps))
+        match late.first.filter(|first| *first < cut) {
+            Some(first) if late.is_timestamp_stale => Err(self.ambiguity(WRITE_WAITED, [first, cut])),
+            Some(first) => Ok((cut, Rule::Timestamps(self.lies_between(LATE, [first, cut])))),
+            None => Ok((cut, Rule::Timestamps(None))),
+        }
     }
 
     /// Reads all spans, because a reset of the time may be anywhere. `None` unless the service is a
     /// `Replicated`.
-    fn search_timestamps(&self, time: Time) -> Result<Option<TimeSearch>, String> {
+    fn search_timestamps(&self, time: Time) -> Result<Option<(TimeSearch, LateCommands)>, String> {
         let mut search = TimeSearch::new(time);
+        let mut late = LateCommands::default();
         for span in self.spans() {
             let base = self.bases.iter().find(|base| base.decree == span.first).expect("it begins the span");
             let Some((_, clients, time_of_state)) = self.head_of(base)? else { return Ok(None) };
@@ -60,11 +102,11 @@ impl Outline {
             let is_dated = base.taken <= time.system() || self.held(base)?.is_copy;
             search.add_state(base.decree, &clients, time_of_state, is_dated);
             self.entries(span.first, span.last, |entry| {
-                search.add_vote(&entry.vote);
+                late.add(&entry, search.add_vote(&entry.vote), time);
                 ControlFlow::Continue(())
             })?;
         }
-        Ok(Some(search))
+        Ok(Some((search, late)))
     }
 
     /// The cut after all that the archiver had received before `time`.

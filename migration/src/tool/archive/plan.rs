@@ -78,7 +78,7 @@ impl Outline {
         let mut warnings = self.problems.clone();
         warnings.extend(self.note_on_index());
         warnings.extend(pick.warnings);
-        if let Some(Rule::Receipt(doubt)) = &rule {
+        if let Some(Rule::Timestamps(doubt) | Rule::Receipt(doubt)) = &rule {
             warnings.extend(doubt.clone());
         }
         Ok(Plan { point, is_by_receipt: matches!(rule, Some(Rule::Receipt(_))), warnings })

@@ -32,8 +32,8 @@ mod unknown_values;
 mod value_check;
 
 pub use crate::service_data::{
-    BadRequest, Basis, Clients, DigestRecord, Fingerprint, KEY_COST, Key, Kind, NoAnswer, Position, Request,
-    RequestHash, RequestId, Rules, TIMEKEEPING, Time, TimePlace, TimeSearch, UNREADABLE_COMMAND,
+    BadRequest, Basis, Clients, Dating, DigestRecord, Fingerprint, KEY_COST, Key, Kind, NoAnswer, Position,
+    Request, RequestHash, RequestId, Rules, TIMEKEEPING, Time, TimePlace, TimeSearch, UNREADABLE_COMMAND,
     cure_of_unreadable, load_head, saved_by,
 };
 pub use crate::shared::Traits;

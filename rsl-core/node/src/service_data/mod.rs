@@ -26,7 +26,7 @@ pub use self::fingerprint::Fingerprint;
 pub use self::keys::KEY_COST;
 pub use self::request::{BadRequest, Key, Kind, Request, RequestHash, RequestId, TIMEKEEPING, Time};
 pub use self::rules::{Rules, load_head, saved_by};
-pub use self::time_search::{TimePlace, TimeSearch};
+pub use self::time_search::{Dating, TimePlace, TimeSearch};
 pub use self::unreadable::{UNREADABLE_COMMAND, cure_of_unreadable};
 pub use crate::types::CommandPosition as Position;
 

@@ -27,6 +27,15 @@ pub enum TimePlace {
     NoTimestamps,
 }
 
+/// What one vote says about the wanted time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dating {
+    /// One of its commands has no timestamp of its own.
+    pub has_unstamped: bool,
+    /// It has a timestamp, and the set has not reached the time with it.
+    pub is_earlier: bool,
+}
+
 /// Takes the states and the votes of a history, in the order of their decrees.
 #[derive(Debug)]
 pub struct TimeSearch {
@@ -75,12 +84,12 @@ impl TimeSearch {
     }
 
     /// Takes the vote that follows the last vote or state.
-    pub fn add_vote(&mut self, vote: &Vote) {
+    pub fn add_vote(&mut self, vote: &Vote) -> Dating {
         let mut is_stamped = false;
-        let mut has_command = false;
+        let mut has_unstamped = false;
         for request in vote.request_slices().filter_map(|request| Request::parse(request).ok()) {
             is_stamped |= request.time.is_some();
-            has_command |= request.kind.has_command();
+            has_unstamped |= request.time.is_none() && request.kind.has_command();
             self.keeps_time |= request.time.is_some()
                 && request.kind.has_command()
                 && !matches!(request.kind, Kind::Keyed(_));
@@ -93,10 +102,11 @@ impl TimeSearch {
             } else {
                 self.note_earlier(vote.decree());
             }
-        } else if has_command && self.reached.is_none() {
+        } else if has_unstamped && self.reached.is_none() {
             let first = self.unstamped.map_or(before, |[first, _]| first);
             self.unstamped = Some([first, Position::after(vote.decree())]);
         }
+        Dating { has_unstamped, is_earlier: is_stamped && self.reached.is_none() }
     }
 
     /// Notes that the history up to `decree` is before the wanted time.

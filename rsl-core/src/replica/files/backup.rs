@@ -153,7 +153,9 @@ fn doubt_about_time(disk: &Arc<dyn Disk>, backup: &Path, logs: &Path, time: Syst
     let is_older = fs::metadata(backup).and_then(|file| file.modified()).is_ok_and(|written| written <= time);
     let mut search = TimeSearch::new(Time::reaching(time));
     search.add_state(decree, &clients, time_of_state, is_older);
-    tools::read_chosen(disk, logs, decree, Decree(u64::MAX), &mut |vote| search.add_vote(vote));
+    tools::read_chosen(disk, logs, decree, Decree(u64::MAX), &mut |vote| {
+        search.add_vote(vote);
+    });
 
     let earliest = CommandPosition::after(decree);
     let between = |why: &str, [first, last]: [CommandPosition; 2]| {

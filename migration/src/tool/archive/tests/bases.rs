@@ -41,6 +41,13 @@ fn warnings(disk: &MemDisk, base: Option<u64>) -> String {
     plan(&shared(disk), Path::new(DIR), None, base.map(Decree)).unwrap().warnings.concat()
 }
 
+/// The cut of a restore to that time, and its warnings.
+fn cut_at_minute(disk: &MemDisk, minute: u64) -> (String, String) {
+    let until = format!("1970-01-01T00:{minute}:00Z").parse().unwrap();
+    let plan = plan(&shared(disk), Path::new(DIR), Some(until), None).unwrap();
+    (plan.point.cut().to_string(), plan.warnings.concat())
+}
+
 /// Runs the retention, and returns the decrees of the bases that are left.
 fn retain(disk: &MemDisk, store: &mut Store, keep: Duration) -> Vec<u64> {
     if let Some(expiry) = store.expired(keep) {
@@ -255,13 +262,59 @@ fn a_restore_warns_if_the_clock_was_behind_for_the_last_requests_before_its_time
         store.append(&Entry { received: Time::reaching(arrival(minute)), vote }).unwrap();
     }
     store.commit().unwrap();
-    let at = |minute: u64| {
-        let until = format!("1970-01-01T00:{minute}:00Z").parse().unwrap();
-        let plan = plan(&shared(&disk), Path::new(DIR), Some(until), None).unwrap();
-        (plan.point.cut().to_string(), plan.warnings.concat())
-    };
-    let (cut, warning) = at(15);
+    let (cut, warning) = cut_at_minute(&disk, 15);
     assert_eq!(cut, "15.0");
     assert_has(&warning, "lies between --until 13.0 and --until 15.0");
-    assert_eq!(at(25), ("16.0".to_owned(), String::new()));
+    assert_eq!(cut_at_minute(&disk, 25), ("16.0".to_owned(), String::new()));
+}
+
+/// An archive with a plain command before minute 15, another plain one, and keyed ones that are stamped at the
+/// minutes 12 and 20. The archiver has received the last three at these minutes.
+fn with_keyed_writes(received: [u64; 3]) -> MemDisk {
+    let (disk, mut store) = begun();
+    let plain = Kind::Command.bare(None);
+    let keyed = |minute| KEYED.bare(Some(Time::reaching(arrival(minute))));
+    let requests = [plain.clone(), plain, keyed(12), keyed(20)];
+    for ((decree, request), minute) in (11..).zip(requests).zip([11].into_iter().chain(received)) {
+        let vote = Vote::new(header(decree, 1), &content(&request)).unwrap();
+        store.append(&Entry { received: Time::reaching(arrival(minute)), vote }).unwrap();
+    }
+    store.commit().unwrap();
+    disk
+}
+
+#[test]
+fn a_keyed_write_that_has_waited_brings_no_later_command_into_a_restore() {
+    let disk = with_keyed_writes([16, 17, 20]);
+    let until = "1970-01-01T00:15:00Z".parse().unwrap();
+    let Err(why) = plan(&shared(&disk), Path::new(DIR), Some(until), None) else {
+        panic!("the time is not refused");
+    };
+    assert_has(&why, "lies between --until 12.0 and --until 14.0");
+    assert_eq!(cut_at_minute(&disk, 18), ("14.0".to_owned(), String::new()));
+}
+
+#[test]
+fn a_restore_warns_if_only_a_timestamp_after_a_command_dates_it() {
+    let (cut, warning) = cut_at_minute(&with_keyed_writes([30, 30, 30]), 15);
+    assert_eq!(cut, "14.0");
+    assert_has(&warning, "lies between --until 12.0 and --until 14.0");
+}
+
+#[test]
+fn a_restore_warns_if_a_plain_command_shares_its_batch_with_an_earlier_keyed_one() {
+    let (disk, mut store) = begun();
+    let keyed = |minute| KEYED.bare(Some(Time::reaching(arrival(minute))));
+    for (decree, requests) in [(11, vec![keyed(12), Kind::Command.bare(None)]), (12, vec![keyed(20)])] {
+        let content = VoteContent {
+            requests: requests.into_iter().map(Into::into).collect(),
+            ..VoteContent::default()
+        };
+        let vote = Vote::new(header(decree, 1), &content).unwrap();
+        store.append(&Entry { received: Time::reaching(arrival(20)), vote }).unwrap();
+    }
+    store.commit().unwrap();
+    let (cut, warning) = cut_at_minute(&disk, 15);
+    assert_eq!(cut, "12.0");
+    assert_has(&warning, "lies between --until 11.0 and --until 12.0");
 }
