@@ -32,6 +32,8 @@ pub(crate) struct Inheritance {
     states: Vec<Option<[u64; 4]>>,
     /// The first member that has recovered as primary.
     primary: Option<usize>,
+    /// The votes that each member has executed.
+    executed: Vec<(usize, Vote)>,
 }
 
 impl Inheritance {
@@ -39,11 +41,20 @@ impl Inheritance {
         Inheritance {
             states: (0..=proved.0).map(|decree| history.state_after(Decree(decree))).collect(),
             primary: None,
+            executed: Vec::new(),
         }
+    }
+
+    fn has_executed(&self, node: usize, decree: Decree, request: &[u8]) -> bool {
+        let is_it = |vote: &Vote| vote.decree() == decree && vote.request_slices().eq([request]);
+        self.executed.iter().any(|(by, vote)| *by == node && is_it(vote))
     }
 
     /// Compares the states of a new member with those of the old set.
     pub(crate) fn called(&mut self, node: usize, call: &Call) -> Check {
+        if let Call::Finished(vote, _) = call {
+            self.executed.push((node, vote.clone()));
+        }
         match call {
             Call::Loaded((decree, digest)) | Call::Finished(_, Some((decree, digest))) => {
                 // A later decree is the new set's own, so there is nothing to compare it with.
@@ -205,9 +216,9 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    /// Goes beyond the fault model: one member gets a forged vote with a correct checksum, and a request that
-    /// the others never see. That member must stop within seconds of executing it, and the others must stay
-    /// ready [V7-47].
+    /// Goes beyond the fault model: one member gets a forged vote with a correct checksum. A member that is
+    /// behind may fetch that vote from it. Those that then differ from the majority must stop within seconds,
+    /// and the others must stay ready [V7-47].
     pub(super) fn make_differ(&mut self, request: &[u8]) -> Check {
         let until = self.now + self.plan.patience();
         // The victim is chosen anew after each event, until it has a vote to forge. That fixes the decree.
@@ -239,7 +250,7 @@ impl<'a> World<'a> {
                 executed_at.get_or_insert(self.now);
             }
             if executed_at.is_some_and(|time| self.now.since(time) > DIFFERENCE_TIMEOUT) {
-                return self.check_only_one_differs(victim);
+                return self.check_minority_stops(victim, decree, request);
             }
         }
         Err(violation("its members execute nothing"))
@@ -277,7 +288,14 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn check_only_one_differs(&self, victim: usize) -> Check {
+    fn check_minority_stops(&self, victim: usize, decree: Decree, request: &[u8]) -> Check {
+        let inheritance = self.checker.inheritance.as_ref().expect("this is a new set");
+        let (forged, genuine): (Vec<_>, Vec<_>) =
+            (0..self.nodes.len()).partition(|node| inheritance.has_executed(*node, decree, request));
+        if !forged.contains(&victim) || genuine.is_empty() {
+            return Err(violation(format!("{forged:?} have executed the vote that was forged for {victim}")));
+        }
+        let minority = if forged.len() > genuine.len() { genuine } else { forged };
         let mut stopped = Vec::new();
         let mut unready = Vec::new();
         for (node, process) in self.processes().enumerate() {
@@ -288,11 +306,11 @@ impl<'a> World<'a> {
                 unready.push(node);
             }
         }
-        if stopped == [victim] && unready == [victim] {
+        if stopped == minority && unready == minority {
             return Ok(());
         }
         let text = format!(
-            "member {victim} of a new set differs; {stopped:?} have stopped, {unready:?} are not ready"
+            "the members {minority:?} of a new set differ; {stopped:?} have stopped, {unready:?} are not ready"
         );
         Err(Violation::new("V7-47", text))
     }
