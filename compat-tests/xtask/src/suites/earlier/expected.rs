@@ -1,7 +1,7 @@
 //! The differences from earlier releases that are meant. `docs/internals/TESTING.md` says for each of them
 //! where users learn of it.
 
-use super::overload::SOME_ARE_BUSY;
+use super::overload::NONE_IS_BUSY;
 use super::releases::{Release, V1_1, V1_3, V1_4};
 use super::services::{
     CONVERSIONS, CPP_OVERLOADED, CSHARP_LEDGER, CSHARP_OVERLOADED, CSHARP_SHOP, FIRST_ORDER_AGAIN, IMPORT,
@@ -45,12 +45,12 @@ pub(super) const REORDERED_COMMAND: Expected = Expected {
     reason: "a write with a key takes a command whose list has another order for a repeat",
 };
 
-const BUSY: Expected = Expected {
-    from: V1_3,
+const BUSY_IN_A_STALL: Expected = Expected {
+    from: V1_4,
     services: &[RUST_OVERLOADED.name, CPP_OVERLOADED.name, CSHARP_OVERLOADED.name],
-    matches: |exchange| exchange.answer == SOME_ARE_BUSY,
+    matches: |exchange| exchange.answer == NONE_IS_BUSY,
     unsteady: &[],
-    reason: "an overloaded member refuses writes that would miss their timeout",
+    reason: "a member cannot tell whose delay a stalled `apply` is, and sends its writes",
 };
 
 const DROPPED_VALUE: Expected = Expected {
@@ -91,7 +91,7 @@ impl Expected {
             STALE_INDEX,
             STALE_CACHE,
             REORDERED_COMMAND,
-            BUSY,
+            BUSY_IN_A_STALL,
             DROPPED_VALUE,
             STORED_ANSWER,
             BUSY_BESIDE_IMPORT,

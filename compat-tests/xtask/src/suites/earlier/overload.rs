@@ -5,8 +5,8 @@
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-pub(super) const SOME_ARE_BUSY: &str = "all outcomes are true, and some writes are Busy";
-const NONE_IS_BUSY: &str = "all outcomes are true, and no write is Busy";
+const SOME_ARE_BUSY: &str = "all outcomes are true, and some writes are Busy";
+pub(super) const NONE_IS_BUSY: &str = "all outcomes are true, and no write is Busy";
 
 /// Leaves every other answer as it is.
 pub(super) fn comparable(answer: &str) -> String {
