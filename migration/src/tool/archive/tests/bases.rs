@@ -268,8 +268,8 @@ fn a_restore_warns_if_the_clock_was_behind_for_the_last_requests_before_its_time
     assert_eq!(cut_at_minute(&disk, 25), ("16.0".to_owned(), String::new()));
 }
 
-/// An archive with a plain command before minute 15, another plain one, and keyed ones that are stamped at the
-/// minutes 12 and 20. The archiver has received the last three at these minutes.
+/// An archive with a plain command before minute 15, another plain one, and keyed ones that are stamped at
+/// the minutes 12 and 20. The archiver has received the last three at these minutes.
 fn with_keyed_writes(received: [u64; 3]) -> MemDisk {
     let (disk, mut store) = begun();
     let plain = Kind::Command.bare(None);
