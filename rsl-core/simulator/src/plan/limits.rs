@@ -28,7 +28,9 @@ pub(super) fn limits(seed: u64) -> Limits {
     limits.batched_bytes = shrink(usize::try_from(limits.batched_bytes).unwrap_or(usize::MAX), 1) as u64;
     limits.read_rounds = shrink(limits.read_rounds, 1);
     limits.unapproved_answers = shrink(limits.unapproved_answers, 1);
-    limits.held_messages = shrink(limits.held_messages, 1);
+    // It must hold the messages of one ordinary write. Otherwise the same message is lost at every write,
+    // also after all faults have ended.
+    limits.held_messages = shrink(limits.held_messages, 16);
     limits.lag_samples = shrink(limits.lag_samples, 1);
     limits.history_hashes = shrink(limits.history_hashes, 1);
     limits.answer_checksums = shrink(limits.answer_checksums, 1);
