@@ -118,7 +118,7 @@ fn has_command(member: &Member, set: SetId, after: Decree, last: Decree) -> Opti
             return None;
         }
         reached = vote.decree();
-        // A later vote can replace this one, so the reading goes on until `last` is proved or the log ends.
+        // A later vote can replace this one, so the reading lasts until `last` is proved or the log ends.
         if reached > last {
             if !vote.is_linked() || vote.chosen_before() >= last {
                 break;

@@ -97,7 +97,7 @@ pub(super) struct Decisions {
     pub(super) version: u32,
     /// The first record of the newest choice. The members save a checkpoint after it.
     pub(super) choice: Option<Choice>,
-    /// The newest record that has changed the chosen digest. One choice goes on for some seconds of writes,
+    /// The newest record that has changed the chosen digest. One choice lasts for some seconds of writes,
     /// but a second choice looks the same if no majority has agreed in between.
     pub(super) newest_chosen: Option<Choice>,
     /// The decree of the last digest, and its value if an operator has chosen it.

@@ -73,7 +73,7 @@ pub(super) struct Store {
     pub(super) keep: Option<Duration>,
     /// The deletion that is under way. The index leaves its bases out.
     expiry: Option<Expiry>,
-    /// Why the newest segment is not known to be durable. Only retention goes on until the next open.
+    /// Why the newest segment is not known to be durable. Only retention runs until the next open.
     failure: Option<(io::ErrorKind, String)>,
 
     /// The segments before the newest one.
