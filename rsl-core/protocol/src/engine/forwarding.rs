@@ -330,7 +330,7 @@ impl Forwarder {
         let max_len = throttled_len.unwrap_or(u64::MAX).min(cx.vote_limit / 2);
         let demand = Demand {
             waiting: self.waiting.len() as u64,
-            awaits_commit: !self.sent.is_empty(),
+            awaits_commit: self.sent.contains_key(&self.last_number),
             is_throttled: throttled_len.is_some(),
         };
         let mut allowance = self.overload.allowance(cx, demand);

@@ -77,7 +77,7 @@ impl Allowance {
 pub(super) struct Demand {
     /// The number of writes that are not sent yet.
     pub(super) waiting: u64,
-    /// Whether a caller waits for the commit of a sent batch.
+    /// Whether a caller waits for the commit of the batch that was sent last.
     pub(super) awaits_commit: bool,
     /// This member is the primary, and [throttles](crate::engine::pace) its votes.
     pub(super) is_throttled: bool,
@@ -334,7 +334,8 @@ impl Overload {
         }
         limit.window = window;
         let mut room = limit.room(cx.now, under_way, demand);
-        // What still counts may be a batch whose placement was lost. The next placement settles it.
+        // What still counts may be a batch whose placement or refusal was lost. The next placement settles
+        // it.
         if !demand.awaits_commit && cx.execution_is_idle() {
             room = room.max(1);
         }

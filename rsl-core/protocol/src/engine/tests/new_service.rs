@@ -250,6 +250,31 @@ fn a_resent_vote_comes_with_the_places_of_its_batches() {
     assert_eq!(cluster.replicas[&member].ended(), [(1, None), (2, None)]);
 }
 
+/// The first batch then stays open until its timeout, and looks like an overload [V7-68].
+#[test]
+fn a_lost_refusal_does_not_hold_back_later_writes() {
+    let mut cluster = Cluster::new(3, |_, settings| {
+        (settings.election_delay, settings.heartbeat_interval) = (DELAY, SECOND);
+        (settings.fast_failover, settings.limits_overload) = (true, true);
+        settings.max_vote_len = 4096;
+    });
+    cluster.run_until(60 * SECOND, |cluster| cluster.primary().is_some());
+    cluster.run(5 * SECOND);
+    let primary = cluster.primary().unwrap();
+    let member = others(primary)[0];
+    let has_refused = |cluster: &Cluster| {
+        cluster.replicas[&primary].sent.iter().any(|(_, message)| message.kind() == Kind::ForwardRefused)
+    };
+    forward(&mut cluster, member, 1, vec![7; 8192]);
+    cluster.run_until(DELAY / 4, has_refused);
+    cluster.replicas.get_mut(&primary).unwrap().sent.clear();
+    forward(&mut cluster, member, 2, vec![8; 8192]);
+    cluster.run(20 * SECOND);
+    forward(&mut cluster, member, 3, "small");
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.replicas[&member].ended(), [(3, None)]);
+}
+
 /// Forwards a request at a secondary, which is then cut off while the others commit that request and an equal
 /// one. Returns the cluster, the primary, the secondary, and the `ForwardPlaced` that it has missed.
 fn commit_without_the_sender() -> (Cluster, u64, u64, Message) {
