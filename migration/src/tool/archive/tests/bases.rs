@@ -306,10 +306,7 @@ fn a_restore_warns_if_a_plain_command_shares_its_batch_with_an_earlier_keyed_one
     let (disk, mut store) = begun();
     let keyed = |minute| KEYED.bare(Some(Time::reaching(arrival(minute))));
     for (decree, requests) in [(11, vec![keyed(12), Kind::Command.bare(None)]), (12, vec![keyed(20)])] {
-        let content = VoteContent {
-            requests: requests.into_iter().map(Into::into).collect(),
-            ..VoteContent::default()
-        };
+        let content = VoteContent { requests: requests.into_iter().collect(), ..VoteContent::default() };
         let vote = Vote::new(header(decree, 1), &content).unwrap();
         store.append(&Entry { received: Time::reaching(arrival(20)), vote }).unwrap();
     }
