@@ -182,6 +182,7 @@ impl World<'_> {
         if !matches!(self.phase, Phase::Outage(_) | Phase::Recovery(_)) {
             self.restart_without_files();
             self.vouch_where_needed();
+            self.finish_upgrade_where_needed();
         }
         self.upgrade_where_needed();
         match self.phase {

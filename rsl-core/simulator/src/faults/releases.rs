@@ -13,6 +13,7 @@ use rsl_core_node::replicated::Basis;
 use rsl_core_protocol::types::{Decree, Instant};
 
 use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
 use crate::checks::soundness::voters_of;
 use crate::plan::{Incident, node_of};
 use crate::world::disk::Crash;
@@ -41,6 +42,8 @@ pub(crate) struct Release {
     upgraded: BTreeSet<usize>,
     /// The nodes that have been given the new build without `max_set_version` at some time.
     unheld: BTreeSet<usize>,
+    /// The operator has given up the rollback, and has installed the new build again.
+    is_finished_late: bool,
 }
 
 impl Release {
@@ -172,6 +175,32 @@ impl World<'_> {
         build.version = self.incident_state.sound_version;
         self.release.rolled_back_at = self.checker.history.last_proposed();
         self.restart_for_release(node);
+    }
+
+    /// Finishes the upgrade after all, if the set waits because no member could go back. The manual says so.
+    /// A founder whose files are unharmed can always go back, so the operator does not help a set with one.
+    pub(crate) fn finish_upgrade_where_needed(&mut self) {
+        let is_sound_release = self.plan.service.incident == Some(Incident::BadRelease(Flaw::Nothing));
+        if !is_sound_release || self.release.is_finished_late || !self.is_half_of_progress_time_gone() {
+            return;
+        }
+        let members: Vec<usize> = self.checker.history.members().into_iter().filter_map(node_of).collect();
+        let must_have_way_back = |node: &usize| {
+            let machine = &self.nodes[*node];
+            *node < self.plan.initial && !machine.has_lost_way_back && !machine.was_ever_damaged
+        };
+        let refuses_checkpoint = |node: &usize| match self.process_at(*node) {
+            Some(_) => self.why_unready(*node).is_some_and(|why| why.contains("a newer build, of version")),
+            None => self.nodes[*node].has_lost_way_back,
+        };
+        if members.iter().any(must_have_way_back) || !members.iter().any(refuses_checkpoint) {
+            return;
+        }
+        self.excuse(Excuse::RefusedCheckpoint, "liveness");
+        self.release.is_finished_late = true;
+        for node in 0..self.nodes.len() {
+            self.install_new_build(node, Flaw::Nothing);
+        }
     }
 
     /// Runs `rsl choose-state`, as the messages say. The operator knows the right state, and names a member

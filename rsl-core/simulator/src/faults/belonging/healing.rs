@@ -180,7 +180,10 @@ impl World<'_> {
         let is_contradicted = !account.ran_unnoticed.is_empty() && machine.has_stopped();
         let is_outvoted = is_misled_primary || is_contradicted;
 
-        has_all_data && !is_outvoted && !keeps_wrong_list && self.follows_set(host)
+        let has_replaced_it = |other: usize| self.is_current(other) && self.is_of_replaced_set(host, other);
+        let is_left_behind = !self.is_current(host) && self.first_set().any(has_replaced_it);
+
+        has_all_data && !is_outvoted && !keeps_wrong_list && !is_left_behind && self.follows_set(host)
     }
 
     /// Whether a host has served from an old directory, or from a wiped one as a founder, and has given up
