@@ -10,7 +10,7 @@ use super::outline::{NO_LIMIT, Outline};
 use super::plan::NoPlan;
 use super::segment::Entry;
 
-/// What a time was compared with. Each has a warning if requests before the cut may have come after the time.
+/// What a time was compared with. Each has a warning if requests may be on the wrong side of the cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
     Timestamps(Option<String>),
@@ -19,6 +19,8 @@ pub(super) enum Rule {
 
 const WRONG_CLOCK: &str = "the archiver's clock was wrong for a while";
 const WRITE_WAITED: &str = "a write with an earlier timestamp seems to have waited behind later commands";
+const RECEIVED_LATE: &str =
+    "the cut drops writes with an earlier timestamp, which the archiver received later";
 const LATE: &str = "the cut is right unless a write with a key has waited for its commit, as in an outage. But \
                     the archiver received some kept commands without a timestamp after that time";
 
@@ -60,7 +62,8 @@ impl Outline {
         let Some((search, late)) = self.search_timestamps(time).map_err(NoPlan::Unreadable)? else {
             return self.cut_by_receipt(time);
         };
-        let cut = match search.place() {
+        let place = search.place();
+        let cut = match place {
             TimePlace::Before(decree) => CommandPosition { decree, index: 0 },
             TimePlace::AfterAll => self.cut_at_end(time, self.spans().last().map(|span| span.last))?,
             TimePlace::InState(decree) if self.bases.first().is_some_and(|oldest| oldest.decree < decree) => {
@@ -79,6 +82,12 @@ impl Outline {
                     return Err(
                         self.ambiguity("the archiver's clock was behind that of the set", [latest, cut])
                     );
+                }
+                if let TimePlace::Unstamped([earliest, latest]) = place
+                    && cut < earliest
+                    && rule == Rule::Receipt(None)
+                {
+                    return Ok((cut, Rule::Receipt(self.lies_between(RECEIVED_LATE, [cut, latest]))));
                 }
                 return Ok((cut, rule));
             }

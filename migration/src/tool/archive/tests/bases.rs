@@ -315,3 +315,22 @@ fn a_restore_warns_if_a_plain_command_shares_its_batch_with_an_earlier_keyed_one
     assert_eq!(cut, "12.0");
     assert_has(&warning, "lies between --until 11.0 and --until 12.0");
 }
+
+#[test]
+fn a_restore_warns_if_its_cut_by_receipt_drops_a_write_with_an_earlier_timestamp() {
+    let cut_if_received_at = |minute_of_first: u64| {
+        let (disk, mut store) = begun();
+        let keyed = |minute| KEYED.bare(Some(Time::reaching(arrival(minute))));
+        let requests = [(keyed(12), minute_of_first), (Kind::Command.bare(None), 30), (keyed(20), 30)];
+        for (decree, (request, minute)) in (11..).zip(requests) {
+            let vote = Vote::new(header(decree, 1), &content(&request)).unwrap();
+            store.append(&Entry { received: Time::reaching(arrival(minute)), vote }).unwrap();
+        }
+        store.commit().unwrap();
+        cut_at_minute(&disk, 15)
+    };
+    assert_eq!(cut_if_received_at(12), ("12.0".to_owned(), String::new()));
+    let (cut, warning) = cut_if_received_at(30);
+    assert_eq!(cut, "11.0");
+    assert_has(&warning, "lies between --until 11.0 and --until 13.0");
+}
