@@ -42,6 +42,8 @@ pub(crate) struct Release {
     upgraded: BTreeSet<usize>,
     /// The nodes that have been given the new build without `max_set_version` at some time.
     unheld: BTreeSet<usize>,
+    /// The nodes whose earlier build has refused to start, because it can load none of their checkpoints.
+    pub(crate) without_way_back: BTreeSet<usize>,
     /// The operator has given up the rollback, and has installed the new build again.
     is_finished_late: bool,
 }
@@ -191,7 +193,7 @@ impl World<'_> {
         };
         let refuses_checkpoint = |node: &usize| match self.process_at(*node) {
             Some(_) => self.why_unready(*node).is_some_and(|why| why.contains("a newer build, of version")),
-            None => self.nodes[*node].has_lost_way_back,
+            None => self.release.without_way_back.contains(node),
         };
         if members.iter().any(must_have_way_back) || !members.iter().any(refuses_checkpoint) {
             return;

@@ -208,6 +208,7 @@ impl World<'_> {
             NoStart::NoWayBack => {
                 self.excuse(Excuse::BrokenFiles, "XFER-44");
                 self.trace.note(self.now, &[70, node as u64], || format!("node {node} has no way back"));
+                self.release.without_way_back.insert(node);
                 self.counts.refused += 1;
                 self.exit_from_start(node);
                 // The operator treats it as a lost disk, as the manual says, once the set can afford one.

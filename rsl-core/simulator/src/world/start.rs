@@ -388,10 +388,14 @@ impl Start<'_> {
         let mut checkpoints: Vec<u64> =
             paths().filter(|path| is_checkpoint(path)).filter_map(decree_in_name).collect();
         checkpoints.sort_unstable();
-        let [.., second_newest, newest] = checkpoints[..] else { return files };
-        let copy_mark = Path::new(DIRECTORY).join(copy_mark(Decree(newest)));
-        let oldest_kept =
-            if self.disk.state().names.contains_key(&copy_mark) { newest } else { second_newest };
+        let is_copied = |decree: u64| {
+            self.disk.state().names.contains_key(&Path::new(DIRECTORY).join(copy_mark(Decree(decree))))
+        };
+        let oldest_kept = match checkpoints[..] {
+            [.., newest] if is_copied(newest) => newest,
+            [.., second_newest, _] => second_newest,
+            _ => return files,
+        };
 
         // If a log begins right after that checkpoint, the checkpoint covers all earlier logs.
         let next = oldest_kept + 1;
