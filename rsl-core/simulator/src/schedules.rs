@@ -310,13 +310,35 @@ fn newcomers_with_another_list_delay_the_founding() {
 #[test]
 fn a_set_serves_beside_an_inviter_that_sends_nothing() {
     let plan = Plan::new(9_202_135, Profile::Swarm);
-    reach(std::iter::once(plan), |world| {
-        let status = |node| world.process_at(node).map(|process| process.node.status());
-        let is_ahead = status(0).is_some_and(|inviter| inviter.configuration == 2);
-        let is_elected =
-            |node| status(node).is_some_and(|own| own.configuration == 1 && own.role == Role::Primary);
-        is_ahead && (1..world.nodes.len()).any(is_elected)
-    });
+    let cut = |inbound, stop, lasts| Fault::Isolate { node: 0, inbound, outbound: true, stop, lasts };
+    let mut elections = 0;
+    // In about one run in twenty, the short cut loses just the news of the commit.
+    for seed in 0..100 {
+        let changes_at = SECOND * 10;
+        let cuts_at = changes_at + Duration::from_millis(seed % 60);
+        let faults = vec![
+            (SECOND * 6, Fault::Promote { node: 0 }),
+            (changes_at, Fault::AtPrimary(Box::new(Fault::Reconfigure))),
+            (cuts_at, cut(false, Stop::Lose, MOMENT * 2)),
+            (cuts_at + MOMENT * 2, cut(true, Stop::Large, SECOND * 60)),
+        ];
+        let plan = Plan { seed, faults, safety: SECOND * 70, ..plan.clone() };
+        let mut has_elected = false;
+        let mut ahead_since = None;
+        let result = World::new(&plan, Trace::new(None)).run_watched(|world| {
+            let status = |node| world.process_at(node).map(|process| process.node.status());
+            let others = || (1..plan.initial).filter_map(status);
+            let is_ahead = status(0).is_some_and(|inviter| inviter.configuration == 2);
+            if is_ahead && others().all(|own| own.configuration == 1) {
+                let waited = world.now.since(*ahead_since.get_or_insert(world.now));
+                assert!(waited < SECOND * 30, "seed {seed}: the others make no progress");
+                has_elected |= others().any(|own| own.role == Role::Primary);
+            }
+        });
+        assert_eq!(result, Ok(()), "seed {seed}");
+        elections += usize::from(has_elected);
+    }
+    assert!(elections > 0, "no run gets there");
 }
 
 /// During an upgrade, a set without a checkpoint gets a new voter. The digest that the first checkpoint needs
