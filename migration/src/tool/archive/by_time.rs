@@ -39,6 +39,8 @@ struct LateCommands {
     has_paused: bool,
     /// An earlier timestamp has come after a pause, so its write has probably waited beyond the wanted time.
     is_timestamp_stale: bool,
+    /// The last batch with an earlier timestamp, if it too was received at or after the wanted time.
+    last_earlier: Option<Decree>,
 }
 
 impl LateCommands {
@@ -46,8 +48,13 @@ impl LateCommands {
         if entry.received < wanted {
             // Any later time of receipt before this one came from a wrong clock.
             *self = LateCommands::default();
-        } else if dating.has_unstamped {
+            return;
+        }
+        if dating.has_unstamped {
             self.first.get_or_insert(CommandPosition { decree: entry.vote.decree(), index: 0 });
+        }
+        if dating.is_earlier {
+            self.last_earlier = Some(entry.vote.decree());
         }
         if self.first.is_some() {
             let last = self.last_received.replace(entry.received);
@@ -62,8 +69,7 @@ impl Outline {
         let Some((search, late)) = self.search_timestamps(time).map_err(NoPlan::Unreadable)? else {
             return self.cut_by_receipt(time);
         };
-        let place = search.place();
-        let cut = match place {
+        let cut = match search.place() {
             TimePlace::Before(decree) => CommandPosition { decree, index: 0 },
             TimePlace::AfterAll => self.cut_at_end(time, self.spans().last().map(|span| span.last))?,
             TimePlace::InState(decree) if self.bases.first().is_some_and(|oldest| oldest.decree < decree) => {
@@ -83,10 +89,8 @@ impl Outline {
                         self.ambiguity("the archiver's clock was behind that of the set", [latest, cut])
                     );
                 }
-                if let TimePlace::Unstamped([earliest, latest]) = place
-                    && cut < earliest
-                    && rule == Rule::Receipt(None)
-                {
+                if late.last_earlier >= Some(cut.decree) && rule == Rule::Receipt(None) {
+                    let latest = search.latest_cut().unwrap_or(CommandPosition::after(self.end));
                     return Ok((cut, Rule::Receipt(self.lies_between(RECEIVED_LATE, [cut, latest]))));
                 }
                 return Ok((cut, rule));

@@ -321,9 +321,15 @@ fn a_restore_warns_if_its_cut_by_receipt_drops_a_write_with_an_earlier_timestamp
     let cut_if_received_at = |minute_of_first: u64| {
         let (disk, mut store) = begun();
         let keyed = |minute| KEYED.bare(Some(Time::reaching(arrival(minute))));
-        let requests = [(keyed(12), minute_of_first), (Kind::Command.bare(None), 30), (keyed(20), 30)];
-        for (decree, (request, minute)) in (11..).zip(requests) {
-            let vote = Vote::new(header(decree, 1), &content(&request)).unwrap();
+        // The cut always drops the empty vote, which deserves no warning.
+        let votes = [
+            (content(&keyed(12)), minute_of_first),
+            (VoteContent::default(), 30),
+            (content(&Kind::Command.bare(None)), 30),
+            (content(&keyed(20)), 30),
+        ];
+        for (decree, (content, minute)) in (11..).zip(votes) {
+            let vote = Vote::new(header(decree, 1), &content).unwrap();
             store.append(&Entry { received: Time::reaching(arrival(minute)), vote }).unwrap();
         }
         store.commit().unwrap();
@@ -332,5 +338,5 @@ fn a_restore_warns_if_its_cut_by_receipt_drops_a_write_with_an_earlier_timestamp
     assert_eq!(cut_if_received_at(12), ("12.0".to_owned(), String::new()));
     let (cut, warning) = cut_if_received_at(30);
     assert_eq!(cut, "11.0");
-    assert_has(&warning, "lies between --until 11.0 and --until 13.0");
+    assert_has(&warning, "lies between --until 11.0 and --until 14.0");
 }
