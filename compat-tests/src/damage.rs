@@ -10,8 +10,8 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use rsl_core::format::PAGE;
-use rsl_core::wire::{MessageId, RawHeader};
+use rsl_core_protocol::format::PAGE;
+use rsl_core_protocol::wire::{MessageId, RawHeader};
 
 /// A page, as a length in memory.
 const PAGE_LEN: usize = 512;
@@ -154,7 +154,7 @@ fn codex(bytes: &[u8]) -> Codex {
         return Codex { vote: 0, vote_len: number(2), body: padded(number(2)) };
     }
     // The next vote is the only place in the header where the magic number stands.
-    let magic = rsl_core::wire::MAGIC.to_le_bytes();
+    let magic = rsl_core_protocol::wire::MAGIC.to_le_bytes();
     let at = bytes.windows(4).position(|window| window == magic).expect("a next vote");
     let vote = at - 14;
     Codex { vote, vote_len: number(vote + 2), body: number(2) }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use rsl_core::types::{Ballot, Decree, ProtocolVersion};
-use rsl_core::wire::{Header, Message, checksum, encode_packet};
+use rsl_core_protocol::wire::{Header, Message, checksum, encode_packet};
 use serde_json::Value;
 
 /// What becomes of bytes on a packet connection.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use migration::host_state::HostState;
-use rsl_core::storage::{Directory, OsDisk, RestoreSettings, Restored, Retention, restore};
 use rsl_core::types::{MemberId, MemberSet, ProtocolVersion};
+use rsl_core_storage::{Directory, OsDisk, RestoreSettings, Restored, Retention, restore};
 
 /// Restarts a host on a directory, for real: torn tails are cut off, checkpoints that replayed requests ask
 /// for are saved, a log is opened. The lock is free again when this returns.

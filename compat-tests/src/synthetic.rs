@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rsl_core::format::{CheckpointHeader, PAGE, Record};
 use rsl_core::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node, ProtocolVersion};
-use rsl_core::wire::{Header, Prepare, Vote, VoteContent, checksum};
+use rsl_core_protocol::format::{CheckpointHeader, PAGE, Record};
+use rsl_core_protocol::wire::{Header, Prepare, Vote, VoteContent, checksum};
 
 use crate::damage::Files;
 use migration::host_state::HostState;
@@ -102,7 +102,7 @@ pub fn padded(record: &Record) -> Vec<u8> {
 /// The state after the votes through `decree`.
 #[must_use]
 pub fn state(version: ProtocolVersion, decree: u64) -> HostState {
-    use rsl_core::storage::RestoreTarget;
+    use rsl_core_storage::RestoreTarget;
     let mut state = HostState { pad: 1000, ..HostState::default() };
     for decree in 1..=decree {
         state.execute(&vote(version, decree));

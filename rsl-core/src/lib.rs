@@ -93,23 +93,18 @@ pub mod settings;
 #[cfg(feature = "testing")]
 pub mod testing;
 
+#[cfg(feature = "replica")]
+use rsl_core_net as net;
+#[cfg(feature = "replica")]
+use rsl_core_node as node;
+#[cfg(feature = "replica")]
+use rsl_core_protocol::{engine, format, wire};
 #[doc(inline)]
 pub use rsl_core_protocol::{types, wire::checksum};
 #[cfg(feature = "replica")]
-#[doc(hidden)]
-pub use rsl_core_system::descriptors;
+use rsl_core_storage as storage;
 #[cfg(feature = "replica")]
-use rsl_core_system::{limits, threads};
-// The internals, for tools and for programs that were written against earlier releases.
-#[cfg(feature = "replica")]
-#[doc(hidden)]
-pub use rsl_core_net as net;
-#[doc(hidden)]
-pub use rsl_core_node as node;
-#[doc(hidden)]
-pub use rsl_core_protocol::{engine, format, wire};
-#[doc(hidden)]
-pub use rsl_core_storage as storage;
+use rsl_core_system::{descriptors, limits, threads};
 #[cfg(feature = "sim")]
 pub use {legacy_model, rsl_sim as sim};
 

@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use rsl_core::storage::{
+use rsl_core::types::{Decree, ProtocolVersion};
+use rsl_core_storage::{
     CheckpointReader, CheckpointRewrite, Disk, Listing, OsDisk, RewriteError, change_checkpoint,
     make_checkpoint,
 };
-use rsl_core::types::{Decree, ProtocolVersion};
 
 use crate::codes::{
     RSL_E_ARGUMENT, RSL_E_CORRUPT, RSL_E_IO, RSL_INVALID_PARAMETER, RSL_WIN32_FILE_NOT_FOUND,

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use rsl_core::replica::{ByteSize, Config, ConfigError, PeerHealth, Span, StartError, Stats};
-use rsl_core::storage::{DirectoryError, data_directory};
 use rsl_core::types::{MAX_MEMBER_SET_COOKIE, MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_core_storage::{DirectoryError, data_directory};
 
 use crate::codes::RSL_INVALID_PARAMETER;
 use crate::guard::{Fail, bytes, items};

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use rsl_core::replica::StateReader;
-use rsl_core::storage::{CheckpointReader, CheckpointRewrite, OsDisk};
+use rsl_core_storage::{CheckpointReader, CheckpointRewrite, OsDisk};
 
 use crate::codes::{
     RSL_E_STATE, RSL_WIN32_ACCESS_DENIED, RSL_WIN32_CRC, RSL_WIN32_HANDLE_EOF, RSL_WIN32_INVALID_HANDLE,

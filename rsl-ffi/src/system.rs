@@ -28,7 +28,7 @@ pub(crate) const fn notice_forks() {}
 pub(crate) fn keep_descriptors_from_children() {
     static ONCE: std::sync::Once = std::sync::Once::new();
     extern "C" fn in_child() {
-        rsl_core::descriptors::for_each_not_inherited(|number| {
+        rsl_core_system::descriptors::for_each_not_inherited(|number| {
             // SAFETY: a child of `fork` may make these calls, and has no thread that uses the descriptor. A
             // placeholder keeps the descriptor's number in use, so that a destructor in the child cannot
             // close an unrelated file under that number.

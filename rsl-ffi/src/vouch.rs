@@ -3,8 +3,8 @@
 use std::ffi::c_char;
 use std::io::ErrorKind;
 
-use rsl_core::storage::OsDisk;
-use rsl_core::storage::tools::vouch;
+use rsl_core_storage::OsDisk;
+use rsl_core_storage::tools::vouch;
 
 use crate::codes::{RSL_E_IO, RSL_E_STATE, rsl_status};
 use crate::guard::Fail;

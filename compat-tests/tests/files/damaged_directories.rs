@@ -8,8 +8,8 @@ use compat_tests::restart::restart;
 use compat_tests::synthetic::{self, ballot, members, vote};
 use migration::inspect::inspect_json;
 use migration::inspect::restart::Members;
-use rsl_core::format::Record;
 use rsl_core::types::{Decree, MemberId, ProtocolVersion};
+use rsl_core_protocol::format::Record;
 use serde_json::Value;
 
 fn inspected(path: &Path) -> Value {
@@ -195,7 +195,8 @@ fn damaged_lengths_and_ids_follow_the_procedure() {
             assert_eq!(of_header(host_name, &[44, 1]), older(Legacy::Dies), "host name, version {version}");
         }
         if version.has_extended_checkpoint_header() {
-            let flag = 166 + usize::try_from(rsl_core::wire::member_set_size(&members(), version)).unwrap();
+            let flag =
+                166 + usize::try_from(rsl_core_protocol::wire::member_set_size(&members(), version)).unwrap();
             assert_eq!(
                 of_header(flag + 1, &[1]),
                 older(Legacy::Starts(142, 143, 57)),

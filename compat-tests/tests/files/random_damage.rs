@@ -11,10 +11,10 @@ use compat_tests::synthetic::{self, members};
 use migration::inspect::restart::Members;
 use migration::inspect::{inspect_json, inspect_text};
 use proptest::prelude::*;
-use rsl_core::format::Record;
-use rsl_core::storage::{Note, Restored};
 use rsl_core::types::{Ballot, Decree, MemberId, Position, ProtocolVersion};
-use rsl_core::wire::{Header, Prepare, Vote, VoteContent};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::wire::{Header, Prepare, Vote, VoteContent};
+use rsl_core_storage::{Note, Restored};
 
 /// One change to the files. Places are fractions, so that any change fits any directory.
 #[derive(Clone, Debug)]

@@ -11,8 +11,8 @@ use compat_tests::synthetic::{self, members};
 use libtest_mimic::{Failed, Trial};
 use migration::inspect::inspect_json;
 use migration::inspect::restart::Members;
-use rsl_core::format::Record;
 use rsl_core::types::{MemberId, ProtocolVersion};
+use rsl_core_protocol::format::Record;
 use serde_json::Value;
 
 pub(crate) fn trials(dir: &Path) -> Vec<Trial> {

@@ -14,8 +14,8 @@ use compat_tests::{synthetic, windows};
 use libtest_mimic::{Failed, Trial};
 use migration::exec_log;
 use migration::host_state::HostState;
-use rsl_core::storage::{CheckpointReader, Listing, OsDisk};
 use rsl_core::types::{Decree, MemberSet, ProtocolVersion};
+use rsl_core_storage::{CheckpointReader, Listing, OsDisk};
 
 /// The number that the new checkpoint gets.
 const NUMBER: u64 = 7000;

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use compat_tests::golden;
 use compat_tests::probes::{PROBES, Reaction, legacy, stream};
 use libtest_mimic::{Failed, Trial};
-use rsl_core::engine::Destination;
-use rsl_core::net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
-use rsl_core::net::{NetEvent, NetSettings, PacketService};
 use rsl_core::types::{self, Ballot, Decree, MemberId, ProtocolVersion};
-use rsl_core::wire::{Header, LogRange, Message, PACKET_HEADER_SIZE, StatusResponse};
+use rsl_core_net::learn::{LearnServer, LearnSettings, LearnSource, Segment};
+use rsl_core_net::{NetEvent, NetSettings, PacketService};
+use rsl_core_protocol::engine::Destination;
+use rsl_core_protocol::wire::{Header, LogRange, Message, PACKET_HEADER_SIZE, StatusResponse};
 use serde_json::Value;
 
 /// How long the server may take to accept a connection, and to answer.
@@ -236,9 +236,10 @@ fn request(name: &str, version: ProtocolVersion) -> Result<Vec<u8>, Failed> {
             Message::FetchCheckpoint(fetch(999))
         }
         "FetchCheckpoint decree 0 with no checkpoint" => Message::FetchCheckpoint(fetch(0)),
-        "Vote message" => {
-            Message::Vote(rsl_core::wire::Vote::new(header, &rsl_core::wire::VoteContent::default())?)
-        }
+        "Vote message" => Message::Vote(rsl_core_protocol::wire::Vote::new(
+            header,
+            &rsl_core_protocol::wire::VoteContent::default(),
+        )?),
         "garbage" => return Ok(vec![0xA7; 200]),
         "half a message, then silence (receiveTimeoutSec=5)" => {
             let bytes = Message::FetchVotes(fetch(2)).encode()?;

@@ -13,13 +13,13 @@ use compat_tests::{golden, synthetic};
 use libtest_mimic::{Failed, Trial};
 use migration::exec_log::{self, Row};
 use migration::host_state::HostState;
-use rsl_core::format::{CheckpointHeader, Record};
-use rsl_core::storage::{
+use rsl_core::types::{Ballot, Configuration, Decree, MemberId, MemberSet, ProtocolVersion};
+use rsl_core_protocol::format::{CheckpointHeader, Record};
+use rsl_core_protocol::wire::{Header, Vote, VoteContent};
+use rsl_core_storage::{
     CheckpointReader, CheckpointWriter, CopyRequest, Directory, Disk, Listing, NewCheckpoint, OsDisk,
     Restored, copy_checkpoint, offline_replay, save_offline_replay,
 };
-use rsl_core::types::{Ballot, Configuration, Decree, MemberId, MemberSet, ProtocolVersion};
-use rsl_core::wire::{Header, Vote, VoteContent};
 use serde_json::Value;
 
 pub(crate) fn trials(dir: &Path) -> Vec<Trial> {

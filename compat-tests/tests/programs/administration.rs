@@ -13,7 +13,7 @@ use compat_tests::managed::{self, Runtime};
 use compat_tests::{native, windows};
 use migration::host::ports;
 use migration::host::{Control, Member, Template};
-use rsl_core::net::tls::Thumbprint;
+use rsl_core_net::tls::Thumbprint;
 use serde_json::Value;
 use tempfile::TempDir;
 

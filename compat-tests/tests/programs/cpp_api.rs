@@ -8,9 +8,9 @@ use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use rsl_core::format::CheckpointHeader;
-use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::types::{Decree, ProtocolVersion};
+use rsl_core_protocol::format::CheckpointHeader;
+use rsl_core_storage::{CheckpointReader, OsDisk};
 
 use compat_tests::native::{
     self, Build, Language, build_programs, debug_library, root, run, scratch, target, test_program,

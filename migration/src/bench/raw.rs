@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use rsl_core::storage::{Disk, OpenMode, OsDisk, Preallocation};
+use rsl_core_storage::{Disk, OpenMode, OsDisk, Preallocation};
 use serde_json::{Value, json};
 
 use crate::common::output;

@@ -6,9 +6,9 @@
 
 use std::io::{self, Read, Write};
 
-use rsl_core::storage::{CheckpointReader, RestoreTarget, SaveAnswer};
 use rsl_core::types::Configuration;
-use rsl_core::wire::Vote;
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{CheckpointReader, RestoreTarget, SaveAnswer};
 
 /// FNV-1a, 64 bits.
 const FNV_OFFSET: u64 = 14_695_981_039_346_656_037;

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, FromArgMatches, value_parser};
 use rcgen::{CertificateParams, DnType, KeyPair};
-use rsl_core::net::tls::Thumbprint;
 use rsl_core::replica::{CertificateSource, Tls};
 use rsl_core::settings::{ALL, Setting, configure_tls, unknown_variables};
+use rsl_core_net::tls::Thumbprint;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 

@@ -8,15 +8,15 @@ use std::net::SocketAddrV4;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use rsl_core::format::{CheckpointHeader, PAGE};
-use rsl_core::net::address::{real, stand_in};
-use rsl_core::net::admin::{self, Way};
-use rsl_core::net::hosts::HEAD_START;
-use rsl_core::net::learn::{self, LearnCanceller, LearnError, LearnTimeouts, status_announced};
 use rsl_core::replica::Tls;
 use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion, SetId};
-use rsl_core::wire::admin::{Description, Request};
-use rsl_core::wire::{Announcement, Header, Message, StatusResponse};
+use rsl_core_net::address::{real, stand_in};
+use rsl_core_net::admin::{self, Way};
+use rsl_core_net::hosts::HEAD_START;
+use rsl_core_net::learn::{self, LearnCanceller, LearnError, LearnTimeouts, status_announced};
+use rsl_core_protocol::format::{CheckpointHeader, PAGE};
+use rsl_core_protocol::wire::admin::{Description, Request};
+use rsl_core_protocol::wire::{Announcement, Header, Message, StatusResponse};
 
 use crate::common::text_input::values::resolve;
 
@@ -192,8 +192,8 @@ pub(crate) fn describes(Answer { announcement, .. }: &Answer) -> bool {
 /// Asks a replica for its description.
 pub(crate) fn describe(way: Way<'_>, timeout: Duration) -> Result<Description, String> {
     match admin::ask(way, &Request::Describe, timeout).map_err(|error| error.to_string())?.0 {
-        rsl_core::wire::admin::Answer::Description(description) => Ok(*description),
-        rsl_core::wire::admin::Answer::Failed(why) => Err(why),
+        rsl_core_protocol::wire::admin::Answer::Description(description) => Ok(*description),
+        rsl_core_protocol::wire::admin::Answer::Failed(why) => Err(why),
         other => Err(format!("unexpected answer {other:?}")),
     }
 }
@@ -211,7 +211,9 @@ pub(crate) fn release(port: SocketAddrV4, Answer { announcement, .. }: &Answer, 
             "1.0.0 or older".to_owned()
         }
         Some(_) => match admin::ask(Way::Port(port, &Tls::process()), &Request::Findings, timeout) {
-            Ok((rsl_core::wire::admin::Answer::Findings(findings), _)) if !findings.release.is_empty() => {
+            Ok((rsl_core_protocol::wire::admin::Answer::Findings(findings), _))
+                if !findings.release.is_empty() =>
+            {
                 findings.release
             }
             _ => "unknown".to_owned(),

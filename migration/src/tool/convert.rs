@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use rsl_core::storage::{Conversion, ConversionPlan, Disk, ToolDisk, tools};
 use rsl_core::types::{Decree, Node, ProtocolVersion};
+use rsl_core_storage::{Conversion, ConversionPlan, Disk, ToolDisk, tools};
 use serde_json::json;
 
 use crate::common::member::Member;

@@ -4,8 +4,10 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use rsl_core::format::round_to_page;
-use rsl_core::wire::{DecodeError, EncodeError, Message, Named, PacketDecoder, encode_packet, packet_limit};
+use rsl_core_protocol::format::round_to_page;
+use rsl_core_protocol::wire::{
+    DecodeError, EncodeError, Message, Named, PacketDecoder, encode_packet, packet_limit,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -330,8 +332,13 @@ mod tests {
         use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
 
         let member = MemberId::from_number(1);
-        let header =
-            rsl_core::wire::Header::new(ProtocolVersion::V6, member, Decree(5), 1, Ballot::new(7, member));
+        let header = rsl_core_protocol::wire::Header::new(
+            ProtocolVersion::V6,
+            member,
+            Decree(5),
+            1,
+            Ballot::new(7, member),
+        );
         let nine = "0x0000000000000009";
         for (named, name, envelope, contents) in [
             (Named::Chosen(header, Decree(9)), "Chosen", 3, json!({ "ballotId": 7, "decree": nine })),

@@ -6,7 +6,7 @@
 //! [WIRE-111].
 
 use rsl_core::types::{Ballot, MemberSet, Node};
-use rsl_core::wire::{BatchId, Header, LogRange, MAGIC, Message, MessageId, Named, RawHeader, Vote};
+use rsl_core_protocol::wire::{BatchId, Header, LogRange, MAGIC, Message, MessageId, Named, RawHeader, Vote};
 use serde_json::{Map, Value, json};
 
 /// The fields of an object, in the order in which they are shown.

@@ -8,12 +8,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rsl_core::format::{FileName, PROGRESS_FILE, Progress, Promise};
-use rsl_core::node::replicated::saved_by;
 use rsl_core::replica::make_private;
-use rsl_core::storage::tools::{NewSet, NoChoice, choose_survivor, create_directories, examine_survivor};
-use rsl_core::storage::{CheckpointReader, Disk, PlannedStart, Survivor, ToolDisk};
 use rsl_core::types::{Decree, Node};
+use rsl_core_node::replicated::saved_by;
+use rsl_core_protocol::format::{FileName, PROGRESS_FILE, Progress, Promise};
+use rsl_core_storage::tools::{NewSet, NoChoice, choose_survivor, create_directories, examine_survivor};
+use rsl_core_storage::{CheckpointReader, Disk, PlannedStart, Survivor, ToolDisk};
 
 use crate::common::output;
 use crate::common::text_input::values::warn_about;

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use rsl_core::storage::tools::is_unchecked;
-use rsl_core::storage::{CheckpointReader, IdentityAtStart, Note, StoredPosition, ToolDisk};
+use rsl_core_storage::tools::is_unchecked;
+use rsl_core_storage::{CheckpointReader, IdentityAtStart, Note, StoredPosition, ToolDisk};
 use serde_json::json;
 
 use crate::common::output;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use rsl_core::storage::ToolDisk;
-use rsl_core::storage::tools::vouch;
+use rsl_core_storage::ToolDisk;
+use rsl_core_storage::tools::vouch;
 
 use crate::common::output;
 use crate::tool::inspect::dir::WorkingDir;
@@ -33,7 +33,7 @@ impl Args {
         };
         // The first `vouch` checks that the directory waits, and the second does not.
         let vouched = match vouch(&ToolDisk::InPlace, &self.directory) {
-            Err(_) if will_wait() => rsl_core::storage::vouch(&ToolDisk::InPlace, &self.directory),
+            Err(_) if will_wait() => rsl_core_storage::vouch(&ToolDisk::InPlace, &self.directory),
             vouched => vouched,
         };
         match vouched {

@@ -11,8 +11,8 @@ use libtest_mimic::{Failed, Trial};
 use migration::inspect::dir::WorkingDir;
 use migration::inspect::legacy::Outcome;
 use migration::inspect::restart::{Members, Restart};
-use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::types::ProtocolVersion;
+use rsl_core_storage::{CheckpointReader, OsDisk};
 use serde_json::Value;
 
 pub(crate) fn trials(dir: &Path) -> Vec<Trial> {
@@ -216,8 +216,8 @@ fn logged_sets_change(disk: &Path) -> Result<(), Failed> {
     let different = old.iter().zip(&new).filter(|(old, new)| old != new).count();
     require(different >= 1, || "nothing was changed".into())?;
     for (old, new) in old.iter().zip(&new).filter(|(old, new)| old != new) {
-        let set = |record: &rsl_core::format::Record| match record {
-            rsl_core::format::Record::Vote(vote) => {
+        let set = |record: &rsl_core_protocol::format::Record| match record {
+            rsl_core_protocol::format::Record::Vote(vote) => {
                 vote.reconfiguration().map(|set| (vote.position(), set.clone()))
             }
             _ => None,
@@ -229,10 +229,10 @@ fn logged_sets_change(disk: &Path) -> Result<(), Failed> {
     Ok(())
 }
 
-fn records(log: &[u8]) -> Vec<rsl_core::format::Record> {
-    let Ok(mut scanner) = rsl_core::format::LogScanner::new(log) else { return Vec::new() };
+fn records(log: &[u8]) -> Vec<rsl_core_protocol::format::Record> {
+    let Ok(mut scanner) = rsl_core_protocol::format::LogScanner::new(log) else { return Vec::new() };
     let mut records = Vec::new();
-    while let Ok(rsl_core::format::Step::Record { record, .. }) = scanner.step() {
+    while let Ok(rsl_core_protocol::format::Step::Record { record, .. }) = scanner.step() {
         records.push(record);
     }
     records

@@ -9,7 +9,7 @@ use std::thread;
 use bytes::Bytes;
 use compat_tests::golden;
 use libtest_mimic::{Failed, Trial};
-use rsl_core::wire::{Message, encode_packet};
+use rsl_core_protocol::wire::{Message, encode_packet};
 use serde_json::{Map, Value, json};
 
 pub(crate) fn trials(dir: &Path) -> Vec<Trial> {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use compat_tests::native;
 use libtest_mimic::{Failed, Trial};
-use rsl_core::wire::{CHECKSUM_FROM, message_checksum};
+use rsl_core_protocol::wire::{CHECKSUM_FROM, message_checksum};
 use serde_json::Value;
 
 pub(crate) fn trials(dir: &Path) -> Vec<Trial> {

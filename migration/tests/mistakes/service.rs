@@ -95,7 +95,7 @@ impl Timed for Keys {
 
 impl StateDigest for Keys {
     fn digest(&self) -> StoreResult<u64> {
-        Ok(rsl_core::wire::checksum(&serde_json::to_vec(&self.values)?))
+        Ok(rsl_core_protocol::wire::checksum(&serde_json::to_vec(&self.values)?))
     }
 }
 

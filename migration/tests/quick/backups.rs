@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use rsl_core::replicated::{Application, StateDigest, StoreResult, restore_backup};
-use rsl_core::storage::{CheckpointReader, Listing, OsDisk};
 use rsl_core::testing::TestSet;
+use rsl_core_storage::{CheckpointReader, Listing, OsDisk};
 
 use crate::stores::{block_on, json, rsl, text};
 

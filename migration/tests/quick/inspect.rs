@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use migration::inspect::inspect_json;
 use migration::inspect::restart::Members;
-use rsl_core::format::{CheckpointHeader, Identity, Record};
 use rsl_core::types::{
     Ballot, Configuration, Decree, DirectoryId, MemberId, MemberSet, Node, ProtocolVersion, SetClaim, SetId,
     SetProposal,
 };
-use rsl_core::wire::{Header, Vote, VoteContent};
+use rsl_core_protocol::format::{CheckpointHeader, Identity, Record};
+use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use serde_json::Value;
 
 fn rsl(arguments: &[&str], path: &Path) -> Output {

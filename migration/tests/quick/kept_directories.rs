@@ -7,8 +7,8 @@ use std::process::Command;
 
 use migration::inspect::inspect_json;
 use migration::inspect::restart::Members;
-use rsl_core::format::Record;
-use rsl_core::storage::{OsDisk, Takeover, read_record};
+use rsl_core_protocol::format::Record;
+use rsl_core_storage::{OsDisk, Takeover, read_record};
 use serde_json::Value;
 use test_support::until_ok;
 

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use rsl_core::format::{JOURNAL_FILE, LEGACY_GUARD_FILE};
+use rsl_core_protocol::format::{JOURNAL_FILE, LEGACY_GUARD_FILE};
 
 use crate::fixture::{Plan, READY_TIMEOUT, RSL, Set, check_upgrade, is_stable, legacy, ours};
 

@@ -7,8 +7,8 @@ use migration::host::Member;
 use migration::host::ports::lease;
 use migration::inspect::dir::WorkingDir;
 use migration::inspect::restart::{Members, plan_start};
-use rsl_core::format::Promise;
 use rsl_core::types::{Ballot, Decree, Position};
+use rsl_core_protocol::format::Promise;
 use test_support::until;
 
 use crate::fixture::{Plan, RSL, Set, State, ours, state};

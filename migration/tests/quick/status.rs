@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use migration::host::ports;
 use rsl_core::types::{Ballot, Decree, DirectoryId, MemberId, Position, ProtocolVersion, SetId};
-use rsl_core::wire::{Announcement, Header, LogRange, Message, StatusResponse};
+use rsl_core_protocol::wire::{Announcement, Header, LogRange, Message, StatusResponse};
 use serde_json::Value;
 
 fn learn_port(version: ProtocolVersion, id: &str) -> (String, JoinHandle<Vec<u8>>) {

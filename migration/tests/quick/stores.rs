@@ -11,8 +11,8 @@ use std::process::Command;
 use rsl_core::replicated::{
     Batch, DiskApplication, Notes, OnDisk, Snapshot, StoreResult, Until, restore_backup_until,
 };
-use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::testing::TestSet;
+use rsl_core_storage::{CheckpointReader, OsDisk};
 use serde_json::Value;
 
 const RSL: &str = env!("CARGO_BIN_EXE_rsl");

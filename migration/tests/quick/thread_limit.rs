@@ -8,9 +8,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 
 use migration::host::{Template, ports};
-use rsl_core::net::admin::{Way, ask};
 use rsl_core::types::Decree;
-use rsl_core::wire::admin::{Answer, Request};
+use rsl_core_net::admin::{Way, ask};
+use rsl_core_protocol::wire::admin::{Answer, Request};
 use test_support::until;
 
 use crate::fixture::{ANSWER_TIMEOUT, Plan, RSL, Set};

@@ -1,7 +1,7 @@
 //! A secondary executes slowly, so that chosen votes wait in its logs. Copying a checkpoint
 //! meanwhile must not make it delete those logs [STOR-56] [STOR-57].
 
-use rsl_core::storage::{Listing, OsDisk};
+use rsl_core_storage::{Listing, OsDisk};
 use test_support::until;
 
 use crate::fixture::{Plan, ours};

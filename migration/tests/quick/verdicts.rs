@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use migration::inspect::dir::WorkingDir;
 use migration::inspect::restart::{Members, plan_start};
-use rsl_core::format::Record;
-use rsl_core::storage::{Disk, OsDisk, make_checkpoint};
 use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, Node, ProtocolVersion};
-use rsl_core::wire::{Header, Vote, VoteContent};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::wire::{Header, Vote, VoteContent};
+use rsl_core_storage::{Disk, OsDisk, make_checkpoint};
 
 const MEMBERS: &str = "1@127.0.0.1:20000,2@127.0.0.1:20010,3@127.0.0.1:20020";
 const TOOLS: [&[&str]; 5] = [

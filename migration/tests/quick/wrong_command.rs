@@ -9,8 +9,8 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rsl_core::replicated::{Application, Timed};
-use rsl_core::storage::{CheckpointReader, OsDisk};
 use rsl_core::testing::TestSet;
+use rsl_core_storage::{CheckpointReader, OsDisk};
 use serde_json::Value;
 
 const WRONG: &str = "DELETE\n\x1b[2J";

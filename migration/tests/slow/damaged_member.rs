@@ -6,8 +6,8 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rsl_core::format::{CheckpointHeader, Promise};
 use rsl_core::types::{Ballot, Decree, Position};
+use rsl_core_protocol::format::{CheckpointHeader, Promise};
 use test_support::until;
 
 use crate::fixture::{ANSWER_TIMEOUT, Plan, Set, legacy, newest_file, ours};

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use migration::host::ports::lease;
 use migration::host::{Cluster, Host, HostSettings, Member};
-use rsl_core::format::{IDENTITY_FILE, PROGRESS_FILE, Progress};
-use rsl_core::storage::{OsDisk, read_lineage, read_record};
 use rsl_core::types::SetId;
+use rsl_core_protocol::format::{IDENTITY_FILE, PROGRESS_FILE, Progress};
+use rsl_core_storage::{OsDisk, read_lineage, read_record};
 use serde_json::Value;
 use test_support::until_ok;
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use migration::host::Member;
-use rsl_core::storage::{OsDisk, read_record};
+use rsl_core_storage::{OsDisk, read_record};
 use serde_json::Value;
 
 use crate::fixture::{Plan, RSL, Set, is_stable, legacy, newest_file, ours};

@@ -13,8 +13,8 @@ use std::io::{Seek as _, Write as _};
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use rsl_core::wire::admin::{Answer, HEAD, MAGIC, MAX_ANSWER, Request, read_frame, size};
-use rsl_core::wire::{DecodeError, EncodeError};
+use rsl_core_protocol::wire::admin::{Answer, HEAD, MAGIC, MAX_ANSWER, Request, read_frame, size};
+use rsl_core_protocol::wire::{DecodeError, EncodeError};
 
 use crate::pipe_note::{PREFIX, PipeNote};
 

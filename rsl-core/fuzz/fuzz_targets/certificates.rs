@@ -7,7 +7,7 @@ use std::fs;
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
-use rsl_core::net::tls::{CertificateSource, Tls};
+use rsl_core_net::tls::{CertificateSource, Tls};
 use tempfile::TempDir;
 
 /// No certificate with this thumbprint is known.

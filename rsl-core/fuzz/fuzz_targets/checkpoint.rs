@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use rsl_core::format::{BodyLayout, CheckpointHeader, PAGE};
 use rsl_core_fuzz::with_message_checksums;
+use rsl_core_protocol::format::{BodyLayout, CheckpointHeader, PAGE};
 
 fuzz_target!(|data: &[u8]| {
     let Some((&mode, file)) = data.split_first() else { return };

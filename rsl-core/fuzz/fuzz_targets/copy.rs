@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use rsl_core::format::CheckpointHeader;
-use rsl_core::storage::{CheckpointReader, CopyRequest, Directory, Disk, MemDisk, OpenMode, copy_checkpoint};
 use rsl_core::types::{Ballot, Decree};
 use rsl_core_fuzz::with_message_checksums;
+use rsl_core_protocol::format::CheckpointHeader;
+use rsl_core_storage::{CheckpointReader, CopyRequest, Directory, Disk, MemDisk, OpenMode, copy_checkpoint};
 
 const DATA: &str = "/data";
 

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use rsl_core::format::JournalBlock;
-use rsl_core::storage::{Journal, MemDisk, set_damaged_journal_aside};
-use rsl_core::wire::checksum;
+use rsl_core_protocol::format::JournalBlock;
+use rsl_core_protocol::wire::checksum;
+use rsl_core_storage::{Journal, MemDisk, set_damaged_journal_aside};
 
 /// Where the checksum is in a block.
 const SUM: std::ops::Range<usize> = 16..24;

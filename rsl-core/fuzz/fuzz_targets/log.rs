@@ -4,8 +4,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use rsl_core::format::{LogScanner, PAGE, Record, RecordStream, Step, round_to_page};
 use rsl_core_fuzz::with_message_checksums;
+use rsl_core_protocol::format::{LogScanner, PAGE, Record, RecordStream, Step, round_to_page};
 
 fuzz_target!(|data: &[u8]| {
     let Some((&mode, log)) = data.split_first() else { return };

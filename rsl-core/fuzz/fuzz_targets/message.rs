@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use rsl_core::types::{MemberSet, ProtocolVersion};
-use rsl_core::wire::{
+use rsl_core_protocol::wire::{
     CookieLimit, EncodeError, Message, RawHeader, Vote, checksum, decode_member_set, encode_member_set,
 };
 
@@ -42,7 +42,7 @@ fn check_vote(vote: &Vote, bytes: &Bytes) {
     assert_eq!(vote.requests().count(), vote.request_count() as usize);
     assert!(vote.requests().all(|request| !request.is_empty()));
     for version in ProtocolVersion::ALL {
-        let header = rsl_core::wire::Header { version, ..*vote.header() };
+        let header = rsl_core_protocol::wire::Header { version, ..*vote.header() };
         match vote.repropose(header, vote.cookie().clone()) {
             Ok(again) => {
                 assert!(again.same_value(vote) && again.checksum_is_valid() && !again.relinquish());

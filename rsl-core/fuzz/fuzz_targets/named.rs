@@ -6,8 +6,8 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use rsl_core::types::Ballot;
-use rsl_core::wire::{Announcement, Kind, Message, Named, Parcel, lane_trailer, offered_lane};
 use rsl_core_fuzz::sealed;
+use rsl_core_protocol::wire::{Announcement, Kind, Message, Named, Parcel, lane_trailer, offered_lane};
 
 /// A message of an earlier release lacks the fields that were added since, and is sent again with them.
 const MAX_ADDED_BYTES: usize = 64;

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use rsl_core::wire::{
+use rsl_core_protocol::wire::{
     DecodeError, Message, PACKET_HEADER_SIZE, PREFIX_SIZE, PacketDecoder, checksum, encode_packet, learn,
     packet_limit,
 };

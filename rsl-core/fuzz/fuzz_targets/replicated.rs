@@ -11,9 +11,9 @@ mod digest_record;
 mod positions;
 
 use libfuzzer_sys::fuzz_target;
-use rsl_core::node::replicated::{Clients, Kind, Notebook, Position, Request, Time, read_head};
 use rsl_core::types::{self, Decree, SetId};
 use rsl_core_fuzz::NOTE_SEPARATOR;
+use rsl_core_node::replicated::{Clients, Kind, Notebook, Position, Request, Time, read_head};
 
 use crate::digest_record::DigestRecord;
 use crate::positions::SetHash;

@@ -8,14 +8,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
-use rsl_core::format::{CheckpointHeader, Record};
-use rsl_core::storage::{
+use rsl_core::types::{Ballot, Configuration, Decree, ProtocolVersion};
+use rsl_core_fuzz::with_message_checksums;
+use rsl_core_protocol::format::{CheckpointHeader, Record};
+use rsl_core_protocol::wire::{Header, Vote, VoteContent};
+use rsl_core_storage::{
     CheckpointReader, Directory, MemDisk, RestoreSettings, RestoreTarget, Restored, Retention, SaveAnswer,
     restore,
 };
-use rsl_core::types::{Ballot, Configuration, Decree, ProtocolVersion};
-use rsl_core::wire::{Header, Vote, VoteContent};
-use rsl_core_fuzz::with_message_checksums;
 
 const DATA: &str = "/data";
 

@@ -8,10 +8,10 @@ use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
 use libfuzzer_sys::fuzz_target;
-use rsl_core::net::tls::{CertificateSource, Thumbprint};
 use rsl_core::replicated::{Member, Settings};
 use rsl_core::settings::check;
 use rsl_core::types::{CommandPosition, MemberId, SetId};
+use rsl_core_net::tls::{CertificateSource, Thumbprint};
 
 fuzz_target!(|data: &[u8]| {
     let text = String::from_utf8_lossy(data);

@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use rsl_core::format::{
+use rsl_core::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
+use rsl_core_fuzz::sealed;
+use rsl_core_protocol::format::{
     DirectoryRecord, ExecutionNote, FileName, Identity, JournalMark, LegacyName, Lineage, Progress, Promise,
     Repairs, copy_mark, parse_copy_mark,
 };
-use rsl_core::storage::{
+use rsl_core_protocol::wire::{Header, Vote, VoteContent, checksum};
+use rsl_core_storage::{
     CheckpointReader, CheckpointWriter, Directory, MemDisk, NewCheckpoint, StoredPosition,
 };
-use rsl_core::types::{Ballot, Configuration, Decree, MemberId, ProtocolVersion};
-use rsl_core::wire::{Header, Vote, VoteContent, checksum};
-use rsl_core_fuzz::sealed;
 
 fuzz_target!(|data: &[u8]| {
     for file in [Bytes::copy_from_slice(data), sealed(data)] {

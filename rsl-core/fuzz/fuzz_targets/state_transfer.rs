@@ -4,8 +4,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use rsl_core::node::files::{receive_state, send_state};
-use rsl_core::wire::checksum;
+use rsl_core_node::files::{receive_state, send_state};
+use rsl_core_protocol::wire::checksum;
 
 fuzz_target!(|data: &[u8]| {
     let (mut rest, mut state) = (data, Vec::new());

@@ -8,7 +8,7 @@
 mod frame;
 
 use libfuzzer_sys::fuzz_target;
-use rsl_core::wire::{self, LaneAddress};
+use rsl_core_protocol::wire::{self, LaneAddress};
 
 use crate::frame::{Frame, MAX_PAYLOAD};
 

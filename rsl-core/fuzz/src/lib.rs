@@ -3,7 +3,7 @@
 pub mod state;
 
 use bytes::Bytes;
-use rsl_core::wire::{MAGIC, checksum, message_checksum};
+use rsl_core_protocol::wire::{MAGIC, checksum, message_checksum};
 
 /// Where the magic number is in a message.
 const MAGIC_AT: usize = 14;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rsl_core::storage::{Disk, OpenMode};
+use rsl_core_storage::{Disk, OpenMode};
 use rsl_persistent_memory::PersistentMemory;
 
 const RECORD: usize = 512;
@@ -30,7 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 /// The median and the 99th percentile.
 fn measure(disk: &dyn Disk, path: &Path) -> std::io::Result<[Duration; 2]> {
-    let file: Arc<dyn rsl_core::storage::DiskFile> = disk.open(path, OpenMode::Create)?;
+    let file: Arc<dyn rsl_core_storage::DiskFile> = disk.open(path, OpenMode::Create)?;
     file.write_at(0, &vec![0; RECORD * COUNT])?;
     file.sync()?;
     let record = [0x5A; RECORD];

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use rsl_core::format::ReadAt;
-use rsl_core::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk};
+use rsl_core_protocol::format::ReadAt;
+use rsl_core_storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk};
 
 use crate::map::Map;
 
@@ -148,7 +148,7 @@ impl DiskFile for MappedFile {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use rsl_core::format::read_exact_at;
+    use rsl_core_protocol::format::read_exact_at;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `disk.rs` | [`PersistentMemory`]: a [`Disk`](rsl_core::storage::Disk) whose files are mapped |
+//! | `disk.rs` | [`PersistentMemory`]: a [`Disk`](rsl_core_storage::Disk) whose files are mapped |
 //! | `map.rs` | the mapping of a file |
 //! | `flush.rs` | the instructions that write cache lines back |
 //!

@@ -11,8 +11,8 @@ use std::os::fd::RawFd;
 use mio::event::Source;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
-use rsl_core::net::lane::Lane;
-use rsl_core::wire::LaneAddress;
+use rsl_core_net::lane::Lane;
+use rsl_core_protocol::wire::LaneAddress;
 use sideway::ibverbs::device_context::Mtu;
 
 use crate::buffers::SIZE;

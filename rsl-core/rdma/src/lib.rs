@@ -31,8 +31,8 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use rsl_core::net::lane::{Lane, Lanes};
 use rsl_core::replica::Setup;
+use rsl_core_net::lane::{Lane, Lanes};
 
 use device::Port;
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::Ipv4Addr;
 
-use rsl_core::net::lane::Lane;
+use rsl_core_net::lane::Lane;
 
 /// There is no port here.
 #[derive(Debug)]

@@ -73,13 +73,16 @@ mod testing;
 mod tests;
 
 pub use crate::engine::{Absence, LogFileInfo, Role, Status, StopReason};
+pub use crate::net::lane::Lanes;
 #[cfg(feature = "tls")]
-pub use crate::net::tls::{CertificateSource, Tls, TlsError};
+pub use crate::net::tls::{CertificateSource, Thumbprint, ThumbprintError, Tls, TlsError};
 pub use crate::runtime::{
     LogThread, LogWork, NativeThreads, Priority, ThreadSpawner, ThreadsWithStack, end_idle_threads,
 };
 pub use crate::settings::{ByteSize, Config, ConfigBuilder, ConfigError, Setup};
-pub use crate::storage::{SaveAnswer, StoredPosition};
+pub use crate::storage::{
+    DirectoryError, Disk, LockError, RestoreError, RestoreReason, SaveAnswer, SaveReplayError, StoredPosition,
+};
 #[cfg(feature = "replicated")]
 pub(crate) use api::ReplicaHost;
 pub(crate) use api::timer;

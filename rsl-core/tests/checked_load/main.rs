@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use clients::{Clients, WritesAt};
 use members::{FOUNDERS, IDS, Members, Options, PAUSE};
 use network::Cut;
-use rsl_core::net::tls::{CertificateSource, Thumbprint, Tls};
+use rsl_core::replica::{CertificateSource, Thumbprint, Tls};
 use rsl_core::replicated::{OnDisk, restore_backup};
 use store::{Add, DiskStore, Store, Sums};
 

@@ -6,12 +6,12 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 
-use rsl_core::format::{
+use rsl_core::types::{Ballot, CommandPosition, Decree, Fork, ProtocolVersion};
+use rsl_core_protocol::format::{
     DirectoryRecord, ExecutionNote, FileNote, Identity, JournalBlock, JournalKey, JournalMark, Lineage,
     MemberRecord, Progress, Promise, Repair, Repairs, Subject, Unfinished, encode_defunct,
 };
-use rsl_core::storage::{CheckpointWriter, Directory, MemDisk, NewCheckpoint};
-use rsl_core::types::{Ballot, CommandPosition, Decree, Fork, ProtocolVersion};
+use rsl_core_storage::{CheckpointWriter, Directory, MemDisk, NewCheckpoint};
 
 use crate::legacy::Samples;
 use crate::{DIRECTORY, Dump, OTHER_SET, SET, claim, member, position};

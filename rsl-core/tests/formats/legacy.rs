@@ -7,9 +7,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rsl_core::format::{CheckpointHeader, Record};
 use rsl_core::types::{Ballot, Configuration, Decree, MemberId, MemberSet, Node, Position, ProtocolVersion};
-use rsl_core::wire::{
+use rsl_core_protocol::format::{CheckpointHeader, Record};
+use rsl_core_protocol::wire::{
     Bootstrap, Header, Join, LogRange, Message, Prepare, PrepareAccepted, StatusResponse, Vote, VoteContent,
     encode_packet,
 };

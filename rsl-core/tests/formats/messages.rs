@@ -4,10 +4,10 @@
 use std::net::Ipv4Addr;
 use std::num::NonZeroU32;
 
-use rsl_core::node::files::send_state;
 use rsl_core::types::{Ballot, Decree, ProtocolVersion};
-use rsl_core::wire::admin::{Answer, Description, Edit, Findings, Leadership, Request};
-use rsl_core::wire::{
+use rsl_core_node::files::send_state;
+use rsl_core_protocol::wire::admin::{Answer, Description, Edit, Findings, Leadership, Request};
+use rsl_core_protocol::wire::{
     Announcement, Header, LaneAddress, Link, ListHash, Message, Named, Reach, Refusal, Reminder,
     ServiceReport, Statement, Supplement, Vote, VoteContent, VotingStatus, offer_lane,
 };

@@ -1,8 +1,8 @@
 //! What `Replicated` puts into log entries and checkpoints beside the bytes of the application.
 
-use rsl_core::node::replicated::{Clients, Key, Kind, RequestId, Rules, Time};
-use rsl_core::storage::StoredPosition;
 use rsl_core::types::{CommandPosition, Decree};
+use rsl_core_node::replicated::{Clients, Key, Kind, RequestId, Rules, Time};
+use rsl_core_storage::StoredPosition;
 
 use crate::{Dump, SET};
 

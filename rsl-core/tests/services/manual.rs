@@ -141,7 +141,7 @@ async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<
     let certificates = data.join("certs");
     fs::create_dir_all(&certificates)?;
     fs::write(certificates.join("rsl.pem"), own.cert.pem() + &own.signing_key.serialize_pem())?;
-    let thumbprint = rsl_core::net::tls::Thumbprint::sha1(own.cert.der()).to_string();
+    let thumbprint = rsl_core::replica::Thumbprint::sha1(own.cert.der()).to_string();
     rsl_core::replica::Tls::process()
         .set_source(rsl_core::replica::CertificateSource::Directory(certificates))?;
     let probes = "127.0.0.1:0";

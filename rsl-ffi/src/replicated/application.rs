@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::{Condvar, Mutex};
-use rsl_core::node::replicated::Store;
 use rsl_core::replicated::{Batch, Codec, Notes, Replicable, Snapshot, StateDigest, StoreResult, bindings};
+use rsl_core_node::replicated::Store;
 use smallvec::SmallVec;
 
 use super::callback::{IS_TRUSTED, Inside, Opaque, ValueChecking, checked, reading, writing, written};

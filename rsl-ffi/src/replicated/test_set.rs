@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use rsl_core::node::replicated::Store;
 use rsl_core::replicated::bindings;
 use rsl_core::testing::TestSet;
+use rsl_core_node::replicated::Store;
 
 use super::application::{Command, Foreign, Released};
 use super::callback::{Inside, written};

@@ -1,8 +1,8 @@
 //! What a replica may say of its own accord, and what an answer tells of the question.
 
-use rsl_core::engine::{Destination, Engine, Status};
 use rsl_core::types::MemberId;
-use rsl_core::wire::Message;
+use rsl_core_protocol::engine::{Destination, Engine, Status};
+use rsl_core_protocol::wire::Message;
 
 use super::capture::{Capture, Event, What};
 use super::test_replica::Said;

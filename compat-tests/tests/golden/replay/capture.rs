@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use libtest_mimic::Failed;
-use rsl_core::format::{Record, RecordStream};
 use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
-use rsl_core::wire::{Message, PacketDecoder, packet_limit};
+use rsl_core_protocol::format::{Record, RecordStream};
+use rsl_core_protocol::wire::{Message, PacketDecoder, packet_limit};
 use serde_json::Value;
 
 /// A recorded run.

@@ -1,6 +1,6 @@
 //! When a message of the core says what a recorded one says.
 
-use rsl_core::wire::{Message, StatusResponse, Vote};
+use rsl_core_protocol::wire::{Message, StatusResponse, Vote};
 
 /// All fields; not the age of the last vote, nor what a checksum covers beside the fields.
 pub(crate) fn says_the_same(ours: &Message, theirs: &Message) -> bool {

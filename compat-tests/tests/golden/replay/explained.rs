@@ -9,9 +9,9 @@
 //! Where a deviation leads the conversation another way the rest of it cannot be compared: see
 //! [`leads_elsewhere`].
 
-use rsl_core::engine::Status;
 use rsl_core::types::{Ballot, Decree};
-use rsl_core::wire::{Header, Join, LogRange, Message, PrepareAccepted, StatusResponse, Vote};
+use rsl_core_protocol::engine::Status;
+use rsl_core_protocol::wire::{Header, Join, LogRange, Message, PrepareAccepted, StatusResponse, Vote};
 
 /// Why the conversation goes another way from where legacy said `theirs`, if it does for a reason: the core
 /// is in this state and has said `said` to the same replica.

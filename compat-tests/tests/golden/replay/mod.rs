@@ -13,7 +13,7 @@ use std::path::Path;
 
 use legacy_model::LegacyModel;
 use libtest_mimic::{Failed, Trial};
-use rsl_core::engine::{Consensus, Engine};
+use rsl_core_protocol::engine::{Consensus, Engine};
 
 use capture::Capture;
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use libtest_mimic::Failed;
-use rsl_core::engine::{
+use rsl_core::types::{Instant, MemberId};
+use rsl_core_protocol::engine::{
     BootstrapToken, ChangeToken, Command, ConnectionId, Consensus, Destination, Direction, Input, Origin,
     Request, RequestToken, StopReason,
 };
-use rsl_core::storage::{MemDisk, Retention};
-use rsl_core::types::{Instant, MemberId};
-use rsl_core::wire::{Message, Vote};
+use rsl_core_protocol::wire::{Message, Vote};
+use rsl_core_storage::{MemDisk, Retention};
 
 use super::admissible::{fits, is_surplus, payload_of_answer};
 use super::capture::{Capture, Event, What};

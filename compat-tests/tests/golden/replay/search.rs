@@ -1,7 +1,7 @@
 //! The orders in which a replica may have looked at what it had received, and the search for one that
 //! explains a record.
 
-use rsl_core::engine::ConnectionId;
+use rsl_core_protocol::engine::ConnectionId;
 
 use super::player::Deviation;
 

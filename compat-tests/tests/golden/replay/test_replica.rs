@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use migration::host_state::HostState;
-use rsl_core::engine::{
+use rsl_core::types::{Decree, Instant, MemberId, MemberSet, ProtocolVersion};
+use rsl_core_protocol::engine::{
     Answer, Apply, Consensus, Destination, Effect, FetchId, FetchKind, FetchOutcome, Input, Origin, Outbox,
     PeerLink, Question, SaveOutcome, SaveRequest, Settings, Status, StopReason,
 };
-use rsl_core::storage::{
+use rsl_core_protocol::wire::{Message, PrimaryCookie, Vote};
+use rsl_core_storage::{
     CheckpointWriter, CopyRequest, Directory, LogWriter, MemDisk, NewCheckpoint, RestoreSettings,
     RestoreTarget, Retention, copy_checkpoint, restore,
 };
-use rsl_core::types::{Decree, Instant, MemberId, MemberSet, ProtocolVersion};
-use rsl_core::wire::{Message, PrimaryCookie, Vote};
 
 /// Where the data is on the disk.
 const DIRECTORY: &str = "data";
@@ -400,7 +400,7 @@ impl<C: Consensus> TestReplica<C> {
         let request = CopyRequest { decree, size, promised, max_header: 100 << 20 };
         let info =
             copy_checkpoint(&self.directory, request, &mut &stream[..]).map_err(|error| error.to_string())?;
-        self.settle(vec![Input::Command(rsl_core::engine::Command::InstallCheckpoint(info))])
+        self.settle(vec![Input::Command(rsl_core_protocol::engine::Command::InstallCheckpoint(info))])
     }
 }
 

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use libtest_mimic::Failed;
-use rsl_core::format::round_to_page;
-use rsl_core::wire::{
+use rsl_core_protocol::format::round_to_page;
+use rsl_core_protocol::wire::{
     Message, PREFIX_SIZE, PacketDecoder, encode_packet, learn, message_checksum, packet_limit,
 };
 use serde_json::Value;

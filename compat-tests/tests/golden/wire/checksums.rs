@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use libtest_mimic::Failed;
-use rsl_core::wire::{Checksum, checksum, combine};
+use rsl_core_protocol::wire::{Checksum, checksum, combine};
 use serde_json::Value;
 
 use super::expect::{number, text, unsigned};

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use libtest_mimic::Failed;
 use rsl_core::types::{MemberSet, ProtocolVersion};
-use rsl_core::wire::{Header, LogRange, Message, RawHeader, Vote};
+use rsl_core_protocol::wire::{Header, LogRange, Message, RawHeader, Vote};
 use serde_json::{Map, Value, json};
 
 /// What is said of a message.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use libtest_mimic::Failed;
-use rsl_core::wire::Message;
+use rsl_core_protocol::wire::Message;
 use serde_json::Value;
 
 use super::expect::{differences, of_malformed, say, text};

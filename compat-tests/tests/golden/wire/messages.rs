@@ -5,10 +5,10 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use libtest_mimic::Failed;
-use rsl_core::format::round_to_page;
 use rsl_core::types::{MemberSet, ProtocolVersion};
-use rsl_core::wire::codec::{Reader, put_ballot, put_member_id};
-use rsl_core::wire::{
+use rsl_core_protocol::format::round_to_page;
+use rsl_core_protocol::wire::codec::{Reader, put_ballot, put_member_id};
+use rsl_core_protocol::wire::{
     CookieLimit, Message, PacketDecoder, decode_member_set, encode_member_set, encode_packet,
     message_checksum, packet_limit,
 };

@@ -5,7 +5,7 @@ use std::path::Path;
 use compat_tests::probes::{PROBES, Reaction, legacy, stream};
 use libtest_mimic::Failed;
 use rsl_core::types::ProtocolVersion;
-use rsl_core::wire::{Message, PacketDecoder, packet_limit};
+use rsl_core_protocol::wire::{Message, PacketDecoder, packet_limit};
 
 use super::expect::{list, text};
 use super::{json, listed, summary};

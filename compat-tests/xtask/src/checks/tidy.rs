@@ -292,7 +292,7 @@ const LAYERS: &[Layer] = &[
     Layer { layer: "compat-tests/xtask/src/languages", never: &["crate::packages", "crate::suites"] },
     Layer { layer: "compat-tests/xtask/src/packages", never: &["crate::platforms", "crate::suites"] },
     // The boundary is over the driver and the offline tools; what they consist of is none of its business.
-    Layer { layer: "rsl-ffi/src", never: &["crate::engine", "crate::wire", "crate::format", "crate::net"] },
+    Layer { layer: "rsl-ffi/src", never: &["crate::engine", "crate::wire", "crate::format", "rsl_core_net"] },
 ];
 
 fn layering(source: &Source, add: &mut dyn FnMut(usize, String)) -> Result<()> {
@@ -472,10 +472,10 @@ mod tests {
 
     #[test]
     fn the_c_abi_is_over_the_driver() {
-        for code in ["use rsl_core::engine::StopReason;", "fn f() { rsl_core::wire::checksum(b); }"] {
+        for code in ["use rsl_core_protocol::engine::StopReason;", "fn f() { rsl_core_net::bind(b); }"] {
             assert_eq!(findings("rsl-ffi/src/calls.rs", &format!("//! Calls.\n{code}\n")).len(), 1, "{code}");
         }
-        let fine = "//! Calls.\nuse rsl_core::{checksum, replica::Replica, storage::OsDisk};\nuse crate::log::notify;\n";
+        let fine = "//! Calls.\nuse rsl_core::{checksum, replica::Replica};\nuse rsl_core_storage::OsDisk;\nuse crate::log::notify;\n";
         assert_eq!(findings("rsl-ffi/src/calls.rs", fine), [""; 0]);
     }
 

@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use rsl_core::net::tls::{CertificateSource, Thumbprint, Tls};
+use rsl_core::replica::{CertificateSource, Thumbprint, Tls};
 use rsl_core::replicated::{Application, Member, Replicated, Settings};
 
 use crate::accounts::Accounts;

@@ -3,8 +3,8 @@
 use std::str::FromStr;
 use std::time::Duration;
 
-use rsl_core::node::replicated::Time;
 use rsl_core::types::{CommandPosition, Decree};
+use rsl_core_node::replicated::Time;
 
 use super::{explained, unquoted};
 

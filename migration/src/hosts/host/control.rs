@@ -4,7 +4,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use rsl_core::net::before_read;
+use rsl_core_net::before_read;
 use serde_json::Value;
 
 use super::HostError;

@@ -177,7 +177,7 @@ mod tests {
     use std::net::TcpStream;
 
     use rsl_core::types::{Ballot, Decree, ProtocolVersion};
-    use rsl_core::wire::{Header, Message, encode_packet};
+    use rsl_core_protocol::wire::{Header, Message, encode_packet};
 
     use super::*;
     use crate::hosts::host::ports;

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use rsl_core::wire::{PACKET_HEADER_SIZE, PREFIX_SIZE, RawHeader};
+use rsl_core_protocol::wire::{PACKET_HEADER_SIZE, PREFIX_SIZE, RawHeader};
 
 use super::network::{CLOSE_POLL_INTERVAL, Direction, Rules};
 use super::stream::Stream;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf as _, BytesMut};
 use parking_lot::Mutex;
-use rsl_core::net::before_read;
 use rsl_core::replica::Tls;
+use rsl_core_net::before_read;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, ServerConnection};
 

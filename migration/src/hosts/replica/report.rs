@@ -1,8 +1,8 @@
 //! Builds the control port's answers: the JSON objects of the host contract.
 
-use rsl_core::engine::{LogFileInfo, Role, Status};
 use rsl_core::replica::{PeerHealth, Replica, Span};
 use rsl_core::types::{Ballot, Decree, MemberId, Node};
+use rsl_core_protocol::engine::{LogFileInfo, Role, Status};
 use serde_json::{Value, json};
 
 use super::load::Outcome;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use rsl_core::storage::{OsDisk, read_promise};
+use rsl_core_storage::{OsDisk, read_promise};
 use serde_json::Value;
 
 use super::legacy::{Start, member_dir};

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use rsl_core::format::IDENTITY_FILE;
-use rsl_core::storage::Note;
+use rsl_core_protocol::format::IDENTITY_FILE;
+use rsl_core_storage::Note;
 
 use super::ledger::Votes;
 use super::plan::Side;
@@ -167,9 +167,9 @@ fn is_droppable_tail(note: &Note, state: State, line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rsl_core::format::Record;
     use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion};
-    use rsl_core::wire::{Header, Vote, VoteContent};
+    use rsl_core_protocol::format::Record;
+    use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 
     /// Returns a log of three votes, and the end offset of each.
     fn three_votes() -> (Vec<u8>, Vec<usize>) {
@@ -198,7 +198,7 @@ mod tests {
             }
             let first = examine(dir.path(), "1", Side::Old, Side::New, State::Stopped, &[]).unwrap().0;
             write(IDENTITY_FILE, b"");
-            write(rsl_core::format::LEGACY_GUARD_FILE, b"");
+            write(rsl_core_protocol::format::LEGACY_GUARD_FILE, b"");
             let back = examine(dir.path(), "1", Side::New, Side::Old, State::Stopped, &[first]).unwrap().0;
             assert_eq!(back.refused.is_none(), is_release, "{back:?}");
         }

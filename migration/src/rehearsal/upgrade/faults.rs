@@ -6,7 +6,7 @@ use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rsl_core::format::round_to_page;
+use rsl_core_protocol::format::round_to_page;
 
 use super::fleet::{Fleet, STEP_TIMEOUT};
 use super::plan::Way;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use rsl_core::net::learn::{LearnTimeouts, status_with};
 use rsl_core::replica::Tls;
 use rsl_core::types::ProtocolVersion;
-use rsl_core::wire::{Header, Message};
+use rsl_core_net::learn::{LearnTimeouts, status_with};
+use rsl_core_protocol::wire::{Header, Message};
 use serde_json::Value;
 
 use super::checks::{Check, Findings};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use rsl_core::format;
 use rsl_core::types::{Decree, MemberSet};
-use rsl_core::wire::{Checksum, Vote};
+use rsl_core_protocol::format;
+use rsl_core_protocol::wire::{Checksum, Vote};
 
 use crate::tool::inspect::checkpoint::CheckpointView;
 use crate::tool::inspect::log::{Body, Entry, Found};

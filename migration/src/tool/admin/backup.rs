@@ -5,15 +5,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use rsl_core::net::learn::LearnTimeouts;
-use rsl_core::node::files::Watch;
 use rsl_core::replica::{
     Copying, check_backup_path, write_backup, write_state_backup, write_unchecked_backup,
 };
-use rsl_core::storage::tools::{Exactly, is_unchecked, require_new_file};
-use rsl_core::storage::{CheckpointReader, ToolDisk};
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::{Answer, Request};
+use rsl_core_net::learn::LearnTimeouts;
+use rsl_core_node::files::Watch;
+use rsl_core_protocol::wire::admin::{Answer, Request};
+use rsl_core_storage::tools::{Exactly, is_unchecked, require_new_file};
+use rsl_core_storage::{CheckpointReader, ToolDisk};
 use serde_json::json;
 
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use rsl_core::node::samples_differ;
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::{Findings, Request};
-use rsl_core::wire::{Checked, ServiceReport};
+use rsl_core_node::samples_differ;
+use rsl_core_protocol::wire::admin::{Findings, Request};
+use rsl_core_protocol::wire::{Checked, ServiceReport};
 use serde_json::json;
 
 use super::set::{Set, Step};

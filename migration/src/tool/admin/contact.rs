@@ -5,12 +5,12 @@ use std::net::SocketAddrV4;
 use std::path::{Component, Path, PathBuf, Prefix};
 use std::time::Duration;
 
-use rsl_core::net::admin::{self, Way};
-use rsl_core::net::learn::LearnTimeouts;
 use rsl_core::replica::Tls;
 use rsl_core::types::{Ballot, Decree, MemberId, SetId};
-use rsl_core::wire::StatusResponse;
-use rsl_core::wire::admin::{Answer, Description, Findings, Request, Wanted};
+use rsl_core_net::admin::{self, Way};
+use rsl_core_net::learn::LearnTimeouts;
+use rsl_core_protocol::wire::StatusResponse;
+use rsl_core_protocol::wire::admin::{Answer, Description, Findings, Request, Wanted};
 
 use crate::common::text_input::values::address;
 use crate::tool::ask;

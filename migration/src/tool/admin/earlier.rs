@@ -14,10 +14,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rsl_core::node::is_same_place;
 use rsl_core::types::{Decree, MemberId, MemberSet, Node};
-use rsl_core::wire::StatusResponse;
-use rsl_core::wire::admin::{Description, Edit};
+use rsl_core_node::is_same_place;
+use rsl_core_protocol::wire::StatusResponse;
+use rsl_core_protocol::wire::admin::{Description, Edit};
 
 use super::contact::{Contact, RUNS_LEGACY, UNCONFIRMED, legacy_status};
 use super::savers::READY_TIMEOUT;

@@ -1,7 +1,7 @@
 //! What `rsl member list` says about the setting `max_set_version`.
 
 use rsl_core::types::MemberId;
-use rsl_core::wire::admin::Findings;
+use rsl_core_protocol::wire::admin::Findings;
 use serde_json::{Value, json};
 
 use super::contact::Contact;
@@ -84,7 +84,7 @@ impl Hold {
 
 #[cfg(test)]
 mod tests {
-    use rsl_core::wire::{ServiceReport, StateReport};
+    use rsl_core_protocol::wire::{ServiceReport, StateReport};
 
     use super::*;
 

@@ -4,11 +4,11 @@
 
 use std::process::ExitCode;
 
-use rsl_core::node::{check_list, could_found_second_set, is_met, is_same_place};
 use rsl_core::settings::forms::member_entries;
 use rsl_core::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion};
-use rsl_core::wire::Obstacle;
-use rsl_core::wire::admin::{Edit, Request};
+use rsl_core_node::{check_list, could_found_second_set, is_met, is_same_place};
+use rsl_core_protocol::wire::Obstacle;
+use rsl_core_protocol::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
 
 use super::backup::give_checkpoint;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::{Findings, Request};
+use rsl_core_protocol::wire::admin::{Findings, Request};
 use serde_json::json;
 
 use super::contact::with_reasons;

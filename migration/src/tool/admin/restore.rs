@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use clap::error::ErrorKind;
 use rsl_core::replica::{NewDirectories, find_restore_point};
-use rsl_core::storage::tools::{RestorePoint, Until, member_directory, restored_members};
-use rsl_core::storage::{CheckpointReader, Disk, ToolDisk};
 use rsl_core::types::{Decree, MemberId, Node};
+use rsl_core_storage::tools::{RestorePoint, Until, member_directory, restored_members};
+use rsl_core_storage::{CheckpointReader, Disk, ToolDisk};
 use serde_json::json;
 
 use super::{Done, escaped, finish, member_id};

@@ -7,8 +7,8 @@
 use std::time::{Duration, Instant};
 
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::Checked;
-use rsl_core::wire::admin::{Findings, Request};
+use rsl_core_protocol::wire::Checked;
+use rsl_core_protocol::wire::admin::{Findings, Request};
 
 use super::contact::Contact;
 use super::set::{Set, Step};

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use rsl_core::types::{Decree, MemberId, MemberSet, Node, SetId};
-use rsl_core::wire::admin::Request;
+use rsl_core_protocol::wire::admin::Request;
 
 use super::contact::{Contact, MIN_CONFIRMATION_TIMEOUT, RUNS_LEGACY, with_reasons};
 use crate::common::output;

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rsl_core::format::Repair;
-use rsl_core::node::replicated::cure_of_unreadable;
-use rsl_core::storage::tools::{cancel_skip, order_skip, without_history};
-use rsl_core::storage::{Disk, ToolDisk, read_execution, read_repairs};
 use rsl_core::types::{CommandPosition, MemberId};
+use rsl_core_node::replicated::cure_of_unreadable;
+use rsl_core_protocol::format::Repair;
+use rsl_core_storage::tools::{cancel_skip, order_skip, without_history};
+use rsl_core_storage::{Disk, ToolDisk, read_execution, read_repairs};
 use serde_json::json;
 
 use super::{Done, escaped, finish, member_id};

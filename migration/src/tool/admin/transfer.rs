@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use rsl_core::types::{Decree, MemberId};
-use rsl_core::wire::admin::Request;
+use rsl_core_protocol::wire::admin::Request;
 use serde_json::json;
 
 use super::contact::{Contact, RUNS_LEGACY, with_reasons};

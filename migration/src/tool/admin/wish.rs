@@ -5,10 +5,10 @@ use std::io::IsTerminal as _;
 use std::time::Instant;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use rsl_core::node::{is_met, is_settled};
 use rsl_core::types::{MemberId, MemberSet, Node};
-use rsl_core::wire::Obstacle;
-use rsl_core::wire::admin::{Answer, Edit, Request, Wanted};
+use rsl_core_node::{is_met, is_settled};
+use rsl_core_protocol::wire::Obstacle;
+use rsl_core_protocol::wire::admin::{Answer, Edit, Request, Wanted};
 
 use super::contact::{Contact, Unanswered, with_reasons};
 use super::earlier::check_moves;

@@ -6,8 +6,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use rsl_core::replica::make_private;
-use rsl_core::storage::Disk;
 use rsl_core::types::{Decree, SetId};
+use rsl_core_storage::Disk;
 
 use super::Args;
 use super::bases::{Bases, NEEDS_CHECKPOINT, Pace, State};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use rsl_core::node::replicated::Time;
+use rsl_core_node::replicated::Time;
 
 use super::clock::TOLERANCE;
 use super::copy::{Copier, Known, Outcome};

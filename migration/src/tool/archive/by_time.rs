@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use rsl_core::node::replicated::{Dating, Time, TimePlace, TimeSearch};
 use rsl_core::types::{CommandPosition, Decree};
+use rsl_core_node::replicated::{Dating, Time, TimePlace, TimeSearch};
 
 use super::outline::{NO_LIMIT, Outline};
 use super::plan::NoPlan;

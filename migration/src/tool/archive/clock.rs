@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use rsl_core::node::replicated::Time;
+use rsl_core_node::replicated::Time;
 use serde::{Deserialize, Serialize};
 
 /// Clocks that differ by less than this agree.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io::{self, BufReader};
 use std::time::{Duration, Instant};
 
-use rsl_core::format::{Record, RecordStream};
-use rsl_core::node::replicated::Request;
 use rsl_core::types::{Decree, SetId};
-use rsl_core::wire::Message;
-use rsl_core::wire::admin::Findings;
+use rsl_core_node::replicated::Request;
+use rsl_core_protocol::format::{Record, RecordStream};
+use rsl_core_protocol::wire::Message;
+use rsl_core_protocol::wire::admin::Findings;
 
 use super::follower::open;
 use super::members::{Member, View};

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use rsl_core::format::{CheckpointHeader, PAGE};
-use rsl_core::net::admin::{self, Way};
-use rsl_core::node::files::Watch;
 use rsl_core::replica::Tls;
-use rsl_core::storage::tools::{BackupFile, Exactly};
-use rsl_core::storage::{CheckpointReader, Disk, StoredPosition};
 use rsl_core::types::{Decree, MemberId, SetId};
-use rsl_core::wire::Message;
-use rsl_core::wire::admin::{Answer, KEEP_ALIVE, Request};
+use rsl_core_net::admin::{self, Way};
+use rsl_core_node::files::Watch;
+use rsl_core_protocol::format::{CheckpointHeader, PAGE};
+use rsl_core_protocol::wire::Message;
+use rsl_core_protocol::wire::admin::{Answer, KEEP_ALIVE, Request};
+use rsl_core_storage::tools::{BackupFile, Exactly};
+use rsl_core_storage::{CheckpointReader, Disk, StoredPosition};
 
 use super::confirm::is_unsound;
 use super::follower::open;

@@ -8,11 +8,11 @@ use std::io::{self, BufReader};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rsl_core::format::{RecordStream, StreamError};
-use rsl_core::net::learn::{self, LearnCanceller, LearnError, LearnStream};
-use rsl_core::node::replicated::Time;
 use rsl_core::types::{Decree, MemberId, Position, SetId};
-use rsl_core::wire::{Header, Message, Vote};
+use rsl_core_net::learn::{self, LearnCanceller, LearnError, LearnStream};
+use rsl_core_node::replicated::Time;
+use rsl_core_protocol::format::{RecordStream, StreamError};
+use rsl_core_protocol::wire::{Header, Message, Vote};
 
 use super::members::{Member, Members, TIMEOUT, View, checkpoint_of};
 use super::progress::Progress;

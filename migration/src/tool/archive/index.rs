@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use rsl_core::format::read_exact_at;
-use rsl_core::storage::{Disk, OpenMode};
-use rsl_core::wire::checksum;
+use rsl_core_protocol::format::read_exact_at;
+use rsl_core_protocol::wire::checksum;
+use rsl_core_storage::{Disk, OpenMode};
 use serde::{Deserialize, Serialize};
 
 use super::clock::Dates;

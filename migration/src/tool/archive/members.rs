@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-use rsl_core::net::admin::{self, Way};
 use rsl_core::replica::Tls;
 use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, SetId};
-use rsl_core::wire::admin::{Answer, Description, Findings, Request};
+use rsl_core_net::admin::{self, Way};
+use rsl_core_protocol::wire::admin::{Answer, Description, Findings, Request};
 
 use crate::tool::ask;
 

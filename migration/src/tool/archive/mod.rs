@@ -49,7 +49,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
-use rsl_core::storage::{Disk, ToolDisk};
+use rsl_core_storage::{Disk, ToolDisk};
 
 pub(crate) use names::is_archive;
 pub(crate) use plan::plan;

@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rsl_core::storage::{Disk, ToolDisk};
 use rsl_core::types::{Decree, SetId};
+use rsl_core_storage::{Disk, ToolDisk};
 
 /// It sorts before the segments, so a program that copies in order takes it first, and the copied index
 /// promises nothing that the copied segments lack.

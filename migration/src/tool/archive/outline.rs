@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rsl_core::node::replicated::{Clients, Rules, Time, load_head};
-use rsl_core::storage::{CheckpointReader, Disk};
 use rsl_core::types::{Decree, SetId};
+use rsl_core_node::replicated::{Clients, Rules, Time, load_head};
+use rsl_core_storage::{CheckpointReader, Disk};
 
 use super::index::{Index, IndexError};
 use super::names::{Base, INDEX, Listing, segment_name};

@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use rsl_core::node::replicated::TIMEKEEPING;
-use rsl_core::storage::Disk;
-use rsl_core::storage::tools::{ChosenVotes, RestorePoint};
 use rsl_core::types::{CommandPosition, Decree, SetId};
-use rsl_core::wire::Vote;
+use rsl_core_node::replicated::TIMEKEEPING;
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::Disk;
+use rsl_core_storage::tools::{ChosenVotes, RestorePoint};
 
 use super::by_time::Rule;
 use super::names::Base;

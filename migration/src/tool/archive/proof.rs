@@ -8,9 +8,9 @@
 
 use std::collections::VecDeque;
 
-use rsl_core::format::Record;
 use rsl_core::types::{Ballot, Decree};
-use rsl_core::wire::{Header, Vote};
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::wire::{Header, Vote};
 
 /// No primary has more than this in flight, in bytes.
 const MAX_UNPROVED: u64 = 4 << 30;

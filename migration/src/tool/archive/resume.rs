@@ -4,10 +4,10 @@ use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use rsl_core::format::{LOCK_FILE, OWNER_FILE};
-use rsl_core::node::replicated::Time;
-use rsl_core::storage::tools::create_directories;
-use rsl_core::storage::{DirLock, Disk, LockError, OpenMode};
+use rsl_core_node::replicated::Time;
+use rsl_core_protocol::format::{LOCK_FILE, OWNER_FILE};
+use rsl_core_storage::tools::create_directories;
+use rsl_core_storage::{DirLock, Disk, LockError, OpenMode};
 
 use super::clock::Dates;
 use super::index::Index;

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rsl_core::storage::Disk;
+use rsl_core_storage::Disk;
 
 use super::names::{Base, Listing, segment_name};
 use super::outline::{Depth, check_base};

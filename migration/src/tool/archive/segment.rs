@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use rsl_core::node::replicated::Time;
-use rsl_core::storage::{Disk, DiskFile, OpenMode};
 use rsl_core::types::{Decree, SetId};
-use rsl_core::wire::{Vote, checksum};
+use rsl_core_node::replicated::Time;
+use rsl_core_protocol::wire::{Vote, checksum};
+use rsl_core_storage::{Disk, DiskFile, OpenMode};
 
 use super::names::segment_name;
 

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rsl_core::node::replicated::Time;
-use rsl_core::storage::{Disk, ToolDisk};
 use rsl_core::types::{CommandPosition, Decree};
-use rsl_core::wire::Vote;
+use rsl_core_node::replicated::Time;
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{Disk, ToolDisk};
 use serde_json::{Value, json};
 
 use super::outline::{Depth, Outline, Range};

@@ -4,10 +4,10 @@
 use std::io::Seek as _;
 use std::path::Path;
 
-use rsl_core::node::replicated::{Basis, DigestRecord, Kind, Request, load_head, saved_by};
-use rsl_core::storage::{CheckpointReader, Disk, OpenMode};
 use rsl_core::types::Decree;
-use rsl_core::wire::Vote;
+use rsl_core_node::replicated::{Basis, DigestRecord, Kind, Request, load_head, saved_by};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::{CheckpointReader, Disk, OpenMode};
 use serde::{Deserialize, Serialize};
 
 use super::names::Base;

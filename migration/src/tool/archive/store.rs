@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use rsl_core::storage::{Disk, DiskFile, OpenMode};
 use rsl_core::types::{Decree, SetId};
+use rsl_core_storage::{Disk, DiskFile, OpenMode};
 
 use super::clock::{Calendar, Clock, TOLERANCE};
 use super::index::{FORMAT, Index, Notes, write_whole};

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use rsl_core::types::Decree;
-use rsl_core::wire::Vote;
+use rsl_core_protocol::wire::Vote;
 
 const MAX_COUNT: usize = 32;
 /// The newest vote is kept even if it is longer.

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use rsl_core::format::Identity;
 use rsl_core::types::{Configuration, MemberId};
+use rsl_core_protocol::format::Identity;
 
 use crate::common::tls::TlsArgs;
 use crate::tool::ask;

@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use rsl_core::format::{
+use rsl_core::types::{Ballot, Configuration, Decree, MemberSet, ProtocolVersion};
+use rsl_core_protocol::format::{
     DirectoryRecord, IDENTITY_FILE, LEGACY_GUARD_FILE, LOCK_FILE, OWNER_FILE, PROMISE_FILE,
 };
-use rsl_core::storage::tools::{journal_problem, read_chosen};
-use rsl_core::storage::{
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::tools::{journal_problem, read_chosen};
+use rsl_core_storage::{
     CheckpointReader, Disk, IdentityAtStart, LegacyBarrier, Note, PlannedStart, Takeover, ToolDisk,
     difference, read_promise, read_record,
 };
-use rsl_core::types::{Ballot, Configuration, Decree, MemberSet, ProtocolVersion};
-use rsl_core::wire::Vote;
 use serde_json::json;
 
 use self::missed_changes::{Missed, Others};

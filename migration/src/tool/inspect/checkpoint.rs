@@ -8,14 +8,14 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use rsl_core::format::{
+use rsl_core::types::{Ballot, Decree, ProtocolVersion};
+use rsl_core_protocol::format::{
     BLOCK_CHECKSUM, BodyError, BodyLayout, HeaderFields, HeaderPrefix, PAGE, SavedFields, header_len,
     round_to_page, unverified_next_vote,
 };
-use rsl_core::storage::StoredPosition;
-use rsl_core::types::{Ballot, Decree, ProtocolVersion};
-use rsl_core::wire::codec::Reader;
-use rsl_core::wire::{Checksum, DecodeError, RawHeader, Vote, message_checksum};
+use rsl_core_protocol::wire::codec::Reader;
+use rsl_core_protocol::wire::{Checksum, DecodeError, RawHeader, Vote, message_checksum};
+use rsl_core_storage::StoredPosition;
 
 use super::app::Payload;
 use super::log::{ChecksumState, count_garbage_in_ids, kind};

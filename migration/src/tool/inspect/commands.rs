@@ -7,11 +7,11 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
-use rsl_core::node::replicated::{Basis, Kind, Request, RequestId, Time, load_head};
-use rsl_core::storage::tools::{journal_problem, read_chosen, without_history};
-use rsl_core::storage::{CheckpointReader, Disk, Listing, ToolDisk};
 use rsl_core::types::{CommandPosition, Decree, Escaped};
-use rsl_core::wire::Vote;
+use rsl_core_node::replicated::{Basis, Kind, Request, RequestId, Time, load_head};
+use rsl_core_protocol::wire::Vote;
+use rsl_core_storage::tools::{journal_problem, read_chosen, without_history};
+use rsl_core_storage::{CheckpointReader, Disk, Listing, ToolDisk};
 use serde_json::{Value, json};
 
 use super::json::add_hex_for_large_numbers;

@@ -4,13 +4,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rsl_core::format::{
+use rsl_core::types::Decree;
+use rsl_core_protocol::format::{
     DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, TEMP_DIRECTORY, decode_defunct,
 };
-use rsl_core::storage::ToolDisk;
-use rsl_core::storage::tools::without_history;
-use rsl_core::storage::{SIGN_DIRECTORY, SIGN_FILE};
-use rsl_core::types::Decree;
+use rsl_core_storage::ToolDisk;
+use rsl_core_storage::tools::without_history;
+use rsl_core_storage::{SIGN_DIRECTORY, SIGN_FILE};
 
 /// The type of a file, according to its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

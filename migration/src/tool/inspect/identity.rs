@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use rsl_core::format::{IDENTITY_FILE, Identity};
-use rsl_core::storage::{IdentityAtStart, ToolDisk, read_lineage};
 use rsl_core::types::SetClaim;
+use rsl_core_protocol::format::{IDENTITY_FILE, Identity};
+use rsl_core_storage::{IdentityAtStart, ToolDisk, read_lineage};
 use serde_json::{Value, json};
 
 use super::json::{Fields, ballot};

@@ -6,9 +6,9 @@
 //! JSON numbers as floating point, so a number too large for that gets an extra field with its 16
 //! hex digits.
 
-use rsl_core::format;
 use rsl_core::types::{Ballot, MemberSet, ProtocolVersion};
-use rsl_core::wire::{MessageId, RawHeader, Vote};
+use rsl_core_protocol::format;
+use rsl_core_protocol::wire::{MessageId, RawHeader, Vote};
 use serde_json::{Map, Value, json};
 
 use super::log::{Body, ChecksumState, Entry, Found, Record};

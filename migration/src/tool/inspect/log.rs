@@ -10,8 +10,10 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use rsl_core::format::{self, PAGE, RecordId, record_head, round_to_page};
-use rsl_core::wire::{CHECKSUM_FROM, Checksum, DecodeError, MessageId, RawHeader, Vote, string_id_fields};
+use rsl_core_protocol::format::{self, PAGE, RecordId, record_head, round_to_page};
+use rsl_core_protocol::wire::{
+    CHECKSUM_FROM, Checksum, DecodeError, MessageId, RawHeader, Vote, string_id_fields,
+};
 
 /// Records longer than this many bytes are checksummed but not decoded.
 const MAX_DECODED_LEN: u64 = 256 << 20;
@@ -218,7 +220,7 @@ impl LogWalker {
             });
         }
         let bytes = self.read(offset..end)?;
-        let computed = rsl_core::wire::message_checksum(&bytes);
+        let computed = rsl_core_protocol::wire::message_checksum(&bytes);
         let checksum = ChecksumState::of(raw.header.checksum, computed);
         let garbage_in_ids = count_garbage_in_ids(&bytes, &raw);
         Ok(Record { raw, version, checksum, body: decode(&bytes, &raw), padding_zero, garbage_in_ids })

@@ -35,8 +35,8 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rsl_core::format::IDENTITY_FILE;
 use rsl_core::types::MemberSet;
+use rsl_core_protocol::format::IDENTITY_FILE;
 use serde_json::json;
 
 use crate::common::member::Member;

@@ -4,11 +4,11 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use rsl_core::format::Promise;
-use rsl_core::storage::{
+use rsl_core::types::{Ballot, Configuration, Escaped, MemberSet, Position, ProtocolVersion};
+use rsl_core_protocol::format::Promise;
+use rsl_core_storage::{
     CheckpointReader, Disk, IdentityAtStart, Note, Plan, PlannedStart, StoredPosition, ToolDisk, tools,
 };
-use rsl_core::types::{Ballot, Configuration, Escaped, MemberSet, Position, ProtocolVersion};
 use serde_json::{Value, json};
 
 use super::app::Payload;

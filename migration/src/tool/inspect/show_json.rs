@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use rsl_core::wire::Vote;
+use rsl_core_protocol::wire::Vote;
 use serde_json::{Value, json};
 
 use super::app::{Payload, state_json};

@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
-use rsl_core::format;
 use rsl_core::types::{Configuration, MemberSet, ProtocolVersion};
-use rsl_core::wire::Vote;
+use rsl_core_protocol::format;
+use rsl_core_protocol::wire::Vote;
 
 use super::app::{Payload, state_json};
 use super::checkpoint::{Checkpoint, CheckpointView, NextVote};

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use rsl_core::format::FileName;
-use rsl_core::storage::{CheckpointReader, PlannedStart, StoredPosition, ToolDisk};
+use rsl_core_protocol::format::FileName;
+use rsl_core_storage::{CheckpointReader, PlannedStart, StoredPosition, ToolDisk};
 use serde_json::{Value, json};
 
 /// The position that a checkpoint points to. `None` if it holds a state, or is damaged, which a survey

@@ -5,10 +5,10 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use rsl_core::format::{DEFUNCT_FILE, IDENTITY_FILE, TEMP_DIRECTORY, decode_defunct};
-use rsl_core::storage::tools::journal_problem;
-use rsl_core::storage::{CheckpointReader, IdentityAtStart, ToolDisk};
 use rsl_core::types::{Decree, ProtocolVersion};
+use rsl_core_protocol::format::{DEFUNCT_FILE, IDENTITY_FILE, TEMP_DIRECTORY, decode_defunct};
+use rsl_core_storage::tools::journal_problem;
+use rsl_core_storage::{CheckpointReader, IdentityAtStart, ToolDisk};
 
 use super::checkpoint::{Checkpoint, CheckpointView};
 use super::dir::{Kind, WorkingDir};
@@ -205,7 +205,7 @@ pub fn survey(path: &Path, show: &mut dyn Show) -> io::Result<(Surveyed, Problem
         if let Some(line) = identity::damage(&IdentityAtStart::read(&ToolDisk::InPlace, path)) {
             problems.add(line);
         }
-        if let Some(line) = rsl_core::storage::difference(&ToolDisk::InPlace, path) {
+        if let Some(line) = rsl_core_storage::difference(&ToolDisk::InPlace, path) {
             problems.add(line);
         }
         if let Some(line) = journal_problem(&ToolDisk::InPlace, path) {

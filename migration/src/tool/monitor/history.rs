@@ -5,7 +5,7 @@ use std::net::ToSocketAddrs as _;
 use std::time::{Duration, Instant};
 
 use rsl_core::types::MemberSet;
-use rsl_core::wire::admin::Description;
+use rsl_core_protocol::wire::admin::Description;
 
 use crate::tool::ask::{self, Answer};
 

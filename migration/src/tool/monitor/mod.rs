@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rsl_core::types::{Decree, MemberSet};
-use rsl_core::wire::admin::Description;
+use rsl_core_protocol::wire::admin::Description;
 
 use crate::common::output;
 use crate::common::text_input::values::{duration, listen_address};

@@ -16,10 +16,10 @@ use std::process::Command;
 use migration::host::ports;
 use migration::host::{Host, HostSettings, Member};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
-use rsl_core::net::admin::{self, Way};
-use rsl_core::net::tls::Thumbprint;
-use rsl_core::storage::{OsDisk, read_record};
-use rsl_core::wire::admin::{Answer, Edit, Request};
+use rsl_core_net::admin::{self, Way};
+use rsl_core_net::tls::Thumbprint;
+use rsl_core_protocol::wire::admin::{Answer, Edit, Request};
+use rsl_core_storage::{OsDisk, read_record};
 use serde_json::Value;
 use test_support::until_ok;
 

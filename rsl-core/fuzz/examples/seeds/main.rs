@@ -7,7 +7,7 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 
-use rsl_core::wire::encode_packet;
+use rsl_core_protocol::wire::encode_packet;
 use serde_json::Value;
 
 /// Longest seed in bytes: libFuzzer works best with short ones.

@@ -3,22 +3,22 @@
 use std::net::Ipv4Addr;
 
 use bytes::Bytes;
-use rsl_core::format::{
+use rsl_core::replicated::Application as _;
+use rsl_core::types::{Ballot, Decree, DirectoryId, MemberId, MemberSet, Node, ProtocolVersion, SetId};
+use rsl_core_fuzz::NOTE_SEPARATOR;
+use rsl_core_fuzz::state::State;
+use rsl_core_node::files::send_state;
+use rsl_core_node::replicated::{Clients, Kind, RequestId, Time};
+use rsl_core_protocol::format::{
     ExecutionNote, FileNote, Identity, JournalBlock, JournalKey, JournalMark, Lineage, Progress, Promise,
     Repairs,
 };
-use rsl_core::node::files::send_state;
-use rsl_core::node::replicated::{Clients, Kind, RequestId, Time};
-use rsl_core::replicated::Application as _;
-use rsl_core::storage::StoredPosition;
-use rsl_core::types::{Ballot, Decree, DirectoryId, MemberId, MemberSet, Node, ProtocolVersion, SetId};
-use rsl_core::wire::admin::{Answer, Description, Edit, Request};
-use rsl_core::wire::{
+use rsl_core_protocol::wire::admin::{Answer, Description, Edit, Request};
+use rsl_core_protocol::wire::{
     Announcement, BatchId, Doubt, Forward, Header, InquiryResponse, LaneAddress, LogRange, Message, Named,
     Placement, ReadIndexResponse, StatusResponse, offer_lane,
 };
-use rsl_core_fuzz::NOTE_SEPARATOR;
-use rsl_core_fuzz::state::State;
+use rsl_core_storage::StoredPosition;
 
 use super::Result;
 

@@ -52,6 +52,7 @@ impl Replica {
     ///
     /// # Errors
     /// Like [`start`](Replica::start).
+    #[doc(hidden)]
     pub fn start_core<C: Consensus + 'static>(
         setup: Setup,
         machine: Arc<dyn StateMachine>,

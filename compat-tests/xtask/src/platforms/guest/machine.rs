@@ -52,7 +52,7 @@ impl Guest {
     pub(super) fn start(name: &'static str, network: Option<u8>, role: &Role) -> Result<Guest> {
         let mut command = Command::new(root().join("compat-tests/toolchain/guest.sh"));
         command
-            .args([name, "env", "RSL_LOG=info,rsl_core::net=debug"])
+            .args([name, "env", "RSL_LOG=info,rsl_core_net=debug"])
             .args(matches!(role, Role::Removal { .. }).then(preload_removed_card).transpose()?)
             .arg(without_symbols(&program_inside()?)?)
             .args(role.arguments());

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use rsl_core::node::replicated::{Basis, Kind, Time};
+use rsl_core_node::replicated::{Basis, Kind, Time};
 
 use super::super::clock::{Calendar, Now};
 use super::super::names::{Base, INDEX};

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use rsl_core::node::replicated::{Clients, Kind, Rules, Time};
-use rsl_core::storage::tools::ChosenVotes as _;
 use rsl_core::types::CommandPosition;
+use rsl_core_node::replicated::{Clients, Kind, Rules, Time};
+use rsl_core_storage::tools::ChosenVotes as _;
 
 use super::super::clock::{Calendar, Now};
 use super::super::names::{INDEX, segment_name};
@@ -351,7 +351,7 @@ fn skips_come_from_beyond_the_cut_and_beyond_a_gap() {
     let point = plan(&shared(&disk), Path::new(DIR), Some("15".parse().unwrap()), None).unwrap().point;
     let members = members();
     let directory = rsl_core::types::DirectoryId::from_bytes([1; 16]).unwrap();
-    let member = rsl_core::storage::tools::NewMember {
+    let member = rsl_core_storage::tools::NewMember {
         id: members.nodes[0].id,
         members: &members,
         token: "",
@@ -359,5 +359,5 @@ fn skips_come_from_beyond_the_cut_and_beyond_a_gap() {
         now: 0,
     };
     point.make(&path("new"), member).unwrap();
-    assert_eq!(rsl_core::storage::read_repairs(&disk, &path("new")).unwrap().skips, [at(11), at(12), at(13)]);
+    assert_eq!(rsl_core_storage::read_repairs(&disk, &path("new")).unwrap().skips, [at(11), at(12), at(13)]);
 }

@@ -3,9 +3,9 @@
 use std::io::{self, Write as _};
 use std::time::SystemTime;
 
-use rsl_core::node::replicated::{Basis, Clients, DigestRecord, Key, Kind, Rules, Time};
-use rsl_core::storage::tools::BackupFile;
-use rsl_core::storage::{CheckpointRewrite, MemDisk, SAVED_BY, made_header};
+use rsl_core_node::replicated::{Basis, Clients, DigestRecord, Key, Kind, Rules, Time};
+use rsl_core_storage::tools::BackupFile;
+use rsl_core_storage::{CheckpointRewrite, MemDisk, SAVED_BY, made_header};
 
 use super::super::names::Base;
 use super::super::standing::Standing;

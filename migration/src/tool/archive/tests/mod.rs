@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rsl_core::storage::{Disk, MemDisk};
 use rsl_core::types::{Ballot, Decree, MemberId, ProtocolVersion, SetId};
-use rsl_core::wire::{Header, Vote, VoteContent};
+use rsl_core_protocol::wire::{Header, Vote, VoteContent};
+use rsl_core_storage::{Disk, MemDisk};
 
 const DIR: &str = "/archive";
 const SET: SetId = SetId::derived(1, 2);

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use rsl_core::format::Record;
-use rsl_core::wire::Link;
+use rsl_core_protocol::format::Record;
+use rsl_core_protocol::wire::Link;
 
 use super::super::proof::Prover;
 use super::super::witnesses::Witnesses;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use rsl_core::node::replicated::Time;
-use rsl_core::storage::tools::{NewMember, read_chosen};
 use rsl_core::types::{CommandPosition, DirectoryId};
+use rsl_core_node::replicated::Time;
+use rsl_core_storage::tools::{NewMember, read_chosen};
 
 use super::super::outline::{Depth, NO_LIMIT, Outline};
 use super::super::plan::{Plan, plan};

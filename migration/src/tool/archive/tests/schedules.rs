@@ -8,9 +8,9 @@ use std::io;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
-use rsl_core::node::replicated::{Basis, Kind, Time};
-use rsl_core::storage::OpenMode;
-use rsl_core::storage::mem::PowerFailure;
+use rsl_core_node::replicated::{Basis, Kind, Time};
+use rsl_core_storage::OpenMode;
+use rsl_core_storage::mem::PowerFailure;
 
 use super::super::clock::Now;
 use super::super::outline::{Depth, Outline};

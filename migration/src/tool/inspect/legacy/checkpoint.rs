@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 
 use legacy_model::restart::Loaded;
-use rsl_core::format::{PAGE, round_to_page};
 use rsl_core::types::MAX_MEMBER_SET_COOKIE;
-use rsl_core::wire::{DecodeError, Vote};
+use rsl_core_protocol::format::{PAGE, round_to_page};
+use rsl_core_protocol::wire::{DecodeError, Vote};
 
 use crate::tool::inspect::app::Payload;
 use crate::tool::inspect::checkpoint::{BodyReader, Checkpoint, HeaderError, VoteError, blocks};

@@ -10,8 +10,8 @@ use std::io;
 
 use legacy_model::restart::{Crash, Files, Kind, Loaded, Restart, Stop};
 pub use legacy_model::restart::{LogRange, State};
-use rsl_core::format::{self, LEGACY_GUARD_FILE, RecordId, round_to_page};
 use rsl_core::types::ProtocolVersion;
+use rsl_core_protocol::format::{self, LEGACY_GUARD_FILE, RecordId, round_to_page};
 
 use super::dir::WorkingDir;
 use super::log::{Body, ChecksumState, Entry, Found, LogWalker, Record};
