@@ -276,7 +276,7 @@ typedef struct rsl_application {
   // JSON commands do not need this. Since ABI 1.18.
   uint32_t has_unordered_commands;
   // The version of the service that has last changed the digest on purpose, or 0. The build ignores the
-  // digests of lower versions, as with the setting `digest_since_version`. The higher of the two counts.
+  // digests of lower versions.
   // Since ABI 1.21.
   uint64_t digest_changed_in_service_version;
 } rsl_application;

@@ -161,20 +161,17 @@ tests:
         eval_time: 1h
         exp_samples:
           - { labels: '{alertname="RslHeldVersionFillsDisk",address=":1"}', value: 1 }
-  - name: an upgrade in which one member has no way back, and another drops a value
+  - name: an upgrade in which one member has no way back
     interval: 1m
     input_series:
       - { series: 'rsl_cannot_go_back{job="j",address=":1"}', values: 0x4 1x5 }
-      - { series: 'rsl_values_dropped{job="j",address=":1"}', values: 0x10 }
       - { series: 'rsl_cannot_go_back{job="j",address=":2"}', values: 0x10 }
-      - { series: 'rsl_values_dropped{job="j",address=":2"}', values: 0x4 1x5 }
     promql_expr_test:
       - { expr: ALERTS, eval_time: 4m, exp_samples: [] }
       - expr: count by (alertname, address) (ALERTS{alertstate="firing"})
         eval_time: 8m
         exp_samples:
           - { labels: '{alertname="RslCannotGoBack",address=":1"}', value: 1 }
-          - { labels: '{alertname="RslValuesDropped",address=":2"}', value: 1 }
   - name: a disk without bytes, one without inodes, one with enough of both, and one that has no limit on inodes
     interval: 1m
     input_series:

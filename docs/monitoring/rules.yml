@@ -195,14 +195,6 @@ groups:
           summary: "The version is held, but replica {{ $labels.replica }} at {{ $labels.address }} cannot go back to the earlier build"
           description: "It lacks the files of that build. Keep the directories of the members without this alert, because a rollback needs one."
           runbook: "docs/RECOVERY.md#a-member-cannot-go-back"
-      - alert: RslValuesDropped
-        expr: rsl_values_dropped == 1
-        labels:
-          severity: warning
-        annotations:
-          summary: "Replica {{ $labels.replica }} at {{ $labels.address }} has dropped a value of a command"
-          description: "Its build has no field for the value, and no digest checks the result. Its log names the value. Stop the upgrade."
-          runbook: "docs/RECOVERY.md#a-command-that-a-build-cannot-read"
       - alert: RslCertificateExpires
         expr: rsl_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels:

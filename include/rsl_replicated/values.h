@@ -24,7 +24,7 @@ using Notes = std::vector<std::pair<std::uint32_t, std::string>>;
 
 // With this result, a state declares the version of the service that has last changed its digest on purpose:
 //     static rsl::DigestChange digest_changed_in_service_version() { return {2}; }
-// The build then ignores the digests of lower versions, as with the setting digest_since_version. The higher of the two counts.
+// The build then ignores the digests of lower versions.
 struct DigestChange {
     std::uint32_t version = 0;
 };

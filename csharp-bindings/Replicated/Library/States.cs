@@ -142,9 +142,9 @@ public interface IVersionedState<TSelf, TCommand> : IVersionedState
 
 /// <summary>A versioned state whose digest has changed on purpose, for instance because it has lost a field.</summary>
 /// <remarks>
-/// The build ignores the digests of lower versions, as with the setting digest_since_version. The higher of the two counts. No digest
-/// then checks how it reads the commands of those versions. So it stops at a command in JSON that has a value without a field, unless
-/// that value is zero, false, empty or null, or a <see cref="RemovedFieldsAttribute"/> lists it.
+/// The build ignores the digests of lower versions. No digest then checks how it reads the commands of those versions. So it stops at
+/// a command in JSON that has a value without a field, unless that value is zero, false, empty or null, or a
+/// <see cref="RemovedFieldsAttribute"/> lists it.
 /// </remarks>
 /// <typeparam name="TSelf">The class that implements this interface.</typeparam>
 /// <typeparam name="TCommand">Its commands.</typeparam>

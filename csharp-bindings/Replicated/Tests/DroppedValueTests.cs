@@ -20,13 +20,13 @@ static class DroppedValueTests
         string why = await Stop<Declaring<Renamed, Plain>>(place.Alone());
         Contains("no field for its value `Amount`", why);
         Contains("a build that reads the command", why);
-        Contains("no field for its value `Trace`", await Stop<Declaring<Plain, Plain>>(WithSetting(place)));
+        Contains("no field for its value `Trace`", await Stop<Declaring<Plain, Plain>>(place.Alone()));
         // Its state has other names, so only the declaration exempts it from the digests in the log.
         Equal("900 50", await Amounts<Declaring<Listed, Renamed>, Renamed>(place.Alone()));
     }
 
     [Test]
-    static async Task AWrongDigestNamesTheValueAndTheSettingAloneRaisesAnAlert()
+    static async Task AWrongDigestNamesTheValue()
     {
         using Place place = await WithPayments(hasCheckpoint: false);
         await using (await Replicated.StartAsync<Second<Renamed, Plain>>(place.Alone()))
@@ -34,9 +34,15 @@ static class DroppedValueTests
             await Until(() => Alerts(place).Contains("another state"));
         }
         Contains("the value `Amount` in commands", Alerts(place));
-        Check(!Alerts(place).Contains("digest_since_version"), Alerts(place));
-        Equal("0 0", await Amounts<Second<Renamed, Plain>, Plain>(WithSetting(place)));
-        Contains("the value `Amount` of a command", Alerts(place));
+    }
+
+    [Test]
+    static async Task ALeftoverDigestSinceVersionFailsTheStartAndNamesItsSuccessor()
+    {
+        using Place place = new();
+        ReplicatedSettings settings = place.Alone();
+        settings["DigestSinceVersion"] = "2";
+        Contains("IChangedDigestState", (await Fails(Failure.Invalid, () => Replicated.StartAsync<First>(settings))).Message);
     }
 
     [Test]
@@ -51,7 +57,7 @@ static class DroppedValueTests
     static async Task TheLogDoesNotDropTheValueForWhichACheckpointWasRefused()
     {
         using Place place = await WithPayments(hasCheckpoint: true);
-        Contains("`Amount`, and has refused a checkpoint", await Stop<Second<Renamed, Renamed>>(WithSetting(place)));
+        Contains("`Amount`, and has refused a checkpoint", await Stop<Second<Renamed, Renamed>>(place.Alone()));
     }
 
     [Test]
@@ -128,13 +134,6 @@ static class DroppedValueTests
         await using var again = await Replicated.StartAsync<First>(place.Alone());
         await Until(() => again.CheckHealth().Readiness == Readiness.Ready);
         return place;
-    }
-
-    static ReplicatedSettings WithSetting(Place place)
-    {
-        ReplicatedSettings settings = place.Alone();
-        settings["digest_since_version"] = "2";
-        return settings;
     }
 
     static string Alerts(Place place) => string.Concat(place.Log.Entries.Where(entry => entry.Level == LogLevel.Critical).Select(entry => entry.Text));

@@ -44,7 +44,7 @@ static class UpgradeTests
         foreach (string alert in alerts)
         {
             Contains("`Fee.payments`", alert);
-            Check(!alert.Contains("digest_since_version"), alert);
+            Check(!alert.Contains("declare"), alert);
         }
         Check(!(await Alerts<Frozen<Emptied>>("1.2")).Contains("has no field"));
     }

@@ -283,8 +283,6 @@ impl MetricWriter<'_, '_> {
         self.loop_gauge("set_version_held", help, |sample| Some(sample.service?.is_version_held))?;
         let help = "1 while the version is held, and this member lacks the files for the earlier build";
         self.loop_gauge("cannot_go_back", help, |sample| Some(sample.service?.cannot_go_back))?;
-        let help = "1 if the setting digest_since_version has let this member drop a value of a command";
-        self.loop_gauge("values_dropped", help, |sample| Some(sample.service?.has_dropped_values))?;
         let help =
             "How far the clock of this member is ahead of those of a majority; negative if it is behind";
         self.loop_gauge("clock_skew_seconds", help, |sample| sample.service?.skew)?;

@@ -73,7 +73,7 @@ pub trait Application: Send + Sync + 'static {
 
     /// Returns the service version that has last changed the [digest](StateDigest) on purpose. Later builds
     /// return the same number, until one changes the digest again. The build then ignores the digests of
-    /// lower versions, as with the setting `digest_since_version`. The higher of the two counts.
+    /// lower versions.
     ///
     /// No digest checks how such a build reads the commands of those versions. So it stops at one that has a
     /// value without a field, unless [`json_codec!`](crate::json_codec) lists that value as removed.

@@ -29,6 +29,14 @@ pub enum ConfigError {
     /// No setting has this name.
     #[error("there is no setting {0:?}; `rsl settings` lists them")]
     Unknown(String),
+    /// The setting `digest_since_version` was given, under this spelling. Ignoring it would hold a build to
+    /// digests from which its operator meant to exempt it.
+    #[error(
+        "{0} has been removed, because it let a replay drop the values of commands. Delete it, and declare the \
+         version in the build: digest_changed_in_service_version in Rust, C and C++, or IChangedDigestState in \
+         C#. See docs/SERVICES.md#a-build-that-changes-the-digest"
+    )]
+    DigestSinceVersion(String),
     /// The text given for a setting cannot be parsed.
     #[error("{name} is {value:?}, expected is {expected}")]
     Malformed {

@@ -4,10 +4,12 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use super::value::is_blank;
-use super::{ALL, Config, Setting, Setup};
+use super::{ALL, Config, ConfigError, Setting, Setup};
 
 /// The environment variables that the library or the `rsl` tool reads, but that are not settings.
 const NON_SETTINGS: [&str; 3] = ["RSL_LOG", "RSL_TLS_CERTS", "RSL_TLS_PASSWORD"];
+/// The variable of a removed setting. It makes the start fail.
+const DIGEST_SINCE_VERSION: &str = "RSL_DIGEST_SINCE_VERSION";
 /// The environment variables that this project's own builds and tests use. Names that begin with `RSL_TEST_`
 /// or end in `_DIR` also count as such variables, and are not listed.
 const BUILD_VARIABLES: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
@@ -33,7 +35,7 @@ fn warning_for(written: &str) -> Option<String> {
     let is_setting = ALL.iter().any(|setting| setting.variable() == name);
     let is_listed = NON_SETTINGS.iter().chain(&BUILD_VARIABLES).any(|other| *other == name);
     let is_for_tests = name.starts_with("RSL_TEST_") || (name.ends_with("_DIR") && similar_setting.is_none());
-    if is_setting || is_listed || is_for_tests {
+    if is_setting || is_listed || is_for_tests || name == DIGEST_SINCE_VERSION {
         return None;
     }
 
@@ -63,6 +65,9 @@ impl Setup {
 
     /// Applies the variable of each setting. `read` looks a variable up by its name.
     pub(crate) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
+        if read(DIGEST_SINCE_VERSION).is_some_and(|value| !is_blank(&value)) {
+            self.refused_variable = Some(ConfigError::DigestSinceVersion(DIGEST_SINCE_VERSION.to_owned()));
+        }
         let before = self.config.clone();
         let defaults = Config::defaults(PathBuf::new());
         for (row, setting) in ALL.iter().enumerate() {

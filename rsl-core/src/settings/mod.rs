@@ -141,6 +141,9 @@ fn unit_in_name(name: &str) -> Option<&'static str> {
 impl Config {
     /// Sets the setting `name`. `spelled` is the name as the user wrote it, and appears in error messages.
     pub(crate) fn set(&mut self, name: &str, spelled: &str, value: &OsStr) -> Result<(), ConfigError> {
+        if normalized(name) == normalized("digest_since_version") {
+            return Err(ConfigError::DigestSinceVersion(spelled.to_owned()));
+        }
         let row = Setting::row(name).ok_or_else(|| ConfigError::Unknown(spelled.to_owned()))?;
         let setting = &ALL[row];
         let unit = unit_in_name(name);

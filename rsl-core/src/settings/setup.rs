@@ -30,6 +30,8 @@ pub struct Setup {
     /// The TLS environment variables, as (row in the settings table, value). They are not applied until the
     /// replica starts, because the program may still configure TLS itself.
     pub(crate) tls_variables: Vec<(usize, OsString)>,
+    /// Why an environment variable makes the start fail.
+    pub(crate) refused_variable: Option<ConfigError>,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
     pub(crate) members: Option<MemberSet>,
@@ -76,6 +78,7 @@ impl Setup {
             config,
             named: Vec::new(),
             tls_variables: Vec::new(),
+            refused_variable: None,
             version,
             node,
             members: None,

@@ -234,10 +234,6 @@ settings! {
         /// or `load` that loses data can cost you the logs that still had that data. A running member then
         /// also drops its old state before it loads a copy, and local reads wait for that load.
         prove_checkpoints: bool = "on", by bool;
-        /// Superseded: let a build of a `Replicated` service declare the version that has changed its digest.
-        /// With this setting at that version, the digests of lower versions are ignored too, but the member
-        /// drops a value of their commands for which it has no field, and only raises an alert.
-        digest_since_version: u32 = "0", by u32;
         /// The version of a `Replicated` service's set does not rise above this value, which may be 0. Set it
         /// to the present version during an upgrade, so that the earlier build can come back until you remove
         /// the setting. The lowest value of any member counts. Meanwhile the upgraded members keep all logs.

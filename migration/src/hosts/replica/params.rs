@@ -25,6 +25,9 @@ const FOR_TESTS: [(&str, &str); 13] = [
     ("member_id_in_working_dir", "off"),
 ];
 
+/// The flag of a removed setting. It is passed on, so that the library's error names the successor.
+const REMOVED_FLAG: &str = "digest-since-version";
+
 /// The flags given on the command line, in their order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SettingArgs(Vec<(String, OsString)>);
@@ -86,7 +89,8 @@ fn arg(setting: &Setting, flag: &str) -> Arg {
 impl FromArgMatches for SettingArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<SettingArgs, clap::Error> {
         let all = settings_with_flags().map(flags).flat_map(|(flag, other)| other.into_iter().chain([flag]));
-        let mut given: Vec<String> = all.filter(|flag| matches.contains_id(flag)).collect();
+        let mut given: Vec<String> =
+            all.chain([REMOVED_FLAG.to_owned()]).filter(|flag| matches.contains_id(flag)).collect();
         given.sort_by_key(|flag| matches.index_of(flag));
         let value = |flag: &String| Some((format!("--{flag}"), matches.get_one::<OsString>(flag)?.clone()));
         Ok(SettingArgs(given.iter().filter_map(value).collect()))
@@ -111,6 +115,9 @@ impl clap::Args for SettingArgs {
             }
         }
         command
+            .arg(
+                Arg::new(REMOVED_FLAG).long(REMOVED_FLAG).value_parser(OsStringValueParser::new()).hide(true),
+            )
             .mut_arg("memory-journal", |arg| arg.conflicts_with("journal"))
             .mut_arg("simulated-memory", |arg| arg.requires("memory-journal"))
             .mut_arg("trust-rdma-network", |arg| arg.requires("rdma"))

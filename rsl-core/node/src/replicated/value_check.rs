@@ -22,9 +22,6 @@ const CURE: &str = "Give a renamed field its earlier name. If the value is meant
 enum Strictness {
     /// The digests of the batch's version bind this build.
     Notes,
-    /// Only the setting `digest_since_version` exempts the build. Programs of earlier releases have that
-    /// setting, and cannot list a value as removed, so they must continue.
-    Alerts,
     /// The build itself declares that it has another digest.
     Stops,
 }
@@ -50,8 +47,6 @@ impl ValueCheck {
             service.unknown_values.lock().has_refused_any().then_some(Strictness::Notes)?
         } else if set_version < traits.digest_changed_in {
             Strictness::Stops
-        } else if set_version < service.checks().digest_since_version {
-            Strictness::Alerts
         } else {
             Strictness::Notes
         };
@@ -74,18 +69,7 @@ impl ValueCheck {
         if self.strictness == Strictness::Stops {
             return Err(io::Error::other(format!("this build has no field for its value `{shown}`. {CURE}")));
         }
-        let is_new = values.note_dropped(&shown, self.decree);
-        values.has_dropped_unchecked |= self.strictness == Strictness::Alerts;
-        drop(values);
-        if is_new && self.strictness == Strictness::Alerts {
-            tracing::error!(
-                alert = true,
-                see = "docs/RECOVERY.md#a-command-that-a-build-cannot-read",
-                "this build has no field for the value `{shown}` of a command in decree {}, and has dropped it. No \
-                 digest checks the result. Unless you meant to drop it, start the earlier build. {CURE}",
-                self.decree
-            );
-        }
+        values.note_dropped(&shown, self.decree);
         Ok(())
     }
 }
@@ -93,29 +77,25 @@ impl ValueCheck {
 #[cfg(all(test, not(rsl_loom)))]
 mod tests {
     use super::*;
-    use crate::shared::Checks;
 
     /// [V7-53]
     #[test]
     fn the_version_of_a_command_decides_how_it_is_checked() {
-        use Strictness::{Alerts, Notes, Stops};
+        use Strictness::{Notes, Stops};
         // The build has version 3. The results are for the commands of the versions 0 to 3.
-        for (digest_changed_in, digest_since_version, expected) in [
-            (0, 0, [Some(Notes), Some(Notes), Some(Notes), None]),
-            (2, 0, [Some(Stops), Some(Stops), Some(Notes), None]),
-            (0, 2, [Some(Alerts), Some(Alerts), Some(Notes), None]),
-            (1, 2, [Some(Stops), Some(Alerts), Some(Notes), None]),
-            (9, 1, [Some(Stops), Some(Stops), Some(Stops), None]),
+        for (digest_changed_in, expected) in [
+            (0, [Some(Notes), Some(Notes), Some(Notes), None]),
+            (2, [Some(Stops), Some(Stops), Some(Notes), None]),
+            (9, [Some(Stops), Some(Stops), Some(Stops), None]),
         ] {
             let service = Arc::<ServiceState>::default();
-            service.configure(Checks { digest_since_version, ..Checks::default() });
             let traits = Traits { version: 3, digest_changed_in, has_digest: true, ..Traits::default() };
             let check = |version| ValueCheck::of(&service, traits, version, Decree(1));
             assert_eq!([0, 1, 2, 3].map(|version| Some(check(version)?.strictness)), expected);
 
             service.attach(traits);
             let since = service.digest_kind().unwrap().since;
-            assert_eq!(since, digest_changed_in.max(digest_since_version).min(3));
+            assert_eq!(since, digest_changed_in.min(3));
 
             service.unknown_values.lock().note_refused("payments.amount");
             let own_version = check(3).unwrap();

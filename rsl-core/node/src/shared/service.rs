@@ -38,15 +38,13 @@ pub struct Traits {
 pub struct Checks {
     /// A checkpoint of a state in memory is published only after a fresh object has loaded it.
     pub proves_checkpoints: bool,
-    /// This build need not reproduce the digests of builds below this version.
-    pub digest_since_version: u32,
     /// The version of the set must not rise above this one.
     pub max_set_version: Option<u32>,
 }
 
 impl Default for Checks {
     fn default() -> Checks {
-        Checks { proves_checkpoints: true, digest_since_version: 0, max_set_version: None }
+        Checks { proves_checkpoints: true, max_set_version: None }
     }
 }
 

@@ -16,7 +16,7 @@ impl ServiceState {
     pub(crate) fn digest_kind(&self) -> Option<DigestKind> {
         let Traits { version, digest_scheme: scheme, digest_changed_in, .. } =
             *self.traits.get().filter(|traits| traits.has_digest)?;
-        let since = digest_changed_in.max(self.checks().digest_since_version).min(version);
+        let since = digest_changed_in.min(version);
         Some(DigestKind { version, since, scheme })
     }
 

@@ -16,8 +16,6 @@ pub(crate) struct UnknownValues {
     refused: BTreeSet<String>,
     /// The values that the present state has dropped from commands, each with the last decree that had one.
     dropped: BTreeMap<String, Decree>,
-    /// The present state has dropped a value from a command whose result no digest checks.
-    pub(crate) has_dropped_unchecked: bool,
 }
 
 /// The last name of a path such as `accounts.credit_limit`, without its style. A state and a command can
@@ -42,23 +40,18 @@ impl UnknownValues {
         self.refused.contains(&field_of(name))
     }
 
-    /// Returns whether the name is new in the table. A full table takes no new name.
-    pub(crate) fn note_dropped(&mut self, name: &str, decree: Decree) -> bool {
+    /// A full table takes no new name.
+    pub(crate) fn note_dropped(&mut self, name: &str, decree: Decree) {
         if let Some(last) = self.dropped.get_mut(name) {
             *last = decree;
-            return false;
-        }
-        let has_room = self.dropped.len() < MAX_UNKNOWN_NAMES;
-        if has_room {
+        } else if self.dropped.len() < MAX_UNKNOWN_NAMES {
             self.dropped.insert(name.to_owned(), decree);
         }
-        has_room
     }
 
     /// Forgets what a state has dropped, because a load has replaced that state.
     pub(crate) fn forget_dropped(&mut self) {
         self.dropped.clear();
-        self.has_dropped_unchecked = false;
     }
 
     /// The names that can explain a wrong digest. The state has matched a digest at `matched`, which shows
@@ -76,9 +69,9 @@ mod tests {
     #[test]
     fn a_matched_digest_clears_a_value_of_suspicion() {
         let mut values = UnknownValues::default();
-        assert!(values.note_dropped("trace", Decree(3)));
-        assert!(values.note_dropped("amount", Decree(4)));
-        assert!(!values.note_dropped("amount", Decree(9)));
+        values.note_dropped("trace", Decree(3));
+        values.note_dropped("amount", Decree(4));
+        values.note_dropped("amount", Decree(9));
         assert_eq!(values.dropped_after(Decree(2)), ["amount", "trace"]);
         assert_eq!(values.dropped_after(Decree(4)), ["amount"]);
         assert!(values.dropped_after(Decree(9)).is_empty());

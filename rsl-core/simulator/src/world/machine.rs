@@ -77,7 +77,6 @@ impl Machine {
         let service = plan.service;
         let shared = &state.service;
         shared.configure(Checks {
-            digest_since_version: build.digest_since(),
             max_set_version: build.max_set_version,
             proves_checkpoints: service.has_proofs(),
         });

@@ -208,7 +208,6 @@ impl Shared {
             Arc::new(NodeState::new(request_queue, config.execution_queue_limit().as_bytes(), callbacks));
         state.service.configure(crate::node::Checks {
             proves_checkpoints: config.prove_checkpoints,
-            digest_since_version: config.digest_since_version,
             max_set_version: config.max_set_version,
         });
         Shared {

@@ -20,6 +20,7 @@ enum Build {
     LoadsTooMuch,
     CountsTwice,
     OtherDigest,
+    DeclaresOtherDigest,
     SlowDigest,
 }
 
@@ -50,12 +51,16 @@ impl Application for Total {
     fn service_version(&self) -> u32 {
         if self.1 == Build::First { 1 } else { 2 }
     }
+
+    fn digest_changed_in_service_version(&self) -> u32 {
+        if self.1 == Build::DeclaresOtherDigest { 2 } else { 0 }
+    }
 }
 
 impl StateDigest for Total {
     fn digest(&self) -> StoreResult<u64> {
         std::thread::sleep(Duration::from_millis(if self.1 == Build::SlowDigest { 300 } else { 0 }));
-        Ok(if self.1 == Build::OtherDigest { !self.0 } else { self.0 })
+        Ok(if matches!(self.1, Build::OtherDigest | Build::DeclaresOtherDigest) { !self.0 } else { self.0 })
     }
 }
 
@@ -155,23 +160,18 @@ async fn a_build_that_reads_the_past_differently_stops_at_its_first_start() {
     for file in kept("agreed").read_dir().unwrap().map(Result::unwrap) {
         std::fs::copy(file.path(), place.0.join("1").join(file.file_name())).unwrap();
     }
-    let start = async |build, since| {
+    let start = async |build| {
         let settings = Settings::new(&place.0, "1", &members).unwrap();
-        Replicated::start(settings.setup(move |setup| setup.digest_since_version(since)), move || {
-            Total(0, build)
-        })
-        .await
-        .unwrap()
+        Replicated::start(settings, move || Total(0, build)).await.unwrap()
     };
     for build in [Build::LoadsTooMuch, Build::CountsTwice, Build::OtherDigest] {
-        let member = start(build, 0).await;
+        let member = start(build).await;
         until(|| refusal(&member).is_some_and(|why| why.contains("give the service version 2"))).await;
-        assert!(!refusal(&member).unwrap_or_default().contains("digest_since_version"));
         assert!(!member.is_leader() && member.version() == 1);
         member.shutdown().await;
     }
-    for (build, since, version) in [(Build::First, 0, 1), (Build::OtherDigest, 2, 2)] {
-        let member = start(build, since).await;
+    for (build, version) in [(Build::First, 1), (Build::DeclaresOtherDigest, 2)] {
+        let member = start(build).await;
         member.ready().await.unwrap();
         until(|| member.version() == version).await;
         assert_eq!(member.read(|total| total.0).await, Ok(105));

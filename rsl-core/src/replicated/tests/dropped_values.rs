@@ -97,7 +97,7 @@ impl Service {
     /// Version 1 has taken payments of 900 and 50, and their digest is in the log.
     async fn with_payments(has_checkpoint: bool) -> Service {
         let service = Service(Place::new(), members(1));
-        let member = service.start::<First>(0).await.unwrap();
+        let member = service.start::<First>().await.unwrap();
         until(|| member.version() == 1).await;
         for amount in [900, 50] {
             member.write_anywhere(&Traced { amount, trace: "web".to_owned() }, TEST_TIMEOUT).await.unwrap();
@@ -111,82 +111,86 @@ impl Service {
         service
     }
 
-    async fn start<A: Payments>(&self, setting: u32) -> Result<Replicated<A>, StartFailure> {
+    async fn start<A: Payments>(&self) -> Result<Replicated<A>, StartFailure> {
         let settings = Settings::new(&self.0.0, "1", &self.1).unwrap();
-        Replicated::start(settings.setup(move |setup| setup.digest_since_version(setting)), A::default).await
+        Replicated::start(settings, A::default).await
     }
 
     /// Runs a build until the set has its version, and returns its amounts.
-    async fn amounts<A: Payments>(&self, setting: u32) -> Vec<u64> {
-        let member = self.start::<A>(setting).await.unwrap();
+    async fn amounts<A: Payments>(&self) -> Vec<u64> {
+        let member = self.start::<A>().await.unwrap();
         until(|| member.version() == A::default().service_version()).await;
         let amounts = member.read(A::amounts).await.unwrap();
         member.shutdown().await;
         amounts
     }
 
-    async fn failure<A: Payments>(&self, setting: u32) -> String {
-        self.start::<A>(setting).await.expect_err("the start fails").to_string()
+    async fn failure<A: Payments>(&self) -> String {
+        self.start::<A>().await.expect_err("the start fails").to_string()
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_that_declares_a_new_digest_stops_at_a_value_unless_it_lists_it() {
     let service = Service::with_payments(false).await;
-    let why = service.failure::<DeclaresAndRenames>(0).await;
+    let why = service.failure::<DeclaresAndRenames>().await;
     for words in ["no field for its value `amount`", "list it as removed", "the command at position"] {
         assert!(why.contains(words), "{why}");
     }
-    // Neither a restart nor the setting gets the member past the command.
-    let why = service.failure::<DeclaresAndDeletes>(2).await;
+    // A restart does not get the member past the command.
+    let why = service.failure::<DeclaresAndDeletes>().await;
     assert!(why.contains("no field for its value `trace`") && !why.contains("poison"), "{why}");
-    assert_eq!(service.amounts::<First>(0).await, [900, 50]);
+    assert_eq!(service.amounts::<First>().await, [900, 50]);
     // Its state has other names, so only the declaration exempts it from the digests in the log.
-    assert_eq!(service.amounts::<DeclaresAndLists>(0).await, [900, 50]);
+    assert_eq!(service.amounts::<DeclaresAndLists>().await, [900, 50]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_digest_names_the_dropped_value_and_does_not_offer_the_setting() {
+async fn a_wrong_digest_names_the_dropped_value_and_does_not_offer_the_declaration() {
     let service = Service::with_payments(false).await;
-    let member = service.start::<RenamesCommand>(0).await.unwrap();
+    let member = service.start::<RenamesCommand>().await.unwrap();
     until(|| findings(&member).differences.contains("another state")).await;
     let why = findings(&member).differences;
     for words in ["the value `amount` in commands", "Start the earlier build", "list it as removed"] {
         assert!(why.contains(words), "{why}");
     }
-    assert!(!why.contains("digest_since") && !why.contains("declare"), "{why}");
-    until(|| gauge(&member, "rsl_values_dropped") == Some(0.0)).await;
+    assert!(!why.contains("declare"), "{why}");
     member.shutdown().await;
-    // A program of an earlier release that has the setting continues, as it always has.
-    assert_eq!(service.amounts::<RenamesCommand>(2).await, [0, 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_value_that_only_the_setting_lets_pass_shows_in_a_metric() {
-    let service = Service::with_payments(false).await;
-    let member = service.start::<RenamesCommand>(2).await.unwrap();
-    until(|| gauge(&member, "rsl_values_dropped") == Some(1.0)).await;
-    member.shutdown().await;
+async fn a_leftover_digest_since_version_fails_the_start_and_names_its_successor() {
+    let (place, members) = (Place::new(), members(1));
+    let variable = |name: &str| (name == "RSL_DIGEST_SINCE_VERSION").then(|| "2".into());
+    let settings = Settings::new(&place.0, "1", &members).unwrap();
+    let by_variable =
+        Replicated::start(settings.setup(move |setup| setup.variables(variable)), First::default);
+    let by_name = |name: &str| crate::settings::check(name, "2").unwrap_err().to_string();
+    for (name, why) in [
+        ("RSL_DIGEST_SINCE_VERSION", by_variable.await.expect_err("the start fails").to_string()),
+        ("DigestSinceVersion", by_name("DigestSinceVersion")),
+        ("--digest-since-version", by_name("--digest-since-version")),
+    ] {
+        assert!(why.contains(name) && why.contains("digest_changed_in_service_version"), "{why}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_does_not_drop_the_value_for_which_a_checkpoint_was_refused() {
     let service = Service::with_payments(true).await;
-    for setting in [0, 2] {
-        let why = service.failure::<RenamesBoth>(setting).await;
-        assert!(why.contains("`amount`, and has refused a checkpoint"), "{why}");
-    }
+    let why = service.failure::<RenamesBoth>().await;
+    assert!(why.contains("`amount`, and has refused a checkpoint"), "{why}");
     // This build refuses the checkpoint too, but finds all that it needs in the log.
-    assert_eq!(service.amounts::<DeclaresAndLists>(0).await, [900, 50]);
+    assert_eq!(service.amounts::<DeclaresAndLists>().await, [900, 50]);
 }
 
 /// These are the steps of the guide's worked upgrade.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_build_that_the_digests_check_drops_an_unused_field_without_a_list() {
     let service = Service::with_payments(false).await;
-    assert_eq!(service.amounts::<Second>(0).await, [900, 50]);
-    assert_eq!(service.amounts::<DeletesTrace>(0).await, [900, 50]);
-    assert_eq!(service.amounts::<DeclaredEarlier>(0).await, [900, 50]);
+    assert_eq!(service.amounts::<Second>().await, [900, 50]);
+    assert_eq!(service.amounts::<DeletesTrace>().await, [900, 50]);
+    assert_eq!(service.amounts::<DeclaredEarlier>().await, [900, 50]);
 }
 
 /// The set keeps version 0, because one member lacks the new build.
@@ -202,11 +206,4 @@ async fn a_build_does_not_stop_at_a_value_that_it_writes_and_never_reads() {
     assert_eq!(old.read(Payments::amounts).await.unwrap(), [5]);
     new.replica().unload();
     old.replica().unload();
-}
-
-fn gauge<A: Replicable>(member: &Replicated<A>, name: &str) -> Option<f64> {
-    let address = format!(":{}\"", member.inner.replica.node().rsl_port);
-    let text = crate::metrics::text();
-    let line = text.lines().find(|line| line.starts_with(name) && line.contains(&address))?;
-    line.rsplit(' ').next()?.parse().ok()
 }

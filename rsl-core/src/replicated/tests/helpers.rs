@@ -134,7 +134,7 @@ async fn a_dropped_value_is_not_taken_for_a_new_digest() {
         let member = open::<A>(&place, &members(1)).await.unwrap();
         let why = || bindings::health(&member).not_ready.concat();
         until(|| why().contains("another state")).await;
-        assert!(why().contains("no field for a saved value") && !why().contains("digest_since"), "{}", why());
+        assert!(why().contains("no field for a saved value") && !why().contains("declare"), "{}", why());
         member.shutdown().await;
     }
     check::<OldRenamed>().await;

@@ -91,8 +91,6 @@ pub struct ServiceStatus {
     pub is_version_held: bool,
     /// The version is held, but this replica lacks the files on which the earlier build could start.
     pub cannot_go_back: bool,
-    /// The state lacks a value of a command, which only the setting `digest_since_version` has let pass.
-    pub has_dropped_values: bool,
     /// Some members are known to have given different answers.
     pub answers_differ: bool,
     /// Some members are known to have different states.
@@ -524,13 +522,11 @@ impl Service {
         let differ = |subject| peers.summaries.findings.iter().any(|finding| finding.subject == subject);
         let leads = self.clock_leads(cx, now);
         let is_version_held = cx.state.service.is_version_held();
-        let has_dropped_values = cx.state.service.unknown_values.lock().has_dropped_unchecked;
         Some(ServiceStatus {
             own_version: cx.state.service.traits.get()?.version,
             set_version: cx.state.service.applied.lock().rules.version,
             is_version_held,
             cannot_go_back: is_version_held && cx.files.cannot_go_back(),
-            has_dropped_values,
             answers_differ: differ(Subject::Answers),
             states_differ: differ(Subject::State),
             skew: leads.map(|leads| leads.own_clock_seconds),

@@ -168,6 +168,7 @@ impl ByteApplication for Model {
             has_digest,
             digest_scheme: self.build.digest_scheme(),
             version,
+            digest_changed_in: self.build.digest_since(),
             ..Traits::default()
         }
     }

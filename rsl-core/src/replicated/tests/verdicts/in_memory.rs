@@ -37,7 +37,6 @@ impl InMemory {
         let settings = Settings::new(&self.place.0, &(member + 1).to_string(), &self.members).unwrap();
         let settings =
             settings.wait_for_all_founders().config(|config| config.max_checkpoints(1).max_logs(1));
-        let settings = settings.setup(move |setup| setup.digest_since_version(build.digest_since));
         self.running[member] = Some(Replicated::start(settings, move || Sum(0, build)).await.unwrap());
     }
 
@@ -183,9 +182,9 @@ async fn an_outdated_member_stops_alone_and_keeps_its_vote() {
     assert!(set.at(2).write_anywhere(&1, Duration::from_secs(1)).await.unwrap_err().is_not_executed());
 }
 
-/// A rollback replaces the program, but may leave the settings of the withdrawn build [V7-58].
+/// [V7-58]
 #[tokio::test(flavor = "multi_thread")]
-async fn the_setting_of_a_withdrawn_build_exempts_no_member_from_the_digests() {
+async fn a_declaration_above_the_version_of_its_build_exempts_no_member_from_the_digests() {
     let mut set = InMemory::start(3, OLD).await;
     set.stop(2).await;
     set.write(0, RARE).await;

@@ -18,7 +18,7 @@ struct Build {
     /// What it adds to a rare command.
     mistake: u64,
     digest_time: Duration,
-    /// A state in memory gets this as the setting `digest_since_version`, and a store declares it.
+    /// The version in which it declares that its digest has changed.
     digest_since: u32,
     digest_fails: bool,
 }
@@ -57,6 +57,10 @@ impl Application for Sum {
 
     fn service_version(&self) -> u32 {
         self.1.version
+    }
+
+    fn digest_changed_in_service_version(&self) -> u32 {
+        self.1.digest_since
     }
 }
 

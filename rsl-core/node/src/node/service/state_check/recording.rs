@@ -45,8 +45,8 @@ impl<'a> Voter<'a> {
         if !state.is_sound {
             return None;
         }
-        // Raise `since` to the set's version, which every member runs at least. Otherwise a member that has
-        // kept a higher `digest_since_version` after a rollback would ignore the record.
+        // Raise `since` to the set's version, which every member runs at least. Otherwise a member whose
+        // own `since` is higher would ignore the record.
         let kind = DigestKind { since: kind.since.max(state.set_version), ..kind };
         Some(Voter { kind, build: kind.version.max(state.applied_by), is_chosen: state.is_chosen, digests })
     }
