@@ -26,6 +26,31 @@ pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
     members
 }
 
+/// Whether other machines may reach the listed address of `node`. Of names, only `localhost` counts as
+/// loopback: another name may resolve to loopback here, and to a network address on other machines.
+pub(crate) fn is_beyond_loopback(node: &Node) -> bool {
+    !listed_ip(node).is_some_and(is_loopback)
+}
+
+/// The IP address of `node`, if it is known without a look-up.
+fn listed_ip(node: &Node) -> Option<IpAddr> {
+    if !node.ip.is_unspecified() {
+        return Some(real_ip(node.ip));
+    }
+    if is_localhost(node) {
+        return Some(Ipv4Addr::LOCALHOST.into());
+    }
+    str::from_utf8(node.host()).ok()?.parse().ok()
+}
+
+fn is_localhost(node: &Node) -> bool {
+    node.host().eq_ignore_ascii_case(b"localhost")
+}
+
+const fn is_loopback(ip: IpAddr) -> bool {
+    ip.to_canonical().is_loopback()
+}
+
 /// Where a replica listens. Port 0 stands for the port in the member's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) struct Listen(SocketAddr);
@@ -103,6 +128,18 @@ impl Setup {
         ports.map(|port| SocketAddrV4::new(stand_in(self.local_ip()), port.wrapping_add(shift)))
     }
 
+    /// Whether other machines may reach the address that the replica listens on.
+    pub(crate) fn binds_beyond_loopback(&self) -> bool {
+        !is_loopback(real_ip(stand_in(self.local_ip())))
+    }
+
+    /// Whether the address that the replica listens on, or any listed address, is beyond loopback.
+    #[cfg_attr(not(test), allow(dead_code, reason = "the founding of a set is about to use it"))]
+    pub(crate) fn is_beyond_loopback(&self) -> bool {
+        let listed = self.members.iter().flat_map(|members| &members.nodes);
+        self.binds_beyond_loopback() || listed.chain([&self.node]).any(is_beyond_loopback)
+    }
+
     /// Returns true if the replica listens on all addresses by default, rather than because of a setting, and
     /// TLS is off.
     pub(crate) fn is_exposed(&self) -> bool {
@@ -124,16 +161,12 @@ impl Config {
             return node.ip.into();
         }
 
-        let host = String::from_utf8_lossy(node.host()).to_lowercase();
-        if let Ok(IpAddr::V6(ip)) = host.parse() {
-            return ip.into();
+        // The legacy library listens on all addresses if a member has only a host name.
+        match listed_ip(node) {
+            Some(ip) if ip.is_ipv6() || (is_loopback(ip) && self.is_new_service) => ip,
+            Some(ip) if is_localhost(node) && !self.legacy_main_thread => ip,
+            Some(_) | None => Ipv4Addr::UNSPECIFIED.into(),
         }
-        // Only `localhost` counts as loopback. Another name may resolve to loopback here, and to a network
-        // address on other machines.
-        if host == "localhost" && !self.legacy_main_thread {
-            return Ipv4Addr::LOCALHOST.into();
-        }
-        Ipv4Addr::UNSPECIFIED.into()
     }
 }
 
@@ -182,5 +215,47 @@ mod tests {
         assert_eq!(listens([10, 0, 0, 1], "", "[127.0.0.1]"), "127.0.0.1:4000 4005");
         assert_eq!(listens([10, 0, 0, 1], "", "localhost"), "127.0.0.1:4000 4005");
         assert_eq!(listens([10, 0, 0, 1], "", "Off"), "10.0.0.1:4000 4005");
+    }
+
+    fn node(address: &str) -> Node {
+        address.parse::<Address>().unwrap().node(MemberId::from_number(1))
+    }
+
+    fn ported(address: &str) -> Setup {
+        Setup::new(Config::builder("d").build().unwrap(), ProtocolVersion::V6, node(address))
+    }
+
+    #[test]
+    fn of_names_only_localhost_is_loopback() {
+        for near in [
+            "127.0.0.1:1",
+            "127.8.0.1:1/a.example",
+            "LocalHost:1/#non-voting",
+            "[::1]:1",
+            "[::ffff:127.0.0.1]:1",
+            "0.0.0.0:1/127.0.0.2",
+        ] {
+            assert!(!is_beyond_loopback(&node(near)), "{near}");
+            let setup = ported(near).legacy_main_thread(true).with_new_service_defaults();
+            assert!(!setup.is_beyond_loopback(), "{near}");
+        }
+        for far in ["10.0.0.1:1/localhost", "localhost.example:1", "127.1:1", "[fd00::1]:1", "0.0.0.0:1"] {
+            assert!(is_beyond_loopback(&node(far)) && ported(far).binds_beyond_loopback(), "{far}");
+        }
+    }
+
+    #[test]
+    fn one_bound_or_listed_address_puts_a_set_beyond_loopback() {
+        let near = || ported("localhost:1");
+        let nodes = vec![node("localhost:1"), node("10.0.0.1:1")];
+        let with_far_peer = near().members(MemberSet { nodes, ..MemberSet::default() });
+        let behind_proxy = ported("10.0.0.1:1").set("listen", "127.0.0.1").unwrap();
+        for setup in [with_far_peer, behind_proxy] {
+            assert!(setup.is_beyond_loopback() && !setup.binds_beyond_loopback());
+        }
+        let as_legacy = near().legacy_main_thread(true).with_fast_defaults();
+        for setup in [near().listen_on_all(true), near().set("listen", "::").unwrap(), as_legacy] {
+            assert!(setup.is_beyond_loopback() && setup.binds_beyond_loopback());
+        }
     }
 }

@@ -62,6 +62,8 @@ macro_rules! settings {
             pub(super) working_dir: PathBuf,
             $(pub(crate) $o_name: $o_type,)*
             pub(super) new_defaults: NewDefaults,
+            /// Whether the rules for a new service apply. The fast defaults alone do not make a service new.
+            pub(crate) is_new_service: bool,
         }
 
         /// The index of each setting in [`ALL`].
@@ -74,7 +76,7 @@ macro_rules! settings {
 
             pub(super) fn defaults(working_dir: PathBuf) -> Config {
                 let new_defaults = NewDefaults::default();
-                Config { $($name: parse_declared($default),)* working_dir, new_defaults, $($o_name: parse_declared($o_default),)* }
+                Config { $($name: parse_declared($default),)* working_dir, new_defaults, is_new_service: false, $($o_name: parse_declared($o_default),)* }
             }
 
             /// Returns an error for the first setting that is out of range.

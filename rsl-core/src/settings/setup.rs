@@ -106,6 +106,7 @@ impl Setup {
     pub fn for_new_service(mut config: Config, node: Node) -> Setup {
         // The parameters are left as the caller has built them with `ConfigBuilder`.
         config.for_new_service(|setting| !setting.is_parameter);
+        config.is_new_service = true;
         Setup::new(config, ProtocolVersion::V6, node)
     }
 
@@ -137,6 +138,7 @@ impl Setup {
     #[must_use]
     pub fn with_new_service_defaults(mut self) -> Setup {
         self.config.for_new_service(|_| true);
+        self.config.is_new_service = true;
         self
     }
 
