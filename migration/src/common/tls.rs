@@ -108,7 +108,7 @@ impl clap::Args for TlsArgs {
             let also = setting.other_name.map(|other| format!(" Also --{other}.")).unwrap_or_default();
             let help = format!("{} VALUE is {}.{also}", setting.about(), setting.form);
             command = command.arg(arg(flag(setting)).num_args(min_values..=1).help(help));
-            // A switch under its earlier name takes no value, so an address may follow it.
+            // A switch under its other name takes no value, so an address may follow it.
             if let Some(other) = setting.other_name {
                 command = command.arg(arg(other.to_owned()).num_args(min_values).hide(true));
             }

@@ -26,6 +26,8 @@ const MAX_CONCURRENT_QUERIES: usize = 16;
 const PACKET_PORT_SILENCE: Duration = Duration::from_millis(500);
 /// The longest checkpoint header that is read for its members.
 const MAX_HEADER: u64 = 256 << 20;
+/// The major and the minor version of the oldest release that the tool works with.
+const OLDEST_RELEASE: (u32, u32) = (1, 5);
 
 /// A replica's response. A legacy replica sends no announcement.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +37,16 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    /// Whether the replica runs the legacy library, which takes no other requests of tools.
+    pub(crate) const fn is_legacy(&self) -> bool {
+        self.announcement.is_none()
+    }
+
+    /// Whether the replica runs this library without a feature that the [oldest release](OLDEST_RELEASE) has.
+    pub(crate) fn lacks_features(&self) -> bool {
+        self.announcement.is_some_and(|announced| announced.features & Announcement::REQUEST_HASHES == 0)
+    }
+
     /// The identity of the replica's set, if it has announced one that the members have agreed on.
     pub(crate) fn settled_set(&self) -> Option<SetId> {
         self.announcement?.claim.settled
@@ -184,9 +196,20 @@ pub(crate) fn host(node: &Node) -> String {
     if is_ipv6_address { format!("[{name}]") } else { name.into_owned() }
 }
 
-/// Whether a replica describes its set, and takes the other requests of tools.
-pub(crate) fn describes(Answer { announcement, .. }: &Answer) -> bool {
-    announcement.is_some_and(|announcement| announcement.features & Announcement::OPERATIONS != 0)
+/// Why the tool does not work with this member.
+pub(crate) fn too_old(member: MemberId) -> String {
+    let (major, minor) = OLDEST_RELEASE;
+    format!(
+        "member {member} runs a release before {major}.{minor}.0, which is too old for this tool: upgrade it to \
+         {major}.{minor}.0 first, with the tool of that release"
+    )
+}
+
+/// Fails if `release`, as the findings of `member` name it, is older than the [oldest](OLDEST_RELEASE).
+pub(crate) fn check_release(member: MemberId, release: &str) -> Result<(), String> {
+    let mut numbers = release.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
+    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    if version < OLDEST_RELEASE { Err(too_old(member)) } else { Ok(()) }
 }
 
 /// Asks a replica for its description.
@@ -200,24 +223,20 @@ pub(crate) fn describe(way: Way<'_>, timeout: Duration) -> Result<Description, S
 
 /// The description of a replica at its learn port, if it gives one.
 pub(crate) fn describe_at(port: SocketAddrV4, answer: &Answer, timeout: Duration) -> Option<Description> {
-    if describes(answer) { describe(Way::Port(port, &Tls::process()), timeout).ok() } else { None }
+    if answer.is_legacy() { None } else { describe(Way::Port(port, &Tls::process()), timeout).ok() }
 }
 
-/// The version and commit of a replica. Only the present release tells them.
-pub(crate) fn release(port: SocketAddrV4, Answer { announcement, .. }: &Answer, timeout: Duration) -> String {
-    match announcement {
-        None => "legacy".to_owned(),
-        Some(announcement) if announcement.features & Announcement::WISHES == 0 => {
-            "1.0.0 or older".to_owned()
-        }
-        Some(_) => match admin::ask(Way::Port(port, &Tls::process()), &Request::Findings, timeout) {
-            Ok((rsl_core_protocol::wire::admin::Answer::Findings(findings), _))
-                if !findings.release.is_empty() =>
-            {
-                findings.release
-            }
-            _ => "unknown".to_owned(),
-        },
+/// The version and commit of a replica.
+pub(crate) fn release(port: SocketAddrV4, answer: &Answer, timeout: Duration) -> String {
+    if answer.is_legacy() {
+        return "legacy".to_owned();
+    }
+    if answer.lacks_features() {
+        return "too old for this tool".to_owned();
+    }
+    match admin::ask(Way::Port(port, &Tls::process()), &Request::Findings, timeout) {
+        Ok((rsl_core_protocol::wire::admin::Answer::Findings(findings), _)) => findings.release,
+        _ => "unknown".to_owned(),
     }
 }
 
@@ -261,4 +280,20 @@ pub(crate) fn role(number: u32) -> String {
 /// The first decree of a log as text. A replica without a log reports the largest signed number.
 pub(crate) fn first_decree(decree: u64) -> String {
     if decree == i64::MAX.unsigned_abs() { "none".to_owned() } else { decree.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_is_compared_by_its_numbers() {
+        let check = |release| check_release(MemberId::from_number(1), release);
+        for release in ["1.5.0 (commit 55da8649)", "1.10.0 (commit unknown)", "2.0.0", rsl_core::RELEASE] {
+            assert_eq!(check(release), Ok(()), "{release}");
+        }
+        for release in ["1.4.0 (commit 0a1b2c3d)", "1.1.0", ""] {
+            assert!(check(release).unwrap_err().starts_with("member 1 runs a release before 1.5.0"));
+        }
+    }
 }

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_flags_of_earlier_releases_keep_their_meaning() {
+    fn the_flags_of_the_host_mean_what_the_settings_do() {
         let flags = "--listen-all --zeroed-log --journal j --polling=2,3 --pipelining --repair-damage \
                      --checkpoint-rate-mb 5 --independent-heartbeat 1 --serialize-fastreads 0";
         let setup =

@@ -49,7 +49,7 @@ pub(super) struct Directory {
     pub(super) executed: u64,
     /// Number of the highest ballot promised.
     pub(super) promised: u64,
-    /// The old host runs an earlier release of this library, and not the legacy library. The prediction for
+    /// The old host runs a release of this library, and not the legacy library. The prediction for
     /// our restart then applies to it too.
     old_is_release: bool,
     /// Why the next host would not start.
@@ -188,7 +188,7 @@ mod tests {
 
     /// The guard stops only legacy [HARD-57].
     #[test]
-    fn an_earlier_release_is_told_from_legacy() {
+    fn this_library_is_told_from_legacy() {
         for is_release in [false, true] {
             let dir = tempfile::tempdir().unwrap();
             let write = |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();

@@ -19,7 +19,7 @@ use serde_json::json;
 use super::contact::{COMMAND_TIMEOUT, Contact, RUNS_LEGACY};
 use super::savers::{ChosenBy, must_not_save, save, save_at_any, saver};
 use super::set::{Primary, Set, Step};
-use super::{Common, Done, earlier, escaped, member_id};
+use super::{Common, Done, escaped, member_id};
 
 /// Have a running set save a checkpoint with everything that it has acknowledged.
 ///
@@ -50,16 +50,12 @@ impl CheckpointArgs {
     /// Returns the member that has the checkpoint.
     fn take_checkpoint(&self, set: &mut Set) -> Result<Contact, String> {
         let primary = set.any_primary()?;
-        // A primary with a ballot is confirmed by a majority, so its last chosen decree covers all that is
-        // acknowledged. Earlier releases and legacy cannot confirm that, and need a longer procedure.
-        match &primary {
-            Primary::Ours(ours) if ours.ballot.is_some() => {
-                self.save_anywhere(set, &primary, ours.description.passed)
-            }
-            _ => earlier::save_acknowledged(set, &primary, |set, decree| {
-                self.save_anywhere(set, &primary, decree)
-            }),
-        }
+        let acknowledged = match &primary {
+            // A majority has confirmed it, so its last chosen decree covers all that is acknowledged.
+            Primary::Ours(ours) => ours.description.passed,
+            Primary::Legacy(_, accepted) => set.acknowledged_under_legacy(*accepted),
+        };
+        self.save_anywhere(set, &primary, acknowledged)
     }
 
     /// Has the named member, or else a suitable one, save the state after `decree` or a later one.
@@ -269,12 +265,7 @@ impl BackupArgs {
         }
 
         let mut stream = watch.reader(member.open_backup(self.unchecked)?);
-        let answer = watch.receive_answer(&mut stream).map_err(|error| match error.kind() {
-            ErrorKind::UnexpectedEof if self.unchecked => {
-                io::Error::other("it does not answer: --unchecked needs release 1.3.0 or later there")
-            }
-            _ => error,
-        })?;
+        let answer = watch.receive_answer(&mut stream)?;
         let written = match answer {
             // The member sends a checkpoint file as it is.
             Answer::File(size) => {
@@ -326,6 +317,6 @@ impl BackupArgs {
 }
 
 fn reports_unsound_state(member: &Contact) -> bool {
-    let Ok(findings) = member.findings() else { return false };
+    let Ok(findings) = member.findings_of_any_release() else { return false };
     findings.service.and_then(|report| report.state).is_some_and(|state| !state.is_sound)
 }

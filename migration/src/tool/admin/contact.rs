@@ -24,10 +24,10 @@ const MIN_COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 /// The least time that a primary gets to hear from a majority. It allows for one repeat of a lost query.
 pub(super) const MIN_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What messages say of a replica that does not describe itself.
-pub(super) const RUNS_LEGACY: &str = "runs the legacy library or an earlier release";
+/// What messages say of a replica that announces nothing.
+pub(super) const RUNS_LEGACY: &str = "runs the legacy library";
 /// What messages say of a primary that may have been replaced.
-pub(super) const UNCONFIRMED: &str = "says that it leads, but no majority follows it";
+const UNCONFIRMED: &str = "says that it leads, but no majority follows it";
 
 /// Appends to `what` why each of these members is not ready, in the words of its `/readyz`.
 pub(super) fn with_reasons<'a>(
@@ -47,10 +47,10 @@ pub(super) fn with_reasons<'a>(
 /// A replica has not answered a request, so it may or may not have carried it out.
 pub(super) struct Unanswered(pub(super) String);
 
-/// The status of the replica at `HOST:PORT`, if it answers and takes no commands.
+/// The status of the replica at `HOST:PORT`, if it answers and runs the legacy library.
 pub(super) fn legacy_status(address: &str) -> Option<StatusResponse> {
     let (_, answer) = ask::find(address, QUERY_TIMEOUT).ok()?;
-    if ask::describes(&answer) { None } else { Some(answer.status) }
+    answer.is_legacy().then_some(answer.status)
 }
 
 /// Whether a path that a replica has named is safe to open. Without TLS anybody may have sent the path, and
@@ -129,8 +129,11 @@ impl Contact {
             let may_refuse_certificate = Tls::process().is_enabled() && why.contains("TLS");
             if may_refuse_certificate { format!("{why}; it must accept this certificate") } else { why }
         })?;
-        if !ask::describes(&answer) {
+        if answer.is_legacy() {
             return Err(format!("{address} {RUNS_LEGACY}, which takes no commands"));
+        }
+        if answer.lacks_features() {
+            return Err(ask::too_old(answer.status.header.member));
         }
         let set = answer.settled_set();
         Ok(Contact { set, ..Endpoint::Port(port).contact()? })
@@ -142,7 +145,7 @@ impl Contact {
     }
 
     /// Has a replica that claims to lead ask a majority, because a primary that is cut off keeps its role for
-    /// a while. A release before 1.3.0 only repeats its claim, and then the result has no `ballot`.
+    /// a while.
     pub(super) fn confirmed(&self, limit: Duration) -> Result<Contact, String> {
         let id = self.id();
         let limit = limit.max(MIN_CONFIRMATION_TIMEOUT);
@@ -150,13 +153,9 @@ impl Contact {
         let asked = self.endpoint.ask(&request, limit + QUERY_TIMEOUT);
         let (answer, _) = asked.map_err(|error| format!("the primary is member {id}: {error}"))?;
 
-        let is_before_1_3 = matches!(answer, Answer::Description(_));
         let current = match answer {
             Answer::Leadership(found) => {
                 Contact { description: found.description, ballot: found.ballot, ..self.clone() }
-            }
-            Answer::Description(description) => {
-                Contact { description: *description, ballot: None, ..self.clone() }
             }
             Answer::Failed(why) => return Err(format!("member {id}: {why}")),
             _ => return Err(format!("member {id} gives an answer of another kind")),
@@ -167,7 +166,7 @@ impl Contact {
             return Err(with_reasons(format_args!("member {id} no longer leads"), [&current]));
         }
         let has_majority = current.ballot.is_some();
-        if has_majority || is_before_1_3 {
+        if has_majority {
             Ok(current)
         } else {
             Err(with_reasons(format_args!("member {id} {UNCONFIRMED}"), [&current]))
@@ -224,8 +223,14 @@ impl Contact {
         endpoint
     }
 
-    /// What the replica has executed, and the differences between members that it knows of.
+    /// What the replica has executed, and the differences between members that it knows of. Fails if they
+    /// name a release that is too old.
     pub(super) fn findings(&self) -> Result<Findings, String> {
+        let findings = self.findings_of_any_release()?;
+        ask::check_release(self.id(), &findings.release).map(|()| findings)
+    }
+
+    pub(super) fn findings_of_any_release(&self) -> Result<Findings, String> {
         match self.endpoint.ask(&Request::Findings, QUERY_TIMEOUT) {
             Ok((Answer::Findings(findings), _)) => Ok(*findings),
             Ok((Answer::Failed(why), _)) => Err(why),
@@ -233,15 +238,8 @@ impl Contact {
             Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock) => {
                 Err(format!("it does not answer in time: {error}"))
             }
-            Err(error) => Err(format!("it may run an earlier release, which compares nothing: {error}")),
+            Err(error) => Err(format!("it does not answer: {error}")),
         }
-    }
-
-    /// Whether the replica says that it runs release 1.1.0 or older, which neither checks a move nor knows a
-    /// cancellation.
-    pub(super) fn is_before_1_2(&self) -> bool {
-        self.findings()
-            .is_ok_and(|findings| findings.release.is_empty() || findings.release.starts_with("1.1."))
     }
 
     /// Asks for a backup, and returns the stream with the answer and the data.
@@ -259,7 +257,7 @@ impl Contact {
             .with_way(|way| admin::open_copy(way, &request, timeouts))
     }
 
-    /// How many bytes of checkpoints the member has written. Releases before 1.3.0 do not answer.
+    /// How many bytes of checkpoints the member has written.
     pub(super) fn written_bytes(&self) -> Option<u64> {
         match self.endpoint.ask(&Request::WrittenBytes, QUERY_TIMEOUT) {
             Ok((Answer::WrittenBytes(count), _)) => Some(count),
@@ -267,7 +265,7 @@ impl Contact {
         }
     }
 
-    /// The last decree that the member has applied. Releases before 1.3.0 do not tell it.
+    /// The last decree that the member has applied.
     pub(super) fn applied(&self) -> Option<Decree> {
         let wait_for_majority_ms = 0;
         match self.endpoint.ask(&Request::Leadership(wait_for_majority_ms), QUERY_TIMEOUT) {
@@ -276,8 +274,7 @@ impl Contact {
         }
     }
 
-    /// The present and the wanted members of the set. `None` if the replica does not answer, as a release
-    /// without wishes does not.
+    /// The present and the wanted members of the set. `None` if the replica does not answer.
     pub(super) fn wanted(&self) -> Option<Wanted> {
         match self.endpoint.ask(&Request::Wanted, QUERY_TIMEOUT) {
             Ok((Answer::Wanted(wanted), _)) => Some(*wanted),

@@ -6,16 +6,15 @@ use std::process::ExitCode;
 
 use rsl_core::settings::forms::member_entries;
 use rsl_core::types::{Decree, MemberId, MemberSet, Node, ProtocolVersion};
-use rsl_core_node::{check_list, could_found_second_set, is_met, is_same_place};
-use rsl_core_protocol::wire::Obstacle;
+use rsl_core_node::{check_list, could_found_second_set, is_same_place};
 use rsl_core_protocol::wire::admin::{Edit, Request};
 use serde_json::{Value, json};
 
 use super::backup::give_checkpoint;
-use super::earlier::{check_moves, check_ready_at_member};
+use super::legacy::check_ready_at_member;
 use super::member_list::{list, names, node_json};
 use super::set::{Primary, Set, Step};
-use super::wish::{fulfil, refusal};
+use super::wish::fulfil;
 use super::{Common, Done, escaped, member_id};
 use crate::common::member::Member;
 use crate::common::text_input::values::warn_about;
@@ -72,7 +71,7 @@ enum Command {
         /// Leave it without a vote.
         #[arg(long)]
         non_voting: bool,
-        /// Give it its vote at once: for sets with legacy members or earlier releases.
+        /// Give it its vote at once: for sets with legacy members.
         #[arg(long, conflicts_with = "non_voting")]
         voting: bool,
         #[command(flatten)]
@@ -237,50 +236,19 @@ fn parse_list_entry(set: &Set, entry: &str, wanted: &MemberSet) -> Result<Node, 
 
 /// Applies the edit to the members. Unless `force` is set, waits for the primary of the new members.
 fn change(set: &mut Set, edit: Edit, force: bool) -> Result<(), String> {
-    let primary = set.primary()?;
-    // An earlier release does not answer `wanted`, and neither does a primary that has stopped. A second
-    // question tells them apart.
-    let takes_wishes = primary.wanted().is_some() || primary.refreshed().is_err();
-    if takes_wishes && !force {
-        announce(set, &edit);
-        let before = set.members.clone();
-        fulfil(set, &edit).map_err(|why| with_progress(set, &before, why))?;
-        return await_primary(set);
+    // This fails at a legacy primary, and makes `set` learn the newest members.
+    set.primary()?;
+    // A forced change is made directly instead of through a wish.
+    if force {
+        return match edit {
+            Edit::Add(node) => add_or_set_vote(set, node, force),
+            edit => change_at_once(set, edit, force),
+        };
     }
-
-    // A forced change, or a change at an earlier release, is made directly instead of through a wish.
-    let is_earlier_release = !takes_wishes;
-    match edit {
-        Edit::Set(_) | Edit::Cancel if is_earlier_release => {
-            Err(refusal(&edit, &Obstacle::EarlierPrimary(primary.id())))
-        }
-        // A repeated command has nothing left to do.
-        Edit::Promote(_) | Edit::Demote(_) | Edit::Move(_)
-            if is_earlier_release && is_met(&set.members, &edit) =>
-        {
-            Ok(())
-        }
-        Edit::Add(node) if is_earlier_release => add_in_two_steps(set, &node, force),
-        Edit::Add(node) => add_or_set_vote(set, node, force),
-        Edit::Promote(id) if !force => {
-            await_catch_up(set, id)?;
-            change_at_once(set, Edit::Promote(id), force)
-        }
-        edit => {
-            if !force {
-                check_moves(set, &edit, primary.id())?;
-            }
-            change_at_once(set, edit, force)
-        }
-    }
-}
-
-/// Takes the steps that an earlier release does not take itself: adds without a vote, and then promotes.
-fn add_in_two_steps(set: &mut Set, node: &Node, force: bool) -> Result<(), String> {
-    if !is_met(&set.members, &Edit::Add(node.voting(false))) {
-        add_at_once(set, node.voting(false), force)?;
-    }
-    if node.is_voting() { change(set, Edit::Promote(node.id), force) } else { Ok(()) }
+    announce(set, &edit);
+    let before = set.members.clone();
+    fulfil(set, &edit).map_err(|why| with_progress(set, &before, why))?;
+    await_primary(set)
 }
 
 /// Adds a member at once. If an interrupted addition has left it without a vote, only sets its vote.

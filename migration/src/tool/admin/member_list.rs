@@ -11,7 +11,7 @@ use super::contact::{Contact, RUNS_LEGACY};
 use super::held_version::Hold;
 use super::set::Set;
 use super::{Done, escaped};
-use crate::tool::ask::host;
+use crate::tool::ask::{self, check_release, host};
 
 pub(super) fn names(members: &MemberSet) -> String {
     let name = |node: &Node| format!("{}{}", node.id, if node.is_voting() { "" } else { " (no vote)" });
@@ -86,12 +86,12 @@ impl MemberState {
 
 pub(super) fn list(set: &mut Set) -> Done {
     let contacts = set.survey();
+    let findings_of = |contact: &Contact| Some((contact.id(), contact.findings_of_any_release().ok()?));
+    let findings: BTreeMap<_, _> = contacts.values().flatten().filter_map(findings_of).collect();
     let limit = LIST_TIMEOUT.min(set.timeout);
     let claimants = contacts.values().flatten().filter(|contact| contact.leads());
     let claims: BTreeMap<_, _> = claimants.map(|contact| (contact.id(), contact.confirmed(limit))).collect();
-    // Prefer a primary that a majority has confirmed to an earlier release, which only claims to lead.
-    let upheld_claims = || claims.values().flatten();
-    let primary = upheld_claims().find(|contact| contact.ballot.is_some()).or_else(|| upheld_claims().next());
+    let primary = claims.values().flatten().next();
     let legacy_primary =
         if primary.is_none() { set.legacy_primary(contacts.values().flatten()) } else { None };
 
@@ -100,9 +100,12 @@ pub(super) fn list(set: &mut Set) -> Done {
     table.set_header(["id", "address", "vote", "decree", "state"]);
     let mut members = Vec::new();
     for node in &set.members.nodes {
-        let MemberState { decree, is_ready, text: state } = match &contacts[&node.id] {
-            Ok(contact) => MemberState::of_described(contact, claims.get(&node.id)),
-            Err(why) => MemberState::of_undescribed(node.id, why, primary, legacy_primary),
+        let too_old = findings.get(&node.id).and_then(|found| check_release(node.id, &found.release).err());
+        let MemberState { decree, is_ready, text: state } = match (&contacts[&node.id], too_old) {
+            (_, Some(why)) => MemberState::unready(None, &why),
+            (Err(why), _) if *why == ask::too_old(node.id) => MemberState::unready(None, why),
+            (Ok(contact), _) => MemberState::of_described(contact, claims.get(&node.id)),
+            (Err(why), _) => MemberState::of_undescribed(node.id, why, primary, legacy_primary),
         };
 
         let address = format!("{}:{}", host(node), node.rsl_port);
@@ -127,7 +130,7 @@ pub(super) fn list(set: &mut Set) -> Done {
         .flatten()
         .filter(|contact| contact.description.configuration == set.configuration)
         .collect();
-    // The primary is asked first. The others follow, because a primary of an earlier release knows no wishes.
+    // The primary is asked first. The others follow, in case it does not answer.
     current.sort_by_key(|contact| !contact.leads());
     let change = current.into_iter().find_map(Contact::wanted);
     if let Some(change) = change
@@ -139,7 +142,7 @@ pub(super) fn list(set: &mut Set) -> Done {
         fields["wanted"] = wanted.nodes.iter().map(node_json).collect();
         fields["waiting"] = obstacle.to_string().into();
     }
-    if let Some(hold) = Hold::of(contacts.values().flatten()) {
+    if let Some(hold) = Hold::of(&findings) {
         for line in hold.lines() {
             text = format!("{text}\n{}", escaped(line));
         }

@@ -7,8 +7,8 @@
 mod backup;
 mod check;
 mod contact;
-mod earlier;
 mod held_version;
+mod legacy;
 mod member;
 mod member_list;
 mod repair;

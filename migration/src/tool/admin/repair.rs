@@ -51,11 +51,6 @@ impl ChooseStateArgs {
     fn choose(&self, set: &mut Set) -> Result<Done, String> {
         let id = set.resolve_id(self.id);
         let chosen = set.contact(id).map_err(|why| escaped(format_args!("member {id}: {why}")))?;
-        if chosen.is_before_1_2() {
-            return Err(escaped(format_args!(
-                "member {id} runs release 1.1.0 or an earlier one: use `rsl take-state` with `--from {id}` for each member that differs"
-            )));
-        }
         let chosen_findings = chosen.findings()?;
         let mut last_answered = BTreeMap::new();
         for (other, contact) in set.survey() {
@@ -100,7 +95,7 @@ impl ChooseStateArgs {
 }
 
 /// Whether the other member computes its digest (hash of the state) like the chosen one, and must therefore
-/// match it. `None` if one of them runs a release that does not say so.
+/// match it. `None` if one of them reports no state.
 fn has_comparable_digest(chosen: &Findings, other: &Findings) -> Option<bool> {
     let chosen_state = chosen.service.as_ref()?.state.as_ref()?;
     let other_state = other.service.as_ref()?.state.as_ref()?;
@@ -147,10 +142,6 @@ impl Choice {
             }
 
             match &found {
-                Ok((findings, contact)) if contact.is_before_1_2() => left_out.push(escaped(format_args!(
-                    "member {id} runs an earlier release, and needs `rsl take-state` if it differs{}",
-                    if findings.has_stopped { ", as it does" } else { "" }
-                ))),
                 Ok((findings, _)) if self.is_too_old(findings) => {
                     left_out.push(escaped(format_args!(
                         "member {id} runs an older build, which cannot take that state: upgrade it, and repeat the command if it still differs"

@@ -241,7 +241,7 @@ mod tests {
             (0..1000).find(|&at| watch.stands_still(begun + Duration::from_secs(at), || written(at)))
         };
         assert_eq!(stands_still_after(|_| Some(7)), Some(15));
-        assert_eq!(stands_still_after(|_| None), Some(15), "an earlier release");
+        assert_eq!(stands_still_after(|_| None), Some(15), "it does not answer");
         assert_eq!(stands_still_after(|at| Some(at.min(100))), Some(225));
         assert_eq!(stands_still_after(Some), None);
     }

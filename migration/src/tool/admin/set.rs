@@ -9,7 +9,7 @@ use rsl_core_protocol::wire::admin::Request;
 
 use super::contact::{Contact, MIN_CONFIRMATION_TIMEOUT, RUNS_LEGACY, with_reasons};
 use crate::common::output;
-use crate::tool::ask::{for_all, learn_address};
+use crate::tool::ask::{check_release, for_all, learn_address};
 
 /// The pause between two polls, and between two lines of progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,7 +29,7 @@ pub(super) enum Primary {
 pub(super) fn legacy_primary_error(primary: MemberId) -> String {
     format!(
         "the primary, member {primary}, {RUNS_LEGACY}, which takes no commands: swap it, or have the service call \
-         AttemptPromotion at a member that runs this release"
+         AttemptPromotion at a member that runs this library"
     )
 }
 
@@ -64,6 +64,10 @@ pub(super) enum Step<T> {
 impl Set {
     pub(super) fn open(name: &str, timeout: Duration, shows_progress: bool) -> Result<Set, String> {
         let named = Contact::open(name)?;
+        // A replica that is too busy to name its release may still take the command.
+        if let Ok(findings) = named.findings_of_any_release() {
+            check_release(named.id(), &findings.release)?;
+        }
         let description = named.description.clone();
         if description.members.nodes.is_empty() {
             return Err(format!("replica {} knows no set yet: name a member", description.member));

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::contact::{Contact, RUNS_LEGACY, with_reasons};
 use super::set::{Primary, Set, Step, legacy_primary_error};
-use super::{Common, Done, earlier, escaped, member_id};
+use super::{Common, Done, escaped, member_id};
 
 /// How long a member may take to become primary once it has applied its [`Backlog`], and the pause before it
 /// is asked again.
@@ -65,9 +65,7 @@ impl Transfer {
             && successor.leads()
         {
             return Ok(match set.confirm(successor) {
-                Ok(primary) if primary.ballot.is_some() => Step::Done(()),
-                // An earlier release cannot ask a majority, so the tool does.
-                Ok(_) => earlier::check_claim(set, id),
+                Ok(_) => Step::Done(()),
                 Err(why) => Step::Waits(why),
             });
         }
@@ -98,7 +96,7 @@ impl Transfer {
             return Err(legacy_primary_error(primary));
         }
         if let Some(successor) = successor
-            && !may_be_asked(set, successor)?
+            && !may_be_asked(successor)
         {
             return Ok(Step::Waits(format!("member {id} is not ready: {}", successor.description.unready)));
         }
@@ -134,12 +132,11 @@ impl Transfer {
     }
 }
 
-/// Whether a member is ready, or only its execution lags and the primary will let it catch up. Primaries do
-/// so from release 1.3.0 on, and only those report a ballot.
-fn may_be_asked(set: &mut Set, successor: &Contact) -> Result<bool, String> {
+/// Whether a member is ready, or only its execution lags and the primary will let it catch up.
+fn may_be_asked(successor: &Contact) -> bool {
     // A description has the reason only as text, and any graver reason comes first.
-    let only_lags = successor.description.unready.starts_with("its execution lags");
-    Ok(successor.description.unready.is_empty() || (only_lags && set.primary()?.ballot.is_some()))
+    let unready = &successor.description.unready;
+    unready.is_empty() || unready.starts_with("its execution lags")
 }
 
 /// The committed decrees that the next primary must apply before it can take over.

@@ -11,7 +11,6 @@ use rsl_core_protocol::wire::Obstacle;
 use rsl_core_protocol::wire::admin::{Answer, Edit, Request, Wanted};
 
 use super::contact::{Contact, Unanswered, with_reasons};
-use super::earlier::check_moves;
 use super::set::{PROGRESS_INTERVAL, Set, Step, legacy_primary_error};
 use crate::tool::ask::{for_all, learn_address};
 
@@ -99,12 +98,8 @@ fn show_obstacle(bar: &ProgressBar, obstacle: &Obstacle, awaited: &[Contact]) ->
 
 /// A member that accepts a wish from this machine. The named member comes first, because it may have a local
 /// socket.
-fn member_for_wish(set: &mut Set, edit: &Edit) -> Option<Contact> {
-    // A release without wishes does not answer `wanted`, and one before 1.2 knows no cancellation.
-    let knows_wishes = |member: &Contact| member.wanted().is_some();
-    let knows_edit = |member: &Contact| if *edit == Edit::Cancel { !member.is_before_1_2() } else { true };
-    let accepts_wish =
-        |member: &Contact| member.takes_commands().is_ok() && knows_wishes(member) && knows_edit(member);
+fn member_for_wish(set: &mut Set) -> Option<Contact> {
+    let accepts_wish = |member: &Contact| member.takes_commands().is_ok();
     let follows_primary =
         |member: &Contact| !member.description.primary.is_empty() && member.description.unready.is_empty();
 
@@ -119,12 +114,6 @@ fn member_for_wish(set: &mut Set, edit: &Edit) -> Option<Contact> {
     let mut members: Vec<Contact> = set.survey().into_values().flatten().collect();
     members.sort_by_key(|member| (!member.leads(), !follows_primary(member)));
     members.into_iter().find(accepts_wish)
-}
-
-/// Whether a member would accept a wish from this machine if it were no cancellation.
-fn has_member_for_other_wishes(set: &mut Set) -> bool {
-    let any_other_edit = Edit::Set(Vec::new());
-    member_for_wish(set, &any_other_edit).is_some()
 }
 
 /// Returns the report of `member` if it is no longer listed and the edit is met. An earlier request for the
@@ -157,10 +146,7 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
     let mut before_cancel = None::<Wanted>;
     let submitted = set.wait(set.timeout, |set| {
         let request = Request::Wish { edit: edit.clone(), is_repeated };
-        let Some(member) = member_for_wish(set, edit) else {
-            if *edit == Edit::Cancel && has_member_for_other_wishes(set) {
-                return Err("the members that take commands from here run release 1.1.0: state the earlier members with `rsl member set`".to_owned());
-            }
+        let Some(member) = member_for_wish(set) else {
             if is_repeated {
                 return Ok(Step::Waits("no member that takes commands from here answers".to_owned()));
             }
@@ -169,10 +155,6 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
             set.primary()?.command_endpoint_for(&request)?;
             return Ok(Step::Waits("the primary changes".to_owned()));
         };
-        // Such a release does not check the new addresses itself.
-        if member.is_before_1_2() {
-            check_moves(set, edit, member.id())?;
-        }
 
         if *edit == Edit::Cancel && !is_repeated {
             before_cancel = member.wanted();
@@ -217,7 +199,7 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
 }
 
 /// Explains why the set refuses an edit, and what the operator can do.
-pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
+fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
     match (obstacle, edit) {
         (Obstacle::NoMajority(_) | Obstacle::Apart(_), _) => {
             format!("{obstacle} (--force makes the change all the same)")
@@ -226,7 +208,7 @@ pub(super) fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
             "{obstacle}. So a new member votes at once: first remove the members that are down, and then add one member at a time with \
              `rsl member add --voting`"
         ),
-        (Obstacle::EarlierRelease(_), _) => format!("{obstacle}: swap it to this release first"),
+        (Obstacle::EarlierRelease(_), _) => format!("{obstacle}: swap it to this library first"),
         (Obstacle::EarlierPrimary(primary), _) => {
             format!("{}; then run this command again", legacy_primary_error(*primary))
         }

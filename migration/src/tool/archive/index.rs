@@ -36,7 +36,7 @@ pub(super) struct Index {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) keep: Option<u64>,
     pub(super) checksum: String,
-    /// Release 1.4.0 neither writes nor reads this field, so `checksum` leaves it out.
+    /// An index may lack this field, and `checksum` does not cover it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) notes: Option<Notes>,
 }

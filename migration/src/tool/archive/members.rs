@@ -43,21 +43,15 @@ pub(super) struct Member {
 impl Member {
     fn ask(port: SocketAddrV4, answer: ask::Answer) -> Member {
         let mut member = Member { port, answer, description: None, ballot: None, applied: None };
-        if !ask::describes(&answer) {
+        if answer.is_legacy() {
             return member;
         }
-        match admin::ask(Way::Port(port, &Tls::process()), &Request::Leadership(CONFIRMATION_MS), TIMEOUT) {
-            Ok((Answer::Leadership(found), _)) => {
-                member.ballot = found.ballot;
-                member.applied = Some(found.applied);
-                member.description = Some(found.description);
-            }
-            // A release before 1.3.0 can only claim to lead.
-            Ok((Answer::Description(description), _)) => {
-                member.ballot = member.is_primary().then_some(answer.status.max_ballot);
-                member.description = Some(*description);
-            }
-            _ => {}
+        let asked =
+            admin::ask(Way::Port(port, &Tls::process()), &Request::Leadership(CONFIRMATION_MS), TIMEOUT);
+        if let Ok((Answer::Leadership(found), _)) = asked {
+            member.ballot = found.ballot;
+            member.applied = Some(found.applied);
+            member.description = Some(found.description);
         }
         member
     }
@@ -184,6 +178,9 @@ fn ask_all(addresses: Vec<String>, ports: &mut Ports) -> Replies {
             Some(port) => (port, ask::query_status(port, TIMEOUT).map_err(|error| error.to_string())?),
             None => ask::find(address, TIMEOUT)?,
         };
+        if answer.lacks_features() {
+            return Err(ask::too_old(answer.status.header.member));
+        }
         Ok(Member::ask(port, answer))
     });
     for ((address, _), reply) in targets.iter().zip(&replies) {

@@ -49,7 +49,7 @@ fn is_unfinished(name: &str) -> bool {
 /// they are only in the cache, and no later sync changes that [HARD-63]. Returns whether there were any.
 pub(super) fn rewrite_tail(disk: &dyn Disk, outline: &Outline) -> io::Result<bool> {
     let Some(newest) = outline.segments.last() else { return Ok(false) };
-    // An index of release 1.4.0 has no notes, and may call durable what a sync has lost.
+    // An index without notes may call durable what a sync has lost.
     let synced = outline.index.as_ref().and_then(|index| index.notes.as_ref()?.synced);
     let durable = synced.filter(|[first, _]| *first == newest.first.0).map_or(0, |[_, len]| len);
     let file = disk.open(&outline.dir.join(segment_name(newest.first)), OpenMode::Write)?;

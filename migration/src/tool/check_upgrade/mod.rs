@@ -391,7 +391,7 @@ impl Report {
         self.changes.extend(Takeover::find(&ToolDisk::InPlace, &dir.path)?.iter().map(ToString::to_string));
 
         // A member that must learn before it votes cannot roll back. That includes an empty directory with an
-        // identity, in which earlier releases left no guard file.
+        // identity, even if it has no guard file.
         let shortfall = shortfall(dir)?;
         let is_empty = start.promised == Ballot::EMPTY && start.checkpoint.is_none();
         let has_identity = matches!(restart.identity, IdentityAtStart::Kept(_));

@@ -70,7 +70,7 @@ impl WorkingDir {
                 Some(FileName::Checkpoint(decree)) if is_file => dir.checkpoints.push(decree.0),
                 _ if name == DEFUNCT_FILE && is_file => dir.defunct = true,
                 _ if name == TEMP_DIRECTORY && !is_file => {
-                    // The markers that earlier releases keep there are not leftovers.
+                    // These markers may be kept there, and are not leftovers.
                     let mut names = sorted_names(&path.join(TEMP_DIRECTORY))?;
                     names.retain(|name| ![SIGN_FILE, SIGN_DIRECTORY].contains(&name.as_str()));
                     dir.temp = Some(names);

@@ -37,7 +37,7 @@ pub(super) struct ReplicaStatus {
     pub(super) is_legacy: bool,
     /// Why it is not ready, if it has described itself.
     pub(super) unready: Option<String>,
-    /// It has described itself, which legacy replicas and early releases cannot do.
+    /// It has described itself, which a legacy replica cannot do.
     pub(super) is_described: bool,
 }
 

@@ -257,7 +257,7 @@ fn an_id_keeps_the_spaces_that_both_its_options_have() {
     }
 }
 
-/// An earlier release has taken `off` for the name of a directory.
+/// A journal may be in a directory whose name is `off`.
 #[test]
 fn a_journal_that_is_turned_off_still_gives_its_records_back() {
     let mut set = Set::start(1, |base, _| vec![format!("--journal={}", text(&base.join("off")))]);
