@@ -96,11 +96,7 @@ impl FromStr for Member {
 
     fn from_str(text: &str) -> Result<Self, HostError> {
         let wrong = |why: &str| HostError::Member { text: text.to_owned(), why: why.to_owned() };
-        // Reject look-alike and invisible characters, which would go unnoticed in an id or a host
-        // name.
-        if let Some(why) = text_input::explain(text) {
-            return Err(wrong(&why));
-        }
+        text_input::refuse_stray_characters(text).map_err(|why| wrong(&why))?;
         let (id, rest) = text.split_once('@').ok_or_else(|| wrong(&format!("no `@`; {FORM}")))?;
         let Address { ip, port, learn_port, host_name } = rest.parse().map_err(wrong)?;
         if id.trim().is_empty() {
@@ -146,7 +142,7 @@ mod tests {
         }
         let wrong = |text| Member::parse_list(text).unwrap_err().to_string();
         assert!(wrong("1@127.0.0.1:1,,2@127.0.0.1:2").contains("item 2 of the list is empty"));
-        assert!(wrong("r–1@127.0.0.1:1").contains("– (U+2013); type -"));
+        assert!(wrong("r–1@127.0.0.1:1").contains("'–' (U+2013)"));
         assert!(wrong("").contains("expected id@ip:port"));
     }
 }

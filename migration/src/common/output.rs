@@ -15,8 +15,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rsl_core::types::Escaped;
 
-use crate::common::text_input;
-
 /// The exit code of a command that succeeded but could not write its output.
 const NOT_WRITTEN: u8 = 2;
 /// The delay between attempts to write to a full non-blocking pipe.
@@ -160,11 +158,6 @@ pub fn print_usage(usage: &clap::Error) -> ExitCode {
     };
 
     if is_error {
-        // A typographic dash looks like the beginning of an option.
-        if let Some(word) = typed.iter().find(|word| word.starts_with(['–', '—', '−'])) {
-            print_error("");
-            print_error(format_args!("{word}: {}", text_input::explain(word).unwrap_or_default()));
-        }
         return ExitCode::from(u8::try_from(usage.exit_code()).unwrap_or(1));
     }
     if let Err(error) = printed {

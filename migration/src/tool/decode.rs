@@ -1,6 +1,6 @@
 //! `rsl decode`: decodes message bytes into their fields, one JSON value per line.
 
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufRead, BufWriter, Read, Write};
 use std::process::ExitCode;
 
 use bytes::Bytes;
@@ -39,10 +39,8 @@ impl Args {
     /// Answers each line of stdin, and stops early if stdout is closed. Fails if stdin cannot be
     /// read.
     pub(crate) fn run(self) -> ExitCode {
-        let input = text_input::stream(BufReader::new(io::stdin().lock()));
-        let answered =
-            input.and_then(|input| answer_lines(input, BufWriter::new(output::Stdout), output::is_open));
-        match answered {
+        let input = text_input::stream(io::stdin().lock());
+        match answer_lines(input, BufWriter::new(output::Stdout), output::is_open) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 output::print_error(format_args!("rsl decode: {error}"));
@@ -157,10 +155,7 @@ fn answers_for(line: &[u8], number: usize) -> Vec<Value> {
 fn answer(line: &str) -> Value {
     let input: Value = match serde_json::from_str(line) {
         Ok(input) => input,
-        Err(error) => {
-            let why = LineError::Json(error).to_string();
-            return refusal(Value::Null, &text_input::explained(&why, line));
-        }
+        Err(error) => return refusal(Value::Null, &LineError::Json(error)),
     };
     let name = input.get("name").cloned().unwrap_or_default();
     match decode(input) {
@@ -222,7 +217,7 @@ mod tests {
     /// The answers to lines of input.
     fn answers(input: &[u8]) -> Vec<Value> {
         let mut output = Vec::new();
-        answer_lines(text_input::stream(input).unwrap(), &mut output, || true).unwrap();
+        answer_lines(text_input::stream(input), &mut output, || true).unwrap();
         let lines = output.split_inclusive(|&byte| byte == b'\n');
         lines.map(|line| serde_json::from_slice(line).unwrap()).collect()
     }
@@ -253,7 +248,7 @@ mod tests {
         }
         let quoted = answers("\n{“name”:1}\n".as_bytes()).remove(0);
         let error = quoted["error"].as_str().unwrap();
-        assert!(error.ends_with("at line 2 column 2: it holds “ (U+201C); type \""), "{error}");
+        assert!(error.ends_with("at line 2 column 2"), "{error}");
         let array = format!("[\n{},\n{}\n]\n", lines[0], lines[1]);
         assert_eq!(answers(array.as_bytes()).len(), 2);
     }

@@ -22,12 +22,12 @@ use crate::common::text_input::{self, Moment, values};
 
 fuzz_target!(|data: &[u8]| {
     let mut streamed = Vec::new();
-    let mut stream = text_input::stream(data).expect("memory can be read");
-    stream.read_to_end(&mut streamed).expect("memory can be read");
+    text_input::stream(data).read_to_end(&mut streamed).expect("memory can be read");
+    drop(text_input::decode_part(&streamed));
 
     let Ok(text) = text_input::decode(data) else { return };
     let utf16: Vec<u8> = format!("\u{FEFF}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    assert_eq!(text_input::decode(&utf16), text_input::decode_part(text.as_bytes()));
+    assert_eq!(text_input::decode(&utf16), text_input::decode(text.as_bytes()));
 
     if let Ok(bytes) = text_input::parse_hex(&text) {
         assert!(2 * bytes.len() <= text.len());

@@ -3,10 +3,11 @@
 use std::str::FromStr;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use rsl_core::types::{CommandPosition, Decree};
 use rsl_core_node::replicated::Time;
 
-use super::{explained, unquoted};
+use super::unquoted;
 
 /// A moment in the history of a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,40 +34,18 @@ impl FromStr for Moment {
             None if time_with_zone(&format!("{text}Z")).is_some() => {
                 Err("the time needs its zone: add Z for UTC, or an offset such as +01:00".to_owned())
             }
-            None => Err(explained(
-                "this is no position (17.3), decree (17) or time (2026-03-14T14:02:00Z, 2026-03-14 15:02+01:00)",
-                typed,
+            None => Err(format!(
+                "{typed:?} is no position (17.3), decree (17) or time (2026-03-14T14:02:00Z, 2026-03-14 15:02+01:00)"
             )),
         }
     }
 }
 
-/// RFC 3339 in upper case. A space may stand for the T or before the zone, and the seconds may be missing.
+/// ISO 8601 in upper case. As `date` and `git log` print it, the zone may follow a space, and be `UTC`.
 fn time_with_zone(text: &str) -> Option<Time> {
     let (date, rest) = text.split_once(['T', ' '])?;
-    let (clock, zone) = rest.split_at(rest.find(['Z', 'U', '+', '-'])?);
-    // `date --rfc-3339` and `date -Ins` differ in the mark before the fraction.
-    let clock = clock.trim().replace(',', ".");
-    let seconds = if clock.len() == "14:02".len() { ":00" } else { "" };
-    let local = humantime::parse_rfc3339(&format!("{date}T{clock}{seconds}Z")).ok()?;
-    let utc = match zone.split_at(1) {
-        ("Z", "") | ("U", "TC") => local,
-        ("+", offset) => local.checked_sub(parse_offset(offset)?)?,
-        ("-", offset) => local.checked_add(parse_offset(offset)?)?,
-        _ => return None,
-    };
-    Some(Time::reaching(utc))
-}
-
-/// `01:00`, `0100` or `01`.
-fn parse_offset(text: &str) -> Option<Duration> {
-    let (hours, rest) = text.split_at_checked(2)?;
-    let minutes = if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) };
-    let number = |digits: &str, end| {
-        let is_plain = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_digit());
-        digits.parse::<u64>().ok().filter(|number| is_plain && *number < end)
-    };
-    Some(Duration::from_secs(number(hours, 24)? * 3600 + number(minutes, 60)? * 60))
+    let time: Timestamp = format!("{date}T{}", rest.replace(' ', "").replace("UTC", "Z")).parse().ok()?;
+    Duration::try_from(time.as_duration()).ok().map(Time::since_1970)
 }
 
 #[cfg(test)]
@@ -77,6 +56,19 @@ mod tests {
     fn positions_and_decrees_are_read() {
         let at = |index| Ok(Moment::Position(CommandPosition { decree: Decree(17), index }));
         assert_eq!(["17.3", " '17' ", "17.30"].map(str::parse), [at(3), at(0), at(30)]);
+    }
+
+    /// The help of `restore` and `inspect`, the error above, and docs/RECOVERY.md show these.
+    #[test]
+    fn the_documented_times_are_read() {
+        for (text, micros) in [
+            ("2026-03-14T14:02:00Z", 1_773_496_920_000_000),
+            ("2026-03-14 15:02+01:00", 1_773_496_920_000_000),
+            ("2026-03-14 15:00+01:00", 1_773_496_800_000_000),
+            ("2026-03-14T14:02:07.412093Z", 1_773_496_927_412_093),
+        ] {
+            assert_eq!(text.parse(), Ok(Moment::Time(Time(micros))), "{text}");
+        }
     }
 
     #[test]
@@ -110,7 +102,8 @@ mod tests {
             "2026-03-14",
             "2026-02-30T14:02Z",
             "2026-03-14T14:02+1",
-            "2026-03-14T14:02+24:00",
+            "2026-03-14T14:02+26:00",
+            "1969-12-31T23:59Z",
             "2026-03-14T14:02++1",
             "2026-03-14 14:02 CET",
             "2026-03-14 14:02 UTC+1",

@@ -4,39 +4,15 @@
 use rsl_core::settings::forms;
 pub use rsl_core::settings::forms::unquoted;
 
-/// Look-alike characters, each group with the plain character that it replaces.
-const LOOK_ALIKES: [(&str, &str); 5] = [
-    ("“”„‟«»″", "\""),
-    ("‘’‚‛′", "'"),
-    ("–—‒―−‐‑", "-"),
-    ("\u{A0}\u{202F}\u{2007}\u{3000}", "space"),
-    ("\u{200B}\u{200C}\u{200D}\u{2060}\u{AD}", "nothing"),
-];
-
-/// Names the first look-alike character and what to type instead. Use this only to explain why a
-/// text was rejected, because such characters can be intended in names and comments.
-#[must_use]
-pub fn explain(text: &str) -> Option<String> {
-    text.chars().find_map(|found| {
-        let code = u32::from(found);
-        // The full-width forms of ASCII.
-        if (0xFF01..=0xFF5E).contains(&code) {
-            let plain = char::from_u32(code - 0xFEE0)?;
-            return Some(format!("it holds {found} (U+{code:04X}); type {plain}"));
-        }
-        let (_, plain) = LOOK_ALIKES.iter().find(|(like, _)| like.contains(found))?;
-        let is_invisible = found.is_whitespace() || *plain == "nothing";
-        let shown = if is_invisible { String::new() } else { format!("{found} ") };
-        Some(format!("it holds {shown}(U+{code:04X}); type {plain}"))
-    })
-}
-
-/// Appends to `message` a hint about a look-alike character in `text`, if there is one.
-#[must_use]
-pub fn explained(message: &str, text: &str) -> String {
-    match explain(text) {
-        Some(why) => format!("{message}: {why}"),
-        None => message.to_owned(),
+/// Refuses a name with a character that is neither ASCII nor a letter. A typographic dash or an invisible
+/// space would make it another name than it seems to be.
+///
+/// # Errors
+/// Names the first such character.
+pub fn refuse_stray_characters(name: &str) -> Result<(), String> {
+    match name.chars().find(|found| !found.is_ascii() && !found.is_alphabetic()) {
+        Some(found) => Err(format!("it holds {found:?} (U+{:04X}), which is not ASCII", u32::from(found))),
+        None => Ok(()),
     }
 }
 
@@ -63,12 +39,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn look_alikes_are_named() {
-        assert_eq!(explain("a = “b”").unwrap(), "it holds “ (U+201C); type \"");
-        assert_eq!(explain("–id").unwrap(), "it holds – (U+2013); type -");
-        assert_eq!(explain("a\u{A0}b").unwrap(), "it holds (U+00A0); type space");
-        assert_eq!(explain("１２").unwrap(), "it holds １ (U+FF11); type 1");
-        assert_eq!(explain("Zwölf"), None);
+    fn stray_characters_are_named() {
+        assert_eq!(refuse_stray_characters("r–1").unwrap_err(), "it holds '–' (U+2013), which is not ASCII");
+        for name in ["“a”", "a\u{A0}b", "a\u{200B}b", "１２"] {
+            assert!(refuse_stray_characters(name).is_err(), "{name:?}");
+        }
+        assert_eq!(refuse_stray_characters("Zwölf-节点_1"), Ok(()));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rsl_core::settings::forms::{self, Address};
 use rsl_core::types::{MemberId, Node};
 
-use super::{explain, explained, unquoted};
+use super::{refuse_stray_characters, unquoted};
 use crate::common::output;
 
 /// Reads a time with a unit. A bare number is divided by `per_second` to give seconds.
@@ -16,9 +16,7 @@ fn time(text: &str, per_second: f64, allowed: &RangeInclusive<Duration>) -> Resu
     let text = unquoted(text);
     let time = match text.parse::<f64>() {
         Ok(number) => Duration::try_from_secs_f64(number / per_second).ok(),
-        Err(_) => {
-            Some(forms::duration(text).map_err(|form| explained(&format!("expected is {form}"), text))?)
-        }
+        Err(_) => Some(forms::duration(text).map_err(|form| format!("expected is {form}, not {text:?}"))?),
     };
     let [low, high] = [allowed.start(), allowed.end()].map(|limit| humantime::format_duration(*limit));
     time.filter(|time| allowed.contains(time)).ok_or_else(|| format!("it has to be {low} to {high}"))
@@ -58,11 +56,8 @@ pub fn member_id(text: &str) -> Result<MemberId, String> {
 pub fn address(text: &str) -> Result<Address, String> {
     let plain = unquoted(text).trim_end_matches([',', ';']);
     let address = plain.split_once('@').map_or(plain, |(_, address)| address).parse::<Address>();
-    match (address, explain(plain)) {
-        (Ok(address), None) => Ok(address),
-        (_, Some(why)) => Err(format!("{text}: {why}")),
-        (Err(why), None) => Err(format!("{text}: {why}; expected is HOST:PORT")),
-    }
+    refuse_stray_characters(plain).map_err(|why| format!("{text}: {why}"))?;
+    address.map_err(|why| format!("{text}: {why}; expected is HOST:PORT"))
 }
 
 /// All that the host of an address resolves to, IPv4 first. The port is the learn port if the text names one.

@@ -48,14 +48,13 @@ impl Template {
         let arguments: Vec<String> = words.collect();
         for word in std::iter::once(&program).chain(&arguments) {
             let first_character: String = word.chars().take(1).collect();
-            // Check only the first character: a path may contain look-alike characters, but a word
-            // that starts with one is a mistyped option or quote.
-            if let Some(why) = text_input::explain(&first_character) {
-                return Err(invalid(format!("{word}: {why}")));
-            }
+            // A path may contain any character, but a word that starts with a stray one is a mistyped option
+            // or quote.
+            text_input::refuse_stray_characters(&first_character)
+                .map_err(|why| invalid(format!("{word}: {why}")))?;
             // A no-break space looks like a separator, but joins two words.
             if word.contains('\u{A0}') {
-                return Err(invalid(text_input::explained(word, "\u{A0}")));
+                return Err(invalid(format!("{word:?} holds a no-break space")));
             }
         }
         for argument in &arguments {
@@ -309,10 +308,10 @@ mod tests {
         for (text, why) in [
             (
                 "host –id {id} {dir} {version} {members} {control}",
-                "host template: –id: it holds – (U+2013); type -",
+                "host template: –id: it holds '–' (U+2013)",
             ),
-            ("“my host” {id} {dir} {version} {members} {control}", "“my: it holds “ (U+201C); type \""),
-            ("host\u{A0}{id} {dir} {version} {members} {control}", "type space"),
+            ("“my host” {id} {dir} {version} {members} {control}", "“my: it holds '“' (U+201C)"),
+            ("host\u{A0}{id} {dir} {version} {members} {control}", "holds a no-break space"),
         ] {
             let error = Template::parse(text).unwrap_err().to_string();
             assert!(error.contains(why), "{text}: {error}");

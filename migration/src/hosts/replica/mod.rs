@@ -360,8 +360,7 @@ impl Args {
                 let wanted = std::env::var("RSL_LOG").unwrap_or_default();
                 let filter =
                     filter.parse(log_targets(text_input::unquoted(&wanted))).unwrap_or_else(|error| {
-                        let why = text_input::explained(&error.to_string(), &wanted);
-                        output::print_error(format_args!("RSL_LOG is {wanted}: {why}; using warn"));
+                        output::print_error(format_args!("RSL_LOG is {wanted:?}: {error}; using warn"));
                         filter.parse_lossy("")
                     });
                 let subscriber = subscriber.with_env_filter(filter).with_writer(writer.clone());

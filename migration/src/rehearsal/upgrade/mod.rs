@@ -195,7 +195,7 @@ impl Args {
                     None => error,
                 };
                 if let Some(path) = &self.junit {
-                    write(path, &junit::not_played(name, &error))?;
+                    write_junit(path, &junit::not_played(name, &error))?;
                 }
                 return Err(Failure::Run(error));
             }
@@ -205,7 +205,7 @@ impl Args {
             write(path, &html::page(&rehearsal))?;
         }
         if let Some(path) = &self.junit {
-            write(path, &junit::document(&rehearsal))?;
+            write_junit(path, &junit::document(&rehearsal))?;
         }
         if self.json {
             output::print_line(rehearsal.json());
@@ -329,6 +329,10 @@ fn read_plan(name: &str) -> Result<String, String> {
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {
     std::fs::write(path, text).map_err(|error| Failure::Run(format!("{}: {error}", path.display())))
+}
+
+fn write_junit(path: &Path, report: &quick_junit::Report) -> Result<(), Failure> {
+    write(path, &report.to_string().map_err(|error| Failure::Run(format!("{}: {error}", path.display())))?)
 }
 
 fn with_dir_maps(

@@ -4,8 +4,6 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use crate::common::text_input;
-
 /// Which of the two hosts a replica runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -236,7 +234,7 @@ impl Plan {
             let at = error.span().map_or(0, |span| span.start);
             let start = text[..at].rfind('\n').map_or(0, |end| end + 1);
             let line = text[start..].lines().next().unwrap_or_default();
-            text_input::explained(error.to_string().trim_end(), line)
+            format!("{}\nthe line is {line:?}", error.to_string().trim_end())
         })?;
         plan.version = protocol.unwrap_or(plan.version);
         plan.check()?;
