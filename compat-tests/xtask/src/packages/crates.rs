@@ -88,15 +88,12 @@ fn from_git() -> Result<Outcome> {
     Ok(demo)
 }
 
-/// The manuals of different releases name both paths. The second installation replaces the first.
+/// The installation that the README shows.
 fn from_checkout() -> Result<Outcome> {
-    let (place, mut outcome) = (tempfile::tempdir()?, Outcome::none());
-    for path in ["migration/cli", "migration"] {
-        let mut install = cargo_in(place.path());
-        install.args(["install", "--locked", "--path"]).arg(root().join(path));
-        outcome = outcome.and(demo(install, place.path())?);
-    }
-    Ok(outcome)
+    let place = tempfile::tempdir()?;
+    let mut install = cargo_in(place.path());
+    install.args(["install", "--locked", "--path"]).arg(root().join("migration"));
+    demo(install, place.path())
 }
 
 /// Cargo outside of the checkout. It shares our target directory, where the crates of others are compiled
