@@ -4,14 +4,14 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-
-use crate::common::output;
-use crate::hosts::replica;
-use crate::rehearsal::{conformance, demo, upgrade};
-use crate::tool::{
+use rsl_tool::common::output;
+use rsl_tool::tool::{
     admin, archive, check_upgrade, convert, decode, inspect, monitor, recover, settings, status, verify,
     vouch,
 };
+
+use crate::hosts::replica;
+use crate::rehearsal::{conformance, demo, upgrade};
 use crate::{bench, help};
 
 /// The operators' toolbox of the Replicated State Library.

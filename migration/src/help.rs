@@ -3,8 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Command;
-
-use crate::common::output;
+use rsl_tool::common::output;
 
 /// The commands by who needs them.
 const GROUPS: [(&str, &[&str]); 6] = [

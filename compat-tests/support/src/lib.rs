@@ -16,6 +16,6 @@ pub mod sample;
 pub mod services;
 pub mod windows;
 
-#[path = "../../../migration/src/common/error.rs"]
+#[path = "../../../rsl-core/tool/src/common/error.rs"]
 mod port_error;
 pub use port_error::HostError;

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use checkpoint::{Checkpoint, Interval};
 use measure::{Measured, Sample, Setting};
+use rsl_tool::common::output;
+use rsl_tool::common::text_input::values::{milliseconds, seconds};
+use rsl_tool::common::tls::make_certificate;
 
-use crate::common::output;
-use crate::common::text_input::values::{milliseconds, seconds};
-use crate::common::tls::make_certificate;
 use crate::hosts::host::{Cluster, HostError, HostSettings, Member, Network, Template, ports};
 pub(crate) use raw::RawArgs;
 

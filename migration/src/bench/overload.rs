@@ -9,13 +9,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rsl_core::replicated::{Application, Member, Replicated, Settings, WriteError};
+use rsl_tool::common::output;
+use rsl_tool::common::text_input::values::{duration, seconds};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
 
 use super::{ELECTION_TIMEOUT, plot};
-use crate::common::output;
-use crate::common::text_input::values::{duration, seconds};
 use crate::hosts::host::ports;
 
 type Failure = Box<dyn std::error::Error>;

@@ -6,9 +6,8 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use rsl_core_storage::{Disk, OpenMode, OsDisk, Preallocation};
+use rsl_tool::common::output;
 use serde_json::{Value, json};
-
-use crate::common::output;
 
 /// Append records to a file with a sync after each: the reference of `rsl bench`.
 #[derive(Debug, clap::Args)]

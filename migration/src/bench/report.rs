@@ -1,10 +1,10 @@
 //! Prints benchmark results as tables or JSON.
 
+use rsl_tool::common::output;
 use serde_json::{Value, json};
 
 use super::checkpoint::{Checkpoint, Interval};
 use super::measure::{Measured, Sample};
-use crate::common::output;
 
 /// Prints all measurements.
 pub(crate) fn print(results: &[Measured], as_json: bool) {

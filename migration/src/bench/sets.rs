@@ -18,10 +18,10 @@ use rsl_core::replica::{
     Config, Cookie, Execution, Grouping, Refused, Replica, Setup, StateMachine, StateReader,
 };
 use rsl_core::types::{MemberSet, Node, ProtocolVersion};
+use rsl_tool::common::output;
 use serde_json::json;
 
 use super::Args;
-use crate::common::output;
 
 type Failure = Box<dyn std::error::Error>;
 

@@ -2,5 +2,4 @@
 
 pub mod exec_log;
 pub mod host;
-pub mod random_requests;
 pub mod replica;

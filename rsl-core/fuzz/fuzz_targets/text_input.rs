@@ -4,7 +4,7 @@
 #![no_main]
 
 // Linking the whole tool would take much longer than compiling the one folder.
-#[path = "../../../migration/src/common"]
+#[path = "../../tool/src/common"]
 #[allow(dead_code, unused_imports, reason = "the tool uses the rest")]
 mod common {
     pub mod output {

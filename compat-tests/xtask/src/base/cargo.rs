@@ -8,7 +8,7 @@ pub(crate) use compat_support::native::cargo;
 use compat_support::native::{self, root};
 
 /// The packages whose unit tests run on every system, besides the [`SIMULATOR`].
-pub(crate) const UNIT_TESTED: [&str; 9] = [
+pub(crate) const UNIT_TESTED: [&str; 10] = [
     "rsl-core",
     "rsl-core-protocol",
     "rsl-core-storage",
@@ -17,6 +17,7 @@ pub(crate) const UNIT_TESTED: [&str; 9] = [
     "rsl-core-net",
     "legacy-model",
     "rsl-ffi",
+    "rsl-tool",
     "rsl-cli",
 ];
 

@@ -23,6 +23,8 @@ const LIBRARY: [&str; 5] = [
     "rsl-core/node/src/",
     "rsl-core/net/src/",
 ];
+/// The crates that declare the flags of `rsl`.
+const TOOL: [&str; 2] = ["rsl-core/tool/src/", "migration/src/"];
 /// The snapshots of the formats and of the C ABI.
 const SNAPSHOTS: [&str; 2] =
     ["rsl-core/tests/formats/snapshots/", "compat-tests/tests/programs/snapshots/programs__c_abi"];
@@ -60,7 +62,7 @@ fn checksum(sources: &[Source]) -> Result<u64> {
             found.all.extend(
                 lines().filter_map(|line| Some(line.strip_prefix("| `")?.split('`').next()?.to_owned())),
             );
-        } else if path.starts_with("migration/src/") && path.ends_with(".rs") {
+        } else if TOOL.iter().any(|at| path.starts_with(at)) && path.ends_with(".rs") {
             // clap names a flag after the field that follows its attribute.
             let flags = lines().zip(lines().skip(1)).filter(|(above, _)| above.starts_with("#[arg("));
             found.all.extend(

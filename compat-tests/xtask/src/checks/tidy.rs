@@ -276,13 +276,9 @@ const LAYERS: &[Layer] = &[
         ],
     },
     Layer { layer: "rsl-core/simulator/src", never: &["HashMap", "HashSet"] },
-    Layer {
-        layer: "migration/src/common",
-        never: &["crate::tool", "crate::hosts", "crate::rehearsal", "crate::bench"],
-    },
-    Layer { layer: "migration/src/tool", never: &["crate::hosts", "crate::rehearsal", "crate::bench"] },
+    Layer { layer: "rsl-core/tool/src/common", never: &["crate::tool"] },
     // The tool may run under `sudo`, so it has `ToolDisk`.
-    Layer { layer: "migration/src/tool", never: &["OsDisk"] },
+    Layer { layer: "rsl-core/tool/src/tool", never: &["OsDisk"] },
     Layer { layer: "migration/src/hosts", never: &["crate::rehearsal", "crate::bench"] },
     Layer { layer: "migration/src/rehearsal", never: &["crate::bench"] },
     Layer {

@@ -15,7 +15,7 @@ use crate::base::steps::{self, Outcome, Steps};
 use crate::packages::contents::VERSION;
 
 /// The libraries of the workspace that go to a registry.
-pub(crate) const LIBRARIES: [&str; 14] = [
+pub(crate) const LIBRARIES: [&str; 15] = [
     "legacy-model",
     "rsl-core",
     "rsl-core-net",
@@ -28,6 +28,7 @@ pub(crate) const LIBRARIES: [&str; 14] = [
     "rsl-persistent-memory",
     "rsl-rdma",
     "rsl-sim",
+    "rsl-tool",
     "rsl-windows-chain",
     "rsl-windows-pipe",
 ];

@@ -18,12 +18,12 @@ mod proxy;
 mod stream;
 mod template;
 
-pub use crate::common::error::HostError;
-pub use crate::common::member::{Member, MemberList};
 pub use cluster::{Cluster, office};
 pub(crate) use contract::Dialect;
 pub use control::Control;
 pub use named::NAMES;
 pub use network::{Link, Network, Traffic};
 pub use process::{Host, HostSettings, Watch};
+pub use rsl_tool::common::error::HostError;
+pub use rsl_tool::common::member::{Member, MemberList};
 pub use template::Template;

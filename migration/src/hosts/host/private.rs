@@ -4,10 +4,10 @@
 
 use std::path::Path;
 
+use rsl_tool::tool::inspect::dir::WorkingDir;
 use serde_json::Value;
 
 use super::office;
-use crate::tool::inspect::dir::WorkingDir;
 
 /// The optional fields.
 pub const FIELDS: [&str; 13] = [

@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use rsl_tool::common::text_input;
+
 use super::{Dialect, HostError};
-use crate::common::text_input;
 
 /// A program and its arguments with placeholders, in shell syntax: `/opt/old/host --id {id} --dir
 /// {dir} --members {members}`.

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rsl_core::replica::{Cookie, Grouping, Refused, Replica};
 use rsl_core::types::{Decree, MemberSet, Node};
+use rsl_tool::common::host_state::{SAVE, pad_request};
 use serde_json::{Value, json};
 
 use super::load::{Plan, Random, Rate, ReadState, submit};
 use super::machine::HostMachine;
 use super::report;
-use crate::common::host_state::{SAVE, pad_request};
 use crate::hosts::host::Member;
 
 /// The default timeout for commands that wait.

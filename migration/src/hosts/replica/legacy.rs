@@ -3,8 +3,6 @@
 
 use std::sync::Arc;
 
-use crate::common::output;
-use crate::tool::inspect::dir::WorkingDir;
 use legacy_model::{LegacyModel, NoStart};
 use rsl_core::replica::{Config, Replica, Setup, StartError, StateMachine};
 use rsl_core::types::{Instant, MemberId, ProtocolVersion};
@@ -12,6 +10,8 @@ use rsl_core_protocol::engine::{
     Consensus, Direction, Effect, Input, Recovered, Role, Settings, Status, StopReason,
 };
 use rsl_core_storage::{Directory, RestoreError, RestoreSettings, RestoreTarget, Restored, data_directory};
+use rsl_tool::common::output;
+use rsl_tool::tool::inspect::dir::WorkingDir;
 
 /// Exit code of a failed assertion [API-118].
 const ASSERTION: i32 = 1;

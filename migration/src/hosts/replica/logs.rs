@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use rsl_tool::common::output::escape_line;
 
-use crate::common::output::escape_line;
 use crate::hosts::exec_log::cut_torn_line;
 
 /// An optional append-only text file.

@@ -10,11 +10,11 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use rsl_core::replica::{Cookie, CookieSink, Execution, Refused, Replica, StateMachine, StateReader};
 use rsl_core::types::{Decree, Node};
+use rsl_tool::common::host_state::HostState;
+use rsl_tool::common::output;
 
 use super::load::{ReadState, Waiters};
 use super::logs::LogFile;
-use crate::common::host_state::HostState;
-use crate::common::output;
 
 /// The callbacks' behaviour, set on the command line or over the control port.
 #[derive(Debug)]

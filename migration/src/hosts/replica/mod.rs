@@ -33,11 +33,11 @@ use parking_lot::Mutex;
 use rsl_core::log;
 use rsl_core::replica::{Config, ConfigError, Replica, Setup, StartError, StateMachine, StopReason};
 use rsl_core::types::{MemberId, MemberSet, Node, ProtocolVersion};
+use rsl_tool::common::text_input::values::{duration, listen_address};
+use rsl_tool::common::tls::TlsArgs;
+use rsl_tool::common::{output, signals, text_input};
 use tracing_subscriber::EnvFilter;
 
-use crate::common::text_input::values::{duration, listen_address};
-use crate::common::tls::TlsArgs;
-use crate::common::{output, signals, text_input};
 use crate::hosts::host::{Dialect, HostError, Member, MemberList};
 use commands::Commands;
 use logs::LogFile;

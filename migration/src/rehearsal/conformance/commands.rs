@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use rsl_tool::common::host_state::HostState;
+use rsl_tool::common::random_requests::Random;
 use serde_json::{Value, json};
 
 use super::Case;
 use super::checks::{Failure, Kind, ensure, fields, has, hash, number, same, text};
 use super::fixture::{Fixture, Running, SHORT_TIMEOUT, pause};
-use crate::common::host_state::HostState;
 use crate::hosts::host::private;
-use crate::hosts::random_requests::Random;
 
 pub(crate) const CASES: &[&Case] = &[
     &Case { name: "status has every field", run: status },

@@ -21,8 +21,8 @@ use serde_json::json;
 
 use checks::Failure;
 use fixture::Fixture;
+use rsl_tool::common::output;
 
-use crate::common::output;
 use crate::hosts::host::Template;
 
 /// Check that a program follows the replica host contract.

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
+use rsl_tool::common::host_state::HostState;
+use rsl_tool::common::random_requests::Random;
 use serde_json::{Value, json};
 
 use super::Case;
 use super::checks::{Failure, ensure, has, hash, number, same, text};
 use super::fixture::{Fixture, LONG_TIMEOUT, SHORT_TIMEOUT, Set, is_recovered_primary, pause};
-use crate::common::host_state::HostState;
 use crate::hosts::exec_log::History;
 use crate::hosts::host::{Member, private};
-use crate::hosts::random_requests::Random;
 
 pub(crate) const CASES: &[&Case] = &[
     &Case { name: "three hosts elect, replicate and agree", run: agree },

@@ -1,9 +1,10 @@
 //! The cases of `rsl conformance` that check a host's state machine, checkpoints, logs and restarts.
 
+use rsl_tool::common::host_state::{HostState, SAVE, pad_request};
+
 use super::Case;
 use super::checks::{Failure, ensure, has, hash, number, same};
 use super::fixture::{Fixture, LONG_TIMEOUT, Running, SHORT_TIMEOUT, is_recovered_primary};
-use crate::common::host_state::{HostState, SAVE, pad_request};
 use crate::hosts::exec_log::Row;
 use crate::hosts::host::private;
 

@@ -5,16 +5,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rsl_tool::common::text_input;
+use rsl_tool::tool::inspect;
+use rsl_tool::tool::inspect::dir::WorkingDir;
+use rsl_tool::tool::inspect::restart::{Members, plan_start};
+use rsl_tool::tool::inspect::survey::require_directory;
 use serde_json::Value;
 
-use crate::common::text_input;
 use crate::hosts::exec_log::{self, Row};
 use crate::hosts::host::Member;
 use crate::hosts::host::ports::{self, PortLease};
-use crate::tool::inspect;
-use crate::tool::inspect::dir::WorkingDir;
-use crate::tool::inspect::restart::{Members, plan_start};
-use crate::tool::inspect::survey::require_directory;
 
 /// How long to wait for a set's ports while another demo of the same set is using them.
 const PORT_LEASE_TIMEOUT: Duration = Duration::from_secs(120);

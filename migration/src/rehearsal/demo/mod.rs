@@ -10,8 +10,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::common::output;
-use crate::common::tls::make_certificate;
+use rsl_tool::common::output;
+use rsl_tool::common::tls::make_certificate;
+
 use crate::hosts::host::{MemberList, Template};
 use crate::rehearsal::upgrade::Scenario;
 use run::Plan;
@@ -112,7 +113,7 @@ impl Args {
         let mut template = first.mixed_with(others);
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);
-        crate::common::signals::on_stop(move || flag.store(true, Ordering::Relaxed))?;
+        rsl_tool::common::signals::on_stop(move || flag.store(true, Ordering::Relaxed))?;
 
         let work_dir = WorkDir::create("rsl-demo-", self.dir.as_ref())?;
         if self.tls {

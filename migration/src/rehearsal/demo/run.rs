@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use rsl_core_storage::{OsDisk, read_promise};
+use rsl_tool::common::text_input;
 use serde_json::Value;
 
 use super::legacy::{Start, member_dir};
 use super::report::{Outcome, Replica};
-use crate::common::text_input;
 use crate::hosts::exec_log::{self, History, Row};
 use crate::hosts::host::{Cluster, Host, HostError, HostSettings, Member, Template, ports};
 use crate::rehearsal::client::{BATCH, Load};

@@ -5,13 +5,13 @@ use std::path::Path;
 
 use rsl_core_protocol::format::IDENTITY_FILE;
 use rsl_core_storage::Note;
+use rsl_tool::tool::inspect::dir::WorkingDir;
+use rsl_tool::tool::inspect::legacy::Outcome;
+use rsl_tool::tool::inspect::restart::{Members, Restart};
+use rsl_tool::tool::inspect::survey::survey;
 
 use super::ledger::Votes;
 use super::plan::Side;
-use crate::tool::inspect::dir::WorkingDir;
-use crate::tool::inspect::legacy::Outcome;
-use crate::tool::inspect::restart::{Members, Restart};
-use crate::tool::inspect::survey::survey;
 
 /// The state of the process that owns the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

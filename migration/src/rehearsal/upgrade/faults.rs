@@ -7,12 +7,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rsl_core_protocol::format::round_to_page;
+use rsl_tool::tool::inspect::dir::WorkingDir;
+use rsl_tool::tool::inspect::log::{Found, LogWalker};
 
 use super::fleet::{Fleet, STEP_TIMEOUT};
 use super::plan::Way;
 use crate::hosts::host::{Link, Network};
-use crate::tool::inspect::dir::WorkingDir;
-use crate::tool::inspect::log::{Found, LogWalker};
 
 /// How long the remaining replicas may take to elect a primary.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);

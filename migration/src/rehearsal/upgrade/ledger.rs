@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use rsl_core::types::{Decree, MemberSet};
 use rsl_core_protocol::format;
 use rsl_core_protocol::wire::{Checksum, Vote};
-
-use crate::tool::inspect::checkpoint::CheckpointView;
-use crate::tool::inspect::log::{Body, Entry, Found};
-use crate::tool::inspect::survey::Show;
+use rsl_tool::tool::inspect::checkpoint::CheckpointView;
+use rsl_tool::tool::inspect::log::{Body, Entry, Found};
+use rsl_tool::tool::inspect::survey::Show;
 
 /// Maps each decree in one directory to the hash of its last vote's value.
 #[derive(Debug, Default)]

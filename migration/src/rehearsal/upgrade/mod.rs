@@ -45,9 +45,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::common::text_input::values::seconds;
-use crate::common::tls::{self, make_certificate};
-use crate::common::{output, text_input};
+use rsl_tool::common::text_input::values::seconds;
+use rsl_tool::common::tls::{self, make_certificate};
+use rsl_tool::common::{output, text_input};
+
 use crate::hosts::host::Template;
 use crate::rehearsal::demo::{NO_EXEC_LOG, WorkDir};
 use fleet::Hosts;
@@ -170,7 +171,8 @@ impl Args {
         let mut hosts = self.hosts(&plan)?;
         let interrupted = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&interrupted);
-        crate::common::signals::on_stop(move || flag.store(true, Ordering::Relaxed)).map_err(Failure::Run)?;
+        rsl_tool::common::signals::on_stop(move || flag.store(true, Ordering::Relaxed))
+            .map_err(Failure::Run)?;
         let work_dir = WorkDir::create("rsl-upgrade-", self.dir.as_ref()).map_err(Failure::Run)?;
         if self.tls {
             self.enable_tls(&mut hosts, work_dir.path.join("certificates"))?;

@@ -1,10 +1,11 @@
 //! The final checks: all replicas share one history, which is recomputed from the submitted
 //! requests.
 
+use rsl_tool::common::host_state::{HostState, PAD, SAVE};
+use rsl_tool::common::text_input;
+
 use super::checks::{Check, Findings};
 use super::fleet::Fleet;
-use crate::common::host_state::{HostState, PAD, SAVE};
-use crate::common::text_input;
 use crate::hosts::exec_log::{self, History};
 use crate::rehearsal::client::Load;
 use crate::rehearsal::demo::report::Replica;

@@ -21,7 +21,7 @@ use super::super::store::Store;
 use super::history::{KEYED, State, copy_base, digest};
 use super::restores::{Batch, Reached, Truth};
 use super::*;
-use crate::random_requests::Random;
+use crate::common::random_requests::Random;
 
 const SEEDS: std::ops::Range<u64> = 0..32;
 const STEPS: usize = 80;

@@ -22,7 +22,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
 /// before. With the setting `admin` at `socket`, run it on the machine of the chosen member. Exit code 0:
 /// done; 1: not done, or not known.
 #[derive(Debug, clap::Args)]
-pub(crate) struct ChooseStateArgs {
+pub struct ChooseStateArgs {
     #[command(flatten)]
     common: Common,
     /// The member whose state is right.
@@ -44,7 +44,8 @@ fn service_version(findings: &Findings) -> u32 {
 }
 
 impl ChooseStateArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         self.common.run("choose-state", |set| self.choose(set))
     }
 
@@ -178,7 +179,7 @@ impl Choice {
 /// repeat the command with another one. With a digest, it can time out while no majority has the same state.
 /// Use `rsl choose-state` then.
 #[derive(Debug, clap::Args)]
-pub(crate) struct TakeStateArgs {
+pub struct TakeStateArgs {
     #[command(flatten)]
     common: Common,
     /// The member that gives up its state.
@@ -190,7 +191,8 @@ pub(crate) struct TakeStateArgs {
 }
 
 impl TakeStateArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         self.common.run("take-state", |set| self.take(set))
     }
 
@@ -237,7 +239,7 @@ fn poll_repair(set: &Set, id: MemberId) -> Step<()> {
 /// time go back, and keeps the deadlines that it has stored. All members must run. Exit code 0: done; 1: not
 /// done, or not known.
 #[derive(Debug, clap::Args)]
-pub(crate) struct ResetTimeArgs {
+pub struct ResetTimeArgs {
     #[command(flatten)]
     common: Common,
 }
@@ -245,7 +247,8 @@ pub(crate) struct ResetTimeArgs {
 const PRIMARY_CHANGED: &str = "the primary has changed meanwhile: repeat the command";
 
 impl ResetTimeArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         self.common.run("reset-time", |set| {
             let before = set.primary()?;
             set.command_primary(&Request::ResetTime)?;

@@ -1,9 +1,10 @@
 //! What all commands share: their input, their output, and the formats that several of them read.
 
-pub(crate) mod error;
+pub mod error;
 pub mod host_state;
-pub(crate) mod member;
+pub mod member;
 pub mod output;
+pub mod random_requests;
 pub mod signals;
 pub mod text_input;
 pub mod tls;

@@ -33,7 +33,7 @@ use history::{History, ReplicaStatus, Sample, reason};
 /// seconds. The set is `down` if it has no primary, or the monitor reaches no majority. It is `degraded` if a
 /// member is not ready or the report has a warning, and `healthy` otherwise.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// Members of the set.
     #[arg(required = true, value_name = "HOST:PORT", value_delimiter = ',')]
     replicas: Vec<String>,
@@ -56,7 +56,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Args {
     /// Monitors the replicas until the user quits.
-    pub(crate) fn run(self) -> ExitCode {
+    pub fn run(self) -> ExitCode {
         if let Err(why) = self.tls.apply_with_environment() {
             output::print_error(format_args!("rsl monitor: {why}"));
             return ExitCode::from(2);

@@ -48,7 +48,8 @@ impl<W: Write> Write for Lines<W> {
 }
 
 /// Escapes a line, but not the line break at its end.
-pub(crate) fn escape_line(line: &str) -> String {
+#[must_use]
+pub fn escape_line(line: &str) -> String {
     match line.strip_suffix('\n') {
         Some(line) => format!("{}\n", Escaped(line)),
         None => Escaped(line).to_string(),

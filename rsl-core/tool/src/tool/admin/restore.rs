@@ -55,7 +55,7 @@ use crate::tool::verify::unchecked_note;
 /// If the logs belong to another history, check both paths. The command cannot detect every such mismatch,
 /// because a backup does not record its set.
 #[derive(Debug, clap::Args)]
-pub(crate) struct RestoreArgs {
+pub struct RestoreArgs {
     /// A file of `rsl backup`, any checkpoint, or the directory of `rsl archive`.
     #[arg(value_name = "FILE|ARCHIVE")]
     file: PathBuf,
@@ -96,7 +96,8 @@ struct Targets {
 }
 
 impl RestoreArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         let is_archive = archive::is_archive(&self.file);
         if let Some(why) = self.misuse(is_archive) {
             return output::print_usage(&clap::Error::raw(ErrorKind::ArgumentConflict, format!("{why}\n")));

@@ -29,7 +29,7 @@ const MAX_LINE: u64 = 2 * packet_limit(MESSAGE_MIB) + 64 * 1024;
 /// `contents` what it adds. `ok` is the result of the parser: a message with a wrong checksum still decodes,
 /// a packet with a wrong checksum does not.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// Accepted for uniformity; the output is always JSON.
     #[arg(long)]
     json: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Args {
 impl Args {
     /// Answers each line of stdin, and stops early if stdout is closed. Fails if stdin cannot be
     /// read.
-    pub(crate) fn run(self) -> ExitCode {
+    pub fn run(self) -> ExitCode {
         let input = text_input::stream(io::stdin().lock());
         match answer_lines(input, BufWriter::new(output::Stdout), output::is_open) {
             Ok(()) => ExitCode::SUCCESS,

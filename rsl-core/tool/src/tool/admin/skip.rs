@@ -45,7 +45,7 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// To start a fixed build after all, stop all members, and use --cancel for each. If one of them says that
 /// the skip is committed, it is final.
 #[derive(Debug, clap::Args)]
-pub(crate) struct SkipArgs {
+pub struct SkipArgs {
     /// The member directory, which holds its logs.
     directory: PathBuf,
     /// The position of the command, such as 17.3.
@@ -72,7 +72,8 @@ fn report(position: CommandPosition, outcome: &str) -> Done {
 }
 
 impl SkipArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         let failed = |error: std::io::Error| escaped(format_args!("{}: {error}", self.directory.display()));
         finish("skip", self.json, self.act().map_err(failed))
     }

@@ -26,7 +26,7 @@ use super::{Common, Done, escaped, member_id};
 /// A secondary saves it. The primary does so only if it is the only voter, or --on names it. Exit code 0:
 /// saved; 1: not.
 #[derive(Debug, clap::Args)]
-pub(crate) struct CheckpointArgs {
+pub struct CheckpointArgs {
     #[command(flatten)]
     common: Common,
     /// The member that saves it. Name the primary only if its service changes no state before a request is
@@ -36,7 +36,8 @@ pub(crate) struct CheckpointArgs {
 }
 
 impl CheckpointArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         self.common.run("checkpoint", |set| {
             let saved = self.take_checkpoint(set)?.description;
             let text = escaped(format_args!(
@@ -118,7 +119,7 @@ pub(super) fn give_checkpoint(set: &mut Set, primary: &Contact) -> Result<(), St
 /// unless these gave access to all users. On Windows, a backup inherits the permissions of its directory. The
 /// command refuses to overwrite a store only at its default path, ID.store.
 #[derive(Debug, clap::Args)]
-pub(crate) struct BackupArgs {
+pub struct BackupArgs {
     #[command(flatten)]
     checkpoint: CheckpointArgs,
     /// The backup. Only its owner can read it, and it cannot be a file of a replica.
@@ -141,7 +142,8 @@ enum Fetched {
 }
 
 impl BackupArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         self.checkpoint.common.run("backup", |set| {
             let file = self.file.display();
             check_backup_path(&self.file).map_err(|error| format!("{file}: {error}"))?;

@@ -25,18 +25,18 @@ use std::time::Duration;
 use rsl_core::types::Escaped;
 use serde_json::{Value, json};
 
-pub(crate) use backup::{BackupArgs, CheckpointArgs};
-pub(crate) use check::CheckArgs;
-pub(crate) use member::MemberArgs;
-pub(crate) use repair::{ChooseStateArgs, ResetTimeArgs, TakeStateArgs};
-pub(crate) use restore::RestoreArgs;
+pub use backup::{BackupArgs, CheckpointArgs};
+pub use check::CheckArgs;
+pub use member::MemberArgs;
+pub use repair::{ChooseStateArgs, ResetTimeArgs, TakeStateArgs};
+pub use restore::RestoreArgs;
 use set::Set;
 
 use crate::common::output;
 use crate::common::text_input::values::{duration, member_id};
 use crate::common::tls::TlsArgs;
-pub(crate) use skip::SkipArgs;
-pub(crate) use transfer::TransferArgs;
+pub use skip::SkipArgs;
+pub use transfer::TransferArgs;
 
 const MAX_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
 

@@ -85,7 +85,7 @@ const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// `rclone` needs --local-no-check-updated for that. On a full disk the archiver waits. Exit code 0: stopped,
 /// or caught up with --once; 1: refused, or not caught up.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// Some members: HOST:PORT (a packet port or a learn port). It finds the others, and follows their
     /// changes.
     #[arg(value_name = "MEMBER", required = true, num_args = 1.., value_parser = member_list)]
@@ -159,7 +159,8 @@ fn directory(path: PathBuf) -> Result<PathBuf, &'static str> {
 }
 
 impl Args {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         let progress = Progress::new();
         let result = self.archive(&progress);
         progress.clear();

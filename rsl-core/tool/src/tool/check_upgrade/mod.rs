@@ -572,7 +572,8 @@ mod tests {
     fn the_manual_lists_what_closes_the_way_back() {
         let row = |(reason, remedy)| format!("| {reason} | {remedy} |\n");
         let table: String = LegacyBarrier::KINDS.iter().map(|kind| row(kind.texts())).collect();
-        let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/UPGRADING.md")).unwrap();
+        let page =
+            fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/UPGRADING.md")).unwrap();
         assert!(
             page.contains(&format!("|---|---|\n{table}\n")),
             "docs/UPGRADING.md needs these rows:\n{table}"

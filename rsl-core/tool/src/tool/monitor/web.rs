@@ -217,7 +217,7 @@ mod tests {
         let known = rsl_core::metrics::text() + &metrics_text(&history) + &of_archive;
         let known: Vec<&str> =
             known.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next()).collect();
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring");
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/monitoring");
         for file in ["rules.yml", "dashboard.json"] {
             let text = std::fs::read_to_string(directory.join(file)).unwrap();
             let used: Vec<&str> = names(&text).collect();

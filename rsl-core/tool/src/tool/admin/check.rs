@@ -27,7 +27,7 @@ const PRIMARY_DIGEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// compares the answers, and has each member take a digest of its state if the application offers one. Exit
 /// code 0: all members are the same; 1: some differ, or one cannot be compared.
 #[derive(Debug, clap::Args)]
-pub(crate) struct CheckArgs {
+pub struct CheckArgs {
     #[command(flatten)]
     common: Common,
 }
@@ -193,7 +193,8 @@ impl Survey {
 }
 
 impl CheckArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         self.common.run("check", check)
     }
 }

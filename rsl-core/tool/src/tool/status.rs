@@ -21,7 +21,7 @@ use crate::tool::inspect::identity::{NO_IDENTITY, claim_fields, claim_text};
 /// which replicas belong to which set, and which release they run; legacy replicas do not know their set.
 /// Exit code 1 if a replica does not answer.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {
+pub struct Args {
     /// The replicas.
     #[arg(required = true, value_name = "HOST:PORT", value_delimiter = ',')]
     replicas: Vec<String>,
@@ -37,7 +37,7 @@ pub(crate) struct Args {
 
 impl Args {
     /// Queries all replicas and prints the answers.
-    pub(crate) fn run(self) -> ExitCode {
+    pub fn run(self) -> ExitCode {
         if let Err(why) = self.tls.apply_with_environment() {
             output::print_error(format_args!("rsl status: {why}"));
             return ExitCode::from(2);

@@ -139,7 +139,10 @@ pub fn make_certificate(directory: &Path) -> Result<String, String> {
 }
 
 /// Like [`make_certificate`], with the certificate and the key of this PEM file.
-pub(crate) fn copy_certificate(file: &Path, directory: &Path) -> Result<String, String> {
+///
+/// # Errors
+/// When the file lacks either, or cannot be copied.
+pub fn copy_certificate(file: &Path, directory: &Path) -> Result<String, String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
     let text = crate::common::text_input::read_file(file).map_err(|error| failed(&error))?;
     let certificate = CertificateDer::from_pem_slice(text.as_bytes())

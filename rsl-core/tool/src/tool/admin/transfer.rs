@@ -26,7 +26,7 @@ const TRANSFER_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The command gives up after 15 s without progress on the backlog. The member can still take over within
 /// about ten seconds after that.
 #[derive(Debug, clap::Args)]
-pub(crate) struct TransferArgs {
+pub struct TransferArgs {
     #[command(flatten)]
     common: Common,
     /// The id of the next primary.
@@ -35,7 +35,8 @@ pub(crate) struct TransferArgs {
 }
 
 impl TransferArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         let id = self.id;
         let mut transfer = Transfer { id, last_ordered: None, backlog: Backlog::Unknown };
         self.common.run("transfer", |set| {

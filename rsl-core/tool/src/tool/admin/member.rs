@@ -28,7 +28,7 @@ const KEEP_FORMER_ADVICE: &str = "keep former members running until `rsl member 
 /// Changes need the setting `admin` at any member, and --force needs it at the primary; see
 /// docs/ADMINISTRATION.md. Exit code 0: done; 1: refused, or not known.
 #[derive(Debug, clap::Args)]
-pub(crate) struct MemberArgs {
+pub struct MemberArgs {
     #[command(subcommand)]
     command: Command,
 }
@@ -125,7 +125,8 @@ fn new_member(text: &str) -> Result<Node, String> {
 }
 
 impl MemberArgs {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         match self.command {
             Command::List(common) => common.run("member list", |set| Ok(list(set))),
             Command::Set { common, members, force: Force { force } } => {

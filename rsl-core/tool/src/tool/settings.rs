@@ -84,10 +84,11 @@ const FOOTER: &str = "`rsl settings` prints this page from `rsl-core/src/setting
 
 /// List the settings of a replica with their defaults and limits, as Markdown.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Args {}
+pub struct Args {}
 
 impl Args {
-    pub(crate) fn run(self) -> ExitCode {
+    /// Runs the command.
+    pub fn run(self) -> ExitCode {
         output::print(page());
         ExitCode::SUCCESS
     }
@@ -141,7 +142,7 @@ mod tests {
 
     #[test]
     fn the_manual_is_up_to_date() {
-        let manual = include_str!("../../../docs/SETTINGS.md");
+        let manual = include_str!("../../../../docs/SETTINGS.md");
         assert!(manual.lines().eq(page().lines()), "run `rsl settings > docs/SETTINGS.md`");
         assert!(ALL.iter().all(|setting| manual.contains(&setting.about())), "a group has no heading");
     }
