@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Core;
+use super::LegacyModel;
 use super::tests::{node, settings};
 use super::transcript::{START, Transcript, describe, describe_record, describe_requests, describe_vote};
 use rsl_core_protocol::engine::{
-    Answer, Apply, Command, ConnectionId, Consensus, Destination, Direction, Effect, Event, Fate, FetchId,
-    FetchOutcome, LogFileInfo, Origin, Output, Parameters, PeerLink, Question, ReadToken, Recovered, Request,
-    RequestToken, Status, StopReason, Write,
+    Answer, Apply, Command, ConnectionId, Consensus, Destination, Direction, Effect, Engine, Event, Fate,
+    FetchId, FetchOutcome, LogFileInfo, Origin, Output, Parameters, PeerLink, Question, ReadToken, Recovered,
+    Request, RequestToken, Status, StopReason, Write,
 };
 use rsl_core_protocol::format::{Promise, Record};
 use rsl_core_protocol::types::{
@@ -23,7 +23,7 @@ use rsl_core_protocol::types::{
 use rsl_core_protocol::wire::{Header, Message, Vote, VoteContent};
 
 pub(super) struct Member {
-    pub(super) core: Core,
+    pub(super) core: Box<dyn Consensus>,
     settings: Parameters,
     pub(super) is_model: bool,
     pub(super) inbox: Vec<Event>,
@@ -44,6 +44,21 @@ impl Member {
         let status = self.core.status();
         let leads = if status.is_primary { " and takes requests" } else { "" };
         format!("{:?}{leads}", status.role)
+    }
+}
+
+/// Starts the model or the engine.
+fn open(
+    is_model: bool,
+    settings: Parameters,
+    disk: Recovered,
+    seed: u64,
+    now: Instant,
+) -> Box<dyn Consensus> {
+    if is_model {
+        Box::new(LegacyModel::open(settings, disk.into(), seed, now))
+    } else {
+        Box::new(Engine::open(settings, disk.into(), seed, now))
     }
 }
 
@@ -127,10 +142,10 @@ impl Cluster {
         let now = START;
         let members = kinds.iter().enumerate().map(|(index, &(is_model, version))| {
             let member = node(number(index)).id;
-            let mut settings = Parameters::from(settings());
+            let mut settings = settings();
             (settings.member, settings.version, settings.election_randomize_percent) = (member, version, 10);
             let disk = restored(&settings, &configuration, &[]);
-            let core = Core::open_as(is_model, settings.clone(), disk.into(), 7 + index as u64, now);
+            let core = open(is_model, settings.clone(), disk, 7 + index as u64, now);
             let (inbox, peers, records) = (Vec::new(), Vec::new(), Vec::new());
             Member {
                 core,
@@ -229,7 +244,7 @@ impl Cluster {
         let disk = Recovered { relearn, ..restored(&member.settings, &self.configuration, &member.records) };
         // Decrees that the log does not prove to be chosen are executed again.
         member.executed.retain(|decree, _| *decree <= disk.executed);
-        member.core = Core::open_as(member.is_model, member.settings.clone(), disk.into(), seed, now);
+        member.core = open(member.is_model, member.settings.clone(), disk, seed, now);
         member.inbox.clear();
         member.peers.clear();
         member.stopped = None;

@@ -279,14 +279,14 @@ fn disconnect_first(cluster: &mut Cluster) {
 #[test]
 fn fast_fail_over() {
     let mut cluster = new_service(None);
-    let (accepted, promised) = (cluster.status(0).accepted, cluster.members[2].core.promised());
+    let (accepted, promised) = (cluster.status(0).accepted, cluster.status(2).promised);
     cluster.explain("An idle set exchanges heartbeats, and logs nothing.");
     cluster.run(Duration::from_millis(625));
     assert_eq!(cluster.status(0).accepted, accepted);
     cluster.explain("Only member 3 loses its connection. The others refuse its pre-votes, until a heartbeat reaches it again.");
     cluster.close(2, 0);
     cluster.run(Duration::from_millis(100));
-    assert_eq!(cluster.members[2].core.promised(), promised, "member 3 has started an election");
+    assert_eq!(cluster.status(2).promised, promised, "member 3 has started an election");
     cluster.explain(
         "Both lose the primary. Member 3 grants the pre-vote of member 2, which has the first turn.",
     );

@@ -20,14 +20,13 @@
 //! | `logs.rs` | transfer.md 5: log files |
 //! | `restart.rs` | storage.md 3, 5: the rules of a restart, which `rsl inspect` follows too |
 //! | `restore.rs` | the files and the application in that restart |
-//! | `either.rs` | the engine or the model behind one type |
 //!
 //! `conversations/` holds transcripts of whole exchanges between engines and models. The tests in
 //! `conversations.rs` write them.
 //!
 //! The engine interface causes two differences from legacy. First, legacy blocks inside a turn for
 //! an append, a question to the application or a transfer. The model waits between two calls of
-//! [`LegacyModel::turn`] instead, and meanwhile does only what legacy's other threads do. Second,
+//! [`LegacyModel::handle`] instead, and meanwhile does only what legacy's other threads do. Second,
 //! demotion does not wait for the execution queue [HARD-328]. The callbacks still come in the same
 //! order, because they go through that queue.
 //!
@@ -37,7 +36,6 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod configuration;
-mod either;
 mod execution;
 mod learning;
 mod logs;
@@ -68,15 +66,15 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use rsl_core_protocol::engine::{
-    AppendSeq, BootstrapToken, ChangeToken, CheckpointInfo, Command, Consensus, Effect, FetchId, Input,
-    PeerLink, PeerVote, Prng, QuestionId, Recovered, RequestToken, Role, Settings, Status, StopReason,
+    AppendSeq, BootstrapToken, ChangeToken, CheckpointInfo, Command, Consensus, Effect, Event, FetchId,
+    Output, Parameters, PeerLink, PeerVote, Prng, QuestionId, RequestToken, Restart, Role, Status,
+    StopReason,
 };
 use rsl_core_protocol::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion,
 };
 use rsl_core_protocol::wire::{Prepare, PrimaryCookie, Vote, VoteContent};
 
-pub use either::Core;
 use learning::{LearnThen, Reply, Transfer};
 use logs::Logs;
 use receive::{CachedVote, QueuedMessage};
@@ -94,7 +92,7 @@ const MAX_BATCH: usize = 10 * 1024 * 1024;
 /// 0.1.
 #[derive(Debug)]
 pub struct LegacyModel {
-    settings: Settings,
+    settings: Parameters,
     prng: Prng,
     now: Instant,
     out: Vec<Effect>,
@@ -291,7 +289,7 @@ enum Asked {
 impl LegacyModel {
     /// Takes inputs without a turn of the main thread, as legacy takes the status queries of the learn
     /// port [XFER-6].
-    pub fn take_aside(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
+    pub fn take_aside(&mut self, now: Instant, inputs: Vec<Event>, effects: &mut Vec<Effect>) {
         self.now = now;
         self.out = std::mem::take(effects);
         for input in inputs {
@@ -304,11 +302,10 @@ impl LegacyModel {
 }
 
 impl Consensus for LegacyModel {
-    const HAS_IDENTITY: bool = false;
-
     /// Creates a replica from the state that legacy restored. The model ignores `disk.relearn` and
     /// `promise.dat`.
-    fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> LegacyModel {
+    fn open(settings: Parameters, restart: Restart, seed: u64, now: Instant) -> LegacyModel {
+        let disk = restart.recovered;
         let mut prng = Prng::new(seed);
         let limit =
             prng.randomize(settings.max_log_len, settings.log_len_randomize_percent, settings.max_log_len);
@@ -397,20 +394,20 @@ impl Consensus for LegacyModel {
         model
     }
 
-    fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
+    fn handle(&mut self, now: Instant, inputs: Vec<Event>, output: &mut Output) {
         self.now = now;
-        self.out = std::mem::take(effects);
+        self.out = std::mem::take(&mut output.effects);
         for input in inputs {
             // Calls come from application threads, so each is answered even after shutdown has
             // begun [PROTO-168].
             let has_caller =
-                matches!(&input, Input::Command(Command::Replicate(_) | Command::ChangeConfiguration { .. }));
+                matches!(&input, Event::Command(Command::Replicate(_) | Command::ChangeConfiguration { .. }));
             if !self.stopped || has_caller {
                 self.handle_input(input);
             }
         }
         self.run();
-        *effects = std::mem::take(&mut self.out);
+        output.effects = std::mem::take(&mut self.out);
     }
 
     fn deadline(&self) -> Option<Instant> {
@@ -502,7 +499,7 @@ impl LegacyModel {
     }
 
     fn draw_election_delay(&mut self) {
-        let Settings { election_delay, election_randomize_percent, max_election_randomize, .. } =
+        let Parameters { election_delay, election_randomize_percent, max_election_randomize, .. } =
             self.settings;
         self.election_delay =
             self.prng.randomize_duration(election_delay, election_randomize_percent, max_election_randomize);

@@ -3,7 +3,7 @@
 use std::net::SocketAddrV4;
 
 use super::{LearnThen, LegacyModel};
-use rsl_core_protocol::engine::{AppendSeq, Destination, Direction, Effect, Input, Origin, Role};
+use rsl_core_protocol::engine::{AppendSeq, Destination, Direction, Effect, Event, Origin, Role};
 use rsl_core_protocol::types::{Decree, Instant};
 use rsl_core_protocol::wire::{Header, Join, LogRange, Message, StatusResponse, Vote};
 
@@ -23,24 +23,44 @@ pub(super) struct QueuedMessage {
 }
 
 impl LegacyModel {
-    pub(super) fn handle_input(&mut self, input: Input) {
+    /// Whether the model acts on such an event. It ignores all others.
+    #[must_use]
+    pub const fn knows(event: &Event) -> bool {
+        matches!(
+            event,
+            Event::Message { .. }
+                | Event::Command(_)
+                | Event::Appended { .. }
+                | Event::Executed { .. }
+                | Event::Saved(_)
+                | Event::MembersPersisted { .. }
+                | Event::Answered { .. }
+                | Event::Fetched { .. }
+                | Event::FetchEnded { .. }
+                | Event::Links(_)
+        )
+    }
+
+    pub(super) fn handle_input(&mut self, input: Event) {
         match input {
-            Input::Message { from, message } => self.receive(from, message),
-            Input::Command(command) => self.call(command),
-            Input::Appended { through } => self.written(through),
-            Input::Executed { decree, save_state } => self.on_executed(decree, save_state),
-            Input::Saved(outcome) => self.on_saved(outcome),
-            Input::MembersPersisted { members, written } => self.members_persisted(&members, written),
-            Input::Answered { question, answer } => self.on_answered(question, answer),
-            Input::Fetched { fetch, records } => self.fetched(fetch, records),
-            Input::FetchEnded { fetch, outcome } => self.fetch_ended(fetch, outcome),
-            Input::Links(links) => {
+            Event::Message { from, message } => self.receive(from, message),
+            Event::Command(command) => self.call(command),
+            Event::Appended { through } => self.written(through),
+            Event::Executed { decree, save_state } => self.on_executed(decree, save_state),
+            Event::Saved(outcome) => self.on_saved(outcome),
+            Event::MembersPersisted { members, written } => self.members_persisted(&members, written),
+            Event::Answered { question, answer } => self.on_answered(question, answer),
+            Event::Fetched { fetch, records } => self.fetched(fetch, records),
+            Event::FetchEnded { fetch, outcome } => self.fetch_ended(fetch, outcome),
+            Event::Links(links) => {
                 for link in links {
                     if let Some(peer) = self.peers.get_mut(&link.member) {
                         peer.link = Some(link);
                     }
                 }
             }
+            // The other events concern features that the legacy library lacks.
+            _ => {}
         }
     }
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use super::LegacyModel;
 use rsl_core_protocol::engine::{
-    Answer, Apply, Command, ConnectionId, Consensus, Direction, Effect, Input, LogFileInfo, Notice, Origin,
-    PeerLink, Recovered, Request, RequestToken, Role, Settings, StopReason,
+    Answer, Apply, Command, ConnectionId, Consensus, Direction, Effect, Event, LogFileInfo, Origin, Output,
+    Parameters, PeerLink, Recovered, Request, RequestToken, Role, StopReason,
 };
 use rsl_core_protocol::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, ProtocolVersion,
@@ -35,32 +35,12 @@ pub(super) fn node(number: u8) -> Node {
     }
 }
 
-pub(super) fn settings() -> Settings {
-    let second = Duration::from_secs(1);
-    Settings {
-        member: member("1"),
-        learn_port: 1001,
-        version: ProtocolVersion::V5,
-        new_leader_grace_period: 15 * second,
-        heartbeat_interval: 2 * second,
-        election_delay: 10 * second,
+pub(super) fn settings() -> Parameters {
+    Parameters {
         election_randomize_percent: 0,
-        max_election_randomize: second,
-        initialize_retry_interval: second,
-        prepare_retry_interval: second,
-        vote_retry_interval: 3 * second,
-        receive_timeout: 5 * second,
-        vote_max_outstanding_interval: 480 * second,
-        checkpoint_query_interval: 5 * second,
-        join_messages_interval: second,
-        max_checkpoint_interval: Duration::ZERO,
-        max_log_len: 100 << 20,
         log_len_randomize_percent: 0,
-        max_cache_len: 50 << 20,
-        max_vote_len: 100 << 20,
-        promote_while_catching_up: false,
-        remote_bootstrap: true,
         use_global_accept_flag: true,
+        ..Parameters::new(member("1"), 1001, ProtocolVersion::V5)
     }
 }
 
@@ -96,7 +76,7 @@ impl<C: Consensus> TestReplica<C> {
             logs: vec![LogFileInfo { name: Decree::ZERO, votes: None, len: 0 }],
         };
         let mut replica = TestReplica {
-            core: C::recover(settings(), disk, 1, START),
+            core: C::open(settings(), disk.into(), 1, START),
             now: START,
             members,
             said: Vec::new(),
@@ -106,8 +86,7 @@ impl<C: Consensus> TestReplica<C> {
         };
         // The tests act as the peers and do not answer the inquiry of a new directory, so vouch for
         // it.
-        replica.core.notice(Notice::Vouched);
-        replica.give(Vec::new());
+        replica.give(vec![Event::Vouched]);
         (0..5).for_each(|_| replica.wait(Duration::from_millis(100)));
         // The engine first gives the others time to answer.
         for _ in 0..100 {
@@ -118,7 +97,7 @@ impl<C: Consensus> TestReplica<C> {
         replica
     }
 
-    pub(super) fn give(&mut self, mut inputs: Vec<Input>) {
+    pub(super) fn give(&mut self, mut inputs: Vec<Event>) {
         let links = (2..=self.members).map(|peer| PeerLink {
             member: node(peer).id,
             ip: node(peer).ip,
@@ -127,21 +106,21 @@ impl<C: Consensus> TestReplica<C> {
             unsent: 0,
             last_send: None,
         });
-        inputs.insert(0, Input::Links(links.collect()));
+        inputs.insert(0, Event::Links(links.collect()));
         while self.stopped.is_none() && !inputs.is_empty() {
-            let mut effects = Vec::new();
-            self.core.turn(self.now, std::mem::take(&mut inputs), &mut effects);
-            for effect in effects {
+            let mut output = Output::default();
+            self.core.handle(self.now, std::mem::take(&mut inputs), &mut output);
+            for effect in output.effects {
                 match effect {
-                    Effect::Append { seq, .. } => inputs.push(Input::Appended { through: seq }),
+                    Effect::Append { seq, .. } => inputs.push(Event::Appended { through: seq }),
                     Effect::Send { message, .. } => self.said.push(message),
                     Effect::Ask { question, .. } => {
                         let answer = Answer::MayLead(Some(Bytes::new()));
-                        inputs.push(Input::Answered { question, answer });
+                        inputs.push(Event::Answered { question, answer });
                     }
                     Effect::Apply(Apply::Execute { vote, tokens, .. }) => {
                         self.executed.extend(tokens.iter().map(|token| token.0));
-                        inputs.push(Input::Executed { decree: vote.decree(), save_state: false });
+                        inputs.push(Event::Executed { decree: vote.decree(), save_state: false });
                     }
                     Effect::Apply(Apply::Abort { token, .. }) => self.aborted.push(token.0),
                     Effect::Stop(reason) => self.stopped = Some(reason),
@@ -152,7 +131,7 @@ impl<C: Consensus> TestReplica<C> {
     }
 
     pub(super) fn command(&mut self, command: Command) {
-        self.give(vec![Input::Command(command)]);
+        self.give(vec![Event::Command(command)]);
     }
 
     pub(super) fn origin(from: u8) -> Origin {
@@ -164,7 +143,7 @@ impl<C: Consensus> TestReplica<C> {
     }
 
     pub(super) fn hear(&mut self, from: u8, message: Message) {
-        self.give(vec![Input::Message { from: Self::origin(from), message }]);
+        self.give(vec![Event::Message { from: Self::origin(from), message }]);
     }
 
     pub(super) fn wait(&mut self, time: Duration) {
@@ -279,8 +258,8 @@ fn one_answer_each_elects_in_three() {
 #[test]
 fn calls_are_answered_to_the_end() {
     let mut replica = TestReplica::<LegacyModel>::elected(3);
-    let call = |token| Input::Command(Command::Replicate(vec![request(token)]));
-    replica.give(vec![Input::Command(Command::Stop(StopReason::Unloaded)), call(7), call(8)]);
+    let call = |token| Event::Command(Command::Replicate(vec![request(token)]));
+    replica.give(vec![Event::Command(Command::Stop(StopReason::Unloaded)), call(7), call(8)]);
     assert_eq!((replica.stopped, replica.aborted), (Some(StopReason::Unloaded), vec![7, 8]));
 }
 
@@ -291,18 +270,18 @@ fn the_end_waits_for_the_write() {
     let mut replica = TestReplica::<LegacyModel>::elected(3);
     let mut turn = |inputs| {
         replica.now = replica.now + Duration::from_millis(200);
-        let mut effects = Vec::new();
-        replica.core.turn(replica.now, inputs, &mut effects);
-        effects
+        let mut output = Output::default();
+        replica.core.handle(replica.now, inputs, &mut output);
+        output.effects
     };
-    let proposed = turn(vec![Input::Command(Command::Replicate(vec![request(7)]))]);
+    let proposed = turn(vec![Event::Command(Command::Replicate(vec![request(7)]))]);
     let appended = proposed.iter().find_map(|effect| match effect {
         Effect::Append { seq, .. } => Some(*seq),
         _ => None,
     });
     let through = appended.expect("the vote is logged");
-    assert!(turn(vec![Input::Command(Command::Stop(StopReason::Unloaded))]).is_empty());
-    let ended = turn(vec![Input::Appended { through }]);
+    assert!(turn(vec![Event::Command(Command::Stop(StopReason::Unloaded))]).is_empty());
+    let ended = turn(vec![Event::Appended { through }]);
     assert!(
         matches!(&ended[..], [Effect::Apply(Apply::Abort { .. }), Effect::Stop(StopReason::Unloaded)]),
         "{ended:?}"

@@ -6,8 +6,9 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use rsl_core::types::{MemberSet, ProtocolVersion};
+use rsl_core_protocol::wire::codec::Reader;
 use rsl_core_protocol::wire::{
-    CookieLimit, EncodeError, Message, RawHeader, Vote, checksum, decode_member_set, encode_member_set,
+    CookieLimit, EncodeError, Message, RawHeader, Vote, checksum, encode_member_set,
 };
 
 fuzz_target!(|data: &[u8]| {
@@ -26,12 +27,16 @@ fuzz_target!(|data: &[u8]| {
     }
     check_wanted_members(&bytes);
     for version in ProtocolVersion::ALL {
-        if let Ok((set, size)) = decode_member_set(&bytes, version, CookieLimit::OwnLog) {
+        let mut reader = Reader::new(&bytes);
+        if let Ok(set) = reader.member_set(version, CookieLimit::OwnLog) {
+            let size = reader.offset();
             let mut again = bytes::BytesMut::new();
             encode_member_set(&set, version, CookieLimit::OwnLog, &mut again).expect("a set that was read");
             assert_eq!(again.len(), size);
-            let read = decode_member_set(&again.freeze(), version, CookieLimit::OwnLog);
-            assert_eq!(read, Ok((set, size)));
+            let again = again.freeze();
+            let mut reader = Reader::new(&again);
+            assert_eq!(reader.member_set(version, CookieLimit::OwnLog), Ok(set));
+            assert_eq!(reader.offset(), size);
         }
     }
 });
@@ -69,7 +74,7 @@ fn check_wanted_members(list: &Bytes) {
     assert_eq!(members.wish(CONFIGURATION + 1), None);
     let Some(wanted) = members.wish(CONFIGURATION) else { return };
     assert_eq!(wanted.cookie, OWN_COOKIE);
-    if let Some(again) = without.with_wish(CONFIGURATION, &wanted.nodes) {
+    if let Some(again) = without.with_wish_from(CONFIGURATION, &wanted.nodes, &without) {
         assert_eq!(again.wish(CONFIGURATION), Some(wanted));
     }
 }

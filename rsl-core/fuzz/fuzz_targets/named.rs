@@ -7,7 +7,7 @@ use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use rsl_core::types::Ballot;
 use rsl_core_fuzz::sealed;
-use rsl_core_protocol::wire::{Announcement, Kind, Message, Named, Parcel, lane_trailer, offered_lane};
+use rsl_core_protocol::wire::{Announcement, Kind, Message, Named, lane_trailer, offered_lane};
 
 /// A message of an earlier release lacks the fields that were added since, and is sent again with them.
 const MAX_ADDED_BYTES: usize = 64;
@@ -25,8 +25,6 @@ fuzz_target!(|data: &[u8]| {
     match &message {
         Message::Prepare(carrier) if named.kind() != Kind::Prepare => {
             assert_eq!(carrier.header.ballot, Ballot::EMPTY, "a real Prepare is never a parcel");
-            let is_earlier = named.kind() != Kind::Unknown && message.has_legacy_id();
-            assert_eq!(Parcel::decode(&carrier.cookie).is_ok(), is_earlier);
         }
         _ => assert_eq!(packed, message, "only a parcel has bytes that are ignored"),
     }

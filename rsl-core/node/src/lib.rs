@@ -50,8 +50,6 @@ pub use shared::{
     NodeState, Notification, Progress, Refused, RequestQueue, ServiceState, Step, Stopwatch, Stored,
 };
 pub use state_check::samples_differ;
-#[doc(hidden)] // The names in release 1.1.0.
-pub use {node::MetadataWrite as Mark, shared::RequestQueue as Admission};
 
 /// Whether the driver of a real replica is asked to check the invariants of the node and of the storage.
 #[doc(hidden)]

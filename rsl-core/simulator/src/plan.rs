@@ -25,7 +25,7 @@ pub(super) use durations::Durations;
 pub(super) use fault::{Fault, Stop};
 use fault::{draw_liar, faults, stops_and_copies, storage_damage};
 use node::NodePlan;
-use rsl_core_protocol::engine::{Settings, Window};
+use rsl_core_protocol::engine::{Parameters, Window};
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core_storage::Retention;
 pub(super) use service::{Incident, Service};
@@ -117,7 +117,7 @@ pub(super) struct Plan {
     pub(super) lowest: ProtocolVersion,
     /// A restart may change the node's protocol version.
     pub(super) upgrades: bool,
-    pub(super) settings: Settings,
+    pub(super) settings: Parameters,
     /// The shipped defaults that supply the timers and switches. `None`: they are drawn.
     pub(super) defaults: Option<Defaults>,
     /// Half of the starts, drawn at random, use these defaults instead of `settings`.
@@ -500,19 +500,16 @@ pub(super) fn at_least(lowest: ProtocolVersion) -> Vec<ProtocolVersion> {
     ProtocolVersion::ALL.into_iter().filter(|version| *version >= lowest).collect()
 }
 
-fn settings(defaults: Option<Defaults>, rng: &mut Rng) -> Settings {
+fn settings(defaults: Option<Defaults>, rng: &mut Rng) -> Parameters {
     let drawn = drawn_settings(rng);
     defaults.map(|defaults| defaults.with_sizes_of(&drawn)).unwrap_or(drawn)
 }
 
-fn drawn_settings(rng: &mut Rng) -> Settings {
+fn drawn_settings(rng: &mut Rng) -> Parameters {
     // The timeouts are multiples of the heartbeat interval, so that punctual heartbeats prevent elections
     // although the clocks differ.
     let heartbeat = rng.millis(200, 1_000);
-    Settings {
-        member: MemberId::EMPTY,
-        learn_port: LEARN_PORT,
-        version: ProtocolVersion::V6,
+    Parameters {
         new_leader_grace_period: heartbeat * 2 + rng.millis(0, 4_000),
         heartbeat_interval: heartbeat,
         election_delay: heartbeat * 3 + rng.millis(0, 3_000),
@@ -533,6 +530,7 @@ fn drawn_settings(rng: &mut Rng) -> Settings {
         promote_while_catching_up: rng.chance(300),
         remote_bootstrap: true,
         use_global_accept_flag: rng.chance(500),
+        ..Parameters::new(MemberId::EMPTY, LEARN_PORT, ProtocolVersion::V6)
     }
 }
 

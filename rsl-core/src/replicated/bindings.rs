@@ -54,12 +54,6 @@ pub fn with_completions(settings: Settings, stopwatch: Arc<Stopwatch>) -> Settin
     settings.setup(move |setup| crate::replica::Setup { completions: Some(Arc::clone(&stopwatch)), ..setup })
 }
 
-/// The greatest length of a command, in bytes. Bindings that were written for release 1.1.0 call this.
-#[must_use]
-pub fn longest_command<A: Replicable>(member: &Replicated<A>) -> u64 {
-    member.inner.budget.longest_command
-}
-
 /// Returns true if the commands of `batch` can be decoded without checking for unknown fields.
 #[must_use]
 pub const fn is_trusted<Command, Answer>(batch: &Batch<'_, Command, Answer>) -> bool {

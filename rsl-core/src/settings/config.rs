@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{ByteSize, Config, Setting};
-use crate::engine::{Parameters, Settings};
+use crate::engine::Parameters;
 use crate::types::{Node, ProtocolVersion};
 use crate::wire::{PACKET_HEADER_SIZE, packet_limit};
 
@@ -145,32 +145,9 @@ impl Config {
     }
 
     /// The parameters of the engine.
+    #[doc(hidden)]
     #[must_use]
     pub fn parameters(&self, node: &Node, version: ProtocolVersion) -> Parameters {
-        let mut engine = self.legacy_parameters(node, version);
-        engine.majority_timeout = self.majority_timeout;
-        engine.steps_down_in_place = self.step_down_in_place;
-        // Keeping this many bytes of log costs nothing extra, because the retention settings keep them on
-        // disk anyway.
-        engine.spare_logs = u64::from(self.max_logs).saturating_mul(self.max_log_len.as_bytes());
-        engine.prefers_to_lead = self.preferred_primary == Some(node.id);
-        engine.spreads_primaries = self.spread_primaries && self.preferred_primary.is_none();
-        engine.fast_failover = self.fast_failover;
-        engine.watches_execution = self.watch_execution;
-        engine.waits_for_all_founders = self.wait_for_all_founders;
-        engine.read_lease = self.read_lease;
-        engine.saves_in_turn = self.save_in_turn;
-        engine.spaces_checkpoints = self.space_checkpoints;
-        engine
-    }
-
-    /// The subset of the engine's parameters that earlier releases exposed as `Settings`.
-    #[must_use]
-    pub const fn settings(&self, node: &Node, version: ProtocolVersion) -> Settings {
-        Settings::of(&self.legacy_parameters(node, version))
-    }
-
-    const fn legacy_parameters(&self, node: &Node, version: ProtocolVersion) -> Parameters {
         let mut engine = Parameters::new(node.id, node.effective_learn_port(), version);
         engine.new_leader_grace_period = self.new_leader_grace_period;
         engine.heartbeat_interval = self.heartbeat_interval_in_use();
@@ -192,6 +169,19 @@ impl Config {
         engine.promote_while_catching_up = self.promote_while_catching_up;
         engine.remote_bootstrap = self.remote_bootstrap;
         engine.use_global_accept_flag = self.use_global_accept_flag;
+        engine.majority_timeout = self.majority_timeout;
+        engine.steps_down_in_place = self.step_down_in_place;
+        // Keeping this many bytes of log costs nothing extra, because the retention settings keep them on
+        // disk anyway.
+        engine.spare_logs = u64::from(self.max_logs).saturating_mul(self.max_log_len.as_bytes());
+        engine.prefers_to_lead = self.preferred_primary == Some(node.id);
+        engine.spreads_primaries = self.spread_primaries && self.preferred_primary.is_none();
+        engine.fast_failover = self.fast_failover;
+        engine.watches_execution = self.watch_execution;
+        engine.waits_for_all_founders = self.wait_for_all_founders;
+        engine.read_lease = self.read_lease;
+        engine.saves_in_turn = self.save_in_turn;
+        engine.spaces_checkpoints = self.space_checkpoints;
         engine
     }
 }

@@ -177,7 +177,7 @@ fn defaults_of_new_services_give_way_to_choices() {
     let limited = setup().queue_limit(ByteSize::mib(3)).config;
     assert_eq!(Setup::for_new_service(limited, setup().node).config.queue_limit, ByteSize::mib(3));
     let heartbeat =
-        |setup: Setup| setup.config.settings(&setup.node, setup.version).heartbeat_interval.as_millis();
+        |setup: Setup| setup.config.parameters(&setup.node, setup.version).heartbeat_interval.as_millis();
     let short = || new_service(|config| config.election_delay(Duration::from_millis(600)));
     assert_eq!(heartbeat(short()), 200);
     assert_eq!(heartbeat(short().fast_failover(true)), 1000);

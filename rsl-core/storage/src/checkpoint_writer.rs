@@ -12,7 +12,7 @@ use super::directory::Directory;
 use super::disk::DiskFile;
 use super::guard::LegacyBarrier;
 use super::rewrite::is_made;
-use crate::engine::{CheckpointInfo, SaveRequest};
+use crate::engine::CheckpointInfo;
 use crate::format::{
     BodyLayout, CheckpointHeader, FileName, HeaderEncodeError, HeaderError, Promise, copy_mark,
 };
@@ -42,22 +42,6 @@ pub struct NewCheckpoint {
 }
 
 impl NewCheckpoint {
-    /// Describes the checkpoint that `member` must save for the engine's `request`. A checkpoint also stores
-    /// the log entry that follows it. If `request` does not supply that entry, the checkpoint uses `head`,
-    /// the first entry in the execution queue [XFER-33].
-    #[must_use]
-    pub fn from_request(request: &SaveRequest, head: &Vote, member: MemberId) -> NewCheckpoint {
-        NewCheckpoint {
-            member,
-            version: request.version,
-            executed: request.at,
-            next_vote: request.next_vote.as_ref().unwrap_or(head).clone(),
-            promised: request.promised,
-            configuration: request.configuration.clone(),
-            state_saved: true,
-        }
-    }
-
     fn header(self) -> Result<CheckpointHeader, EncodeError> {
         let next_vote = with_checksum(self.next_vote)?;
         let version = CheckpointHeader::version_for(self.version, &next_vote);

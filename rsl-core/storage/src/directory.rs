@@ -154,23 +154,10 @@ impl std::fmt::Debug for Directory {
 impl Directory {
     /// Opens the data directory of a member [STOR-1]. Creates `working` and the member's subdirectory if they
     /// are missing; the parent of `working` must exist [STOR-2].
+    /// `earlier` holds the journal's contents, if the caller has already read them.
     ///
     /// # Errors
     /// Like [`open`](Self::open), and when the member id cannot be part of a path [HARD-62].
-    pub fn open_for(
-        disk: Arc<dyn Disk>,
-        working: &Path,
-        member: MemberId,
-        add_member_id: bool,
-    ) -> Result<Directory, DirectoryError> {
-        Directory::open_after(disk, working, member, add_member_id, None)
-    }
-
-    /// Like [`open_for`](Self::open_for). `earlier` holds the journal's contents, if the caller has already
-    /// read them.
-    ///
-    /// # Errors
-    /// Like [`open_for`](Self::open_for).
     pub fn open_after(
         disk: Arc<dyn Disk>,
         working: &Path,

@@ -297,14 +297,6 @@ pub trait Disk: Send + Sync {
         None
     }
 
-    /// Opens a file for reading as a `std::fs::File`. Only programs of release 1.2.0 use this.
-    ///
-    /// # Errors
-    /// Like [`open`](Self::open).
-    fn open_to_send(&self, path: &Path) -> io::Result<std::fs::File> {
-        std::fs::File::open(self.real_path(path))
-    }
-
     /// The path under which the operating system has this file now, for an application that opens the file
     /// itself.
     fn real_path(&self, path: &Path) -> std::path::PathBuf {

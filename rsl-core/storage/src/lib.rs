@@ -134,10 +134,8 @@ pub use log_index::{IndexedLog, LogIndex, Place, ReadBackError, Segment};
 pub use log_update::{LogUpdateError, cut_log, log_end, update_log};
 pub use log_writer::{AppendLog, LogWriteError, LogWriter};
 pub use mem::MemDisk;
-pub use new_set::{Survivor, give_members};
+pub use new_set::Survivor;
 pub use offline_replay::{Replayed, SaveReplayError, offline_replay, save_offline_replay};
-#[expect(deprecated, reason = "earlier names keep working")]
-pub use offline_replay::{RerunSaveError, rerun, save_rerun};
 #[cfg(feature = "os")]
 pub use os::OsDisk;
 pub use outcome::{Note, RestoreError, RestoreReason};
@@ -145,8 +143,6 @@ pub use partial_copy::{PartialCopy, continuation};
 pub use place::Whereabouts;
 pub use plan::{Plan, PlannedStart, plan};
 pub use preallocation::Preallocation;
-#[expect(deprecated, reason = "earlier names keep working")]
-pub use preallocation::Room;
 pub use repairs::{read_execution, read_repairs};
 pub use restore::{
     Restore, RestoreSettings, RestoreTarget, Restored, SaveAnswer, restore, restore_or_learn,

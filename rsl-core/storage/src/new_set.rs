@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checkpoint_reader::CheckpointReader;
-use super::conversion::Conversion;
 use super::directory::{Directory, Listing};
 use super::disk::{Disk, OpenMode};
 use super::history::{History, open_log, owner, require_equal, wrong_result};
@@ -253,20 +252,4 @@ pub(super) fn require_members(found: &MemberSet, expected: &[Node]) -> io::Resul
     let named =
         |nodes: &[Node]| -> Vec<_> { nodes.iter().map(|node| (node.id, node.ip, node.rsl_port)).collect() };
     require_equal("the list of members", named(&found.nodes), named(expected))
-}
-
-/// Converts a directory for a new set with the given members, as `rsl convert --members` does. The directory
-/// must not be in use.
-///
-/// # Errors
-/// When the disk fails, the result fails verification, or (as `InvalidInput`) the conversion to these members
-/// is not possible.
-pub fn give_members(disk: &Arc<dyn Disk>, dir: &Path, members: &[Node]) -> io::Result<()> {
-    let mut conversion = Conversion::new(disk, dir);
-    conversion.members = Some(members.to_vec());
-    let plan = conversion.plan()?;
-    if !plan.problems.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, plan.problems.join("; ")));
-    }
-    conversion.perform(&plan)
 }

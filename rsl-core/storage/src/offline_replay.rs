@@ -129,36 +129,3 @@ pub fn save_offline_replay(
     target.saved(&info);
     Ok(info)
 }
-
-/// The earlier name of [`SaveReplayError`].
-#[deprecated(note = "renamed to `SaveReplayError`")]
-pub type RerunSaveError = SaveReplayError;
-
-/// The earlier name of [`offline_replay`].
-///
-/// # Errors
-/// Like [`offline_replay`].
-#[deprecated(note = "renamed to `offline_replay`")]
-pub fn rerun(
-    disk: &Arc<dyn Disk>,
-    path: &Path,
-    max: Decree,
-    target: &mut dyn RestoreTarget,
-) -> Result<Replayed, RestoreError> {
-    offline_replay(disk, path, max, target)
-}
-
-/// The earlier name of [`save_offline_replay`].
-///
-/// # Errors
-/// Like [`save_offline_replay`].
-#[deprecated(note = "renamed to `save_offline_replay`")]
-pub fn save_rerun(
-    disk: &Arc<dyn Disk>,
-    into: &Path,
-    replayed: &Replayed,
-    named: Decree,
-    target: &mut dyn RestoreTarget,
-) -> Result<CheckpointInfo, SaveReplayError> {
-    save_offline_replay(disk, into, replayed, named, target)
-}

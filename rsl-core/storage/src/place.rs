@@ -75,15 +75,6 @@ impl Directory {
         self.has_lost(name, min_length)
     }
 
-    /// Locks the directory again if needed, like [`place`](Self::place), but treats a missing directory as an
-    /// error.
-    ///
-    /// # Errors
-    /// Like [`place`](Self::place), and when the directory is gone.
-    pub fn reclaim(&self) -> io::Result<()> {
-        if self.place()? == Whereabouts::Gone { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
-    }
-
     /// Returns true if the file `name` was deleted, or truncated to fewer than `length` bytes. Errors other
     /// than `NotFound` do not count as a loss.
     #[must_use]

@@ -195,15 +195,6 @@ impl Preallocation {
         Ok(())
     }
 
-    /// The earlier name of [`reserve`](Self::reserve).
-    ///
-    /// # Errors
-    /// Like [`reserve`](Self::reserve).
-    #[deprecated(note = "renamed to `reserve`")]
-    pub fn make(&mut self, file: &dyn DiskFile, start: u64, end: u64) -> io::Result<()> {
-        self.reserve(file, start, end)
-    }
-
     /// Releases the preallocated space after `end`. If that space was filled with zeroes, the truncation is
     /// synced.
     ///
@@ -239,10 +230,6 @@ fn write_zeroes_in_pieces(file: &dyn DiskFile, offset: u64, count: u64, piece: u
     }
     Ok(())
 }
-
-/// The earlier name of [`Preallocation`].
-#[deprecated(note = "renamed to `Preallocation`")]
-pub type Room = Preallocation;
 
 #[cfg(test)]
 mod tests {

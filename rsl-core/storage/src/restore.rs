@@ -111,7 +111,7 @@ pub struct Restored {
 impl Restored {
     /// Reads the accepted votes between the last executed decree and the newest vote. Such votes exist only
     /// if the newest vote is linked to its predecessor, which allows pipelining. Pass the votes to the engine
-    /// after [`Engine::recover`](crate::engine::Engine::recover).
+    /// in [`Restart`](crate::engine::Restart).
     ///
     /// # Errors
     /// When the log cannot be read.

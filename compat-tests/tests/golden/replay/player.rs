@@ -10,8 +10,8 @@ use bytes::Bytes;
 use libtest_mimic::Failed;
 use rsl_core::types::{Instant, MemberId};
 use rsl_core_protocol::engine::{
-    BootstrapToken, ChangeToken, Command, ConnectionId, Consensus, Destination, Direction, Input, Origin,
-    Request, RequestToken, StopReason,
+    BootstrapToken, ChangeToken, Command, ConnectionId, Consensus, Destination, Direction, Event as Input,
+    Origin, Request, RequestToken, StopReason,
 };
 use rsl_core_protocol::wire::{Message, Vote};
 use rsl_core_storage::{MemDisk, Retention};

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use migration::host_state::HostState;
 use rsl_core::types::{Decree, Instant, MemberId, MemberSet, ProtocolVersion};
 use rsl_core_protocol::engine::{
-    Answer, Apply, Consensus, Destination, Effect, FetchId, FetchKind, FetchOutcome, Input, Origin, Outbox,
-    PeerLink, Question, SaveOutcome, SaveRequest, Settings, Status, StopReason,
+    Answer, Apply, Consensus, Destination, Effect, Event, FetchId, FetchKind, FetchOutcome, Origin, Outbox,
+    Output, Parameters, PeerLink, Question, SaveOutcome, SaveRequest, Status, StopReason,
 };
 use rsl_core_protocol::wire::{Message, PrimaryCookie, Vote};
 use rsl_core_storage::{
@@ -62,7 +62,7 @@ pub(crate) struct TestReplica<C> {
     peers: Vec<MemberId>,
     members: Arc<MemberSet>,
     last_send: BTreeMap<MemberId, Instant>,
-    inbox: Vec<Input>,
+    inbox: Vec<Event>,
     pub(crate) queries: Vec<Query>,
     /// What it has said and nobody has looked at: on connections, and to peers.
     pub(crate) said: Vec<Said>,
@@ -106,7 +106,7 @@ impl<C: Consensus> TestReplica<C> {
         // does an engine whose log is not empty.
         let mut recovered = restored.recovered;
         recovered.logs.iter_mut().take(1).for_each(|log| log.len = log.len.max(1));
-        let core = C::recover(settings(&start), recovered, seed, start.now);
+        let core = C::open(settings(&start), recovered.into(), seed, start.now);
         Ok(TestReplica {
             core,
             member: start.member,
@@ -153,23 +153,23 @@ impl<C: Consensus> TestReplica<C> {
     }
 
     /// Gives inputs and takes turns until there is nothing left to do at this moment.
-    pub(crate) fn settle(&mut self, inputs: Vec<Input>) -> Result<(), String> {
+    pub(crate) fn settle(&mut self, inputs: Vec<Event>) -> Result<(), String> {
         let (mut inputs, mut settled) = (inputs, false);
         for _ in 0..MAX_SPINS {
             if self.stopped.is_some() {
                 return Ok(());
             }
             if self.core.deadline().is_some_and(|deadline| deadline <= self.now) {
-                inputs.insert(0, Input::Links(self.links()));
+                inputs.insert(0, Event::Links(self.links()));
             }
             // Legacy answers a StatusQuery on another thread: at each moment there is.
             for query in &self.queries {
                 let message = query.message.clone();
-                inputs.insert(0, Input::Message { from: query.from, message });
+                inputs.insert(0, Event::Message { from: query.from, message });
             }
-            let mut effects = Vec::new();
-            self.core.turn(self.now, inputs, &mut effects);
-            for effect in effects {
+            let mut output = Output::default();
+            self.core.handle(self.now, inputs, &mut output);
+            for effect in output.effects {
                 self.perform(effect)?;
             }
             self.log.flush().map_err(|error| error.to_string())?;
@@ -226,7 +226,7 @@ impl<C: Consensus> TestReplica<C> {
         match effect {
             Effect::Append { seq, record, new_log } => {
                 self.log.append(&record, new_log).map_err(|error| error.to_string())?;
-                self.inbox.push(Input::Appended { through: seq });
+                self.inbox.push(Event::Appended { through: seq });
                 // The write is instantaneous here.
                 for (to, message) in self.outbox.appended(seq) {
                     self.say(to, message);
@@ -245,14 +245,14 @@ impl<C: Consensus> TestReplica<C> {
             Effect::PersistMembers(request) => {
                 let members = Arc::clone(&request.configuration.members);
                 let written = self.save_members(&request).is_ok();
-                self.inbox.push(Input::MembersPersisted { members, written });
+                self.inbox.push(Event::MembersPersisted { members, written });
             }
             Effect::Ask { question, ask } => {
                 let answer = match ask {
                     Question::CanBecomePrimary => Answer::MayLead(Some(PrimaryCookie::new())),
                     Question::AcceptMessage { .. } => Answer::Accept(true),
                 };
-                self.inbox.push(Input::Answered { question, answer });
+                self.inbox.push(Event::Answered { question, answer });
             }
             Effect::Apply(apply) => match apply {
                 Apply::Save(request) if request.at == self.executed => self.save(&request, None),
@@ -309,7 +309,7 @@ impl<C: Consensus> TestReplica<C> {
                     }
                     self.executed = vote.decree();
                     let save_state = self.state.execute(&vote);
-                    self.inbox.push(Input::Executed { decree: self.executed, save_state });
+                    self.inbox.push(Event::Executed { decree: self.executed, save_state });
                     if save_state {
                         self.waiting_behind = Some(self.executed);
                     }
@@ -345,12 +345,24 @@ impl<C: Consensus> TestReplica<C> {
             Ok((decree, size)) => SaveOutcome::Done { decree, size },
             Err(_) => SaveOutcome::Failed,
         };
-        self.inbox.push(Input::Saved(outcome));
+        self.inbox.push(Event::Saved(outcome));
+    }
+
+    fn describe_checkpoint(&self, request: &SaveRequest, next_vote: Vote) -> NewCheckpoint {
+        NewCheckpoint {
+            member: self.member,
+            version: request.version,
+            executed: request.at,
+            next_vote,
+            promised: request.promised,
+            configuration: request.configuration.clone(),
+            state_saved: true,
+        }
     }
 
     fn try_save(&mut self, request: &SaveRequest, head: Option<Vote>) -> Result<(Decree, u64), String> {
         let head = request.next_vote.clone().or(head).ok_or("no next vote")?;
-        let new = NewCheckpoint::from_request(request, &head, self.member);
+        let new = self.describe_checkpoint(request, head);
         let mut writer = CheckpointWriter::new(&self.directory, new).map_err(|error| error.to_string())?;
         self.state.save(&mut writer);
         let info = writer.finish().map_err(|error| error.to_string())?;
@@ -359,8 +371,7 @@ impl<C: Consensus> TestReplica<C> {
 
     fn save_members(&mut self, request: &SaveRequest) -> Result<(), String> {
         let head = request.next_vote.clone().ok_or("no next vote")?;
-        let new =
-            NewCheckpoint { state_saved: false, ..NewCheckpoint::from_request(request, &head, self.member) };
+        let new = NewCheckpoint { state_saved: false, ..self.describe_checkpoint(request, head) };
         let writer = CheckpointWriter::new(&self.directory, new).map_err(|error| error.to_string())?;
         writer.finish().map_err(|error| error.to_string())?;
         Ok(())
@@ -376,10 +387,10 @@ impl<C: Consensus> TestReplica<C> {
                 let empty = records.is_empty();
                 // A StatusQuery may be answered between any two of them.
                 for record in records {
-                    self.settle(vec![Input::Fetched { fetch: id, records: vec![record] }])?;
+                    self.settle(vec![Event::Fetched { fetch: id, records: vec![record] }])?;
                 }
                 let outcome = FetchOutcome::VotesEnded { empty };
-                self.settle(vec![Input::FetchEnded { fetch: id, outcome }])
+                self.settle(vec![Event::FetchEnded { fetch: id, outcome }])
             }
             FetchKind::Checkpoint { decree, size, promised } => {
                 let request = CopyRequest { decree, size, promised, max_header: 100 << 20 };
@@ -387,7 +398,7 @@ impl<C: Consensus> TestReplica<C> {
                     Ok(info) => FetchOutcome::CheckpointCopied { decree: info.decree, size: info.size },
                     Err(_) => FetchOutcome::CheckpointFailed,
                 };
-                self.settle(vec![Input::FetchEnded { fetch: id, outcome }])
+                self.settle(vec![Event::FetchEnded { fetch: id, outcome }])
             }
         }
     }
@@ -400,20 +411,17 @@ impl<C: Consensus> TestReplica<C> {
         let request = CopyRequest { decree, size, promised, max_header: 100 << 20 };
         let info =
             copy_checkpoint(&self.directory, request, &mut &stream[..]).map_err(|error| error.to_string())?;
-        self.settle(vec![Input::Command(rsl_core_protocol::engine::Command::InstallCheckpoint(info))])
+        self.settle(vec![Event::Command(rsl_core_protocol::engine::Command::InstallCheckpoint(info))])
     }
 }
 
 /// The test defaults of the host contract, but for what the replica was started with.
-fn settings(start: &Start<'_>) -> Settings {
+fn settings(start: &Start<'_>) -> Parameters {
     let number = |name: &str, default: u64| (start.argument)(name).unwrap_or(default);
     let seconds = |name: &str, default: u64| Duration::from_secs(number(name, default));
     let percent = |name: &str, default: u64| u32::try_from(number(name, default)).unwrap_or(u32::MAX);
     let flag = |name: &str| number(name, 0) != 0;
-    Settings {
-        member: start.member,
-        learn_port: start.learn_port,
-        version: start.version,
+    Parameters {
         new_leader_grace_period: seconds("newLeaderGracePeriodSec", 3),
         heartbeat_interval: seconds("heartBeatIntervalSec", 1),
         election_delay: seconds("electionDelaySec", 4),
@@ -434,5 +442,6 @@ fn settings(start: &Start<'_>) -> Settings {
         promote_while_catching_up: flag("allowPrimaryPromotionWhileCatchingUp"),
         remote_bootstrap: true,
         use_global_accept_flag: flag("useGlobalAcceptMessagesFlag"),
+        ..Parameters::new(start.member, start.learn_port, start.version)
     }
 }

@@ -9,8 +9,7 @@ use rsl_core::types::{MemberSet, ProtocolVersion};
 use rsl_core_protocol::format::round_to_page;
 use rsl_core_protocol::wire::codec::{Reader, put_ballot, put_member_id};
 use rsl_core_protocol::wire::{
-    CookieLimit, Message, PacketDecoder, decode_member_set, encode_member_set, encode_packet,
-    message_checksum, packet_limit,
+    CookieLimit, Message, PacketDecoder, encode_member_set, encode_packet, message_checksum, packet_limit,
 };
 use serde_json::Value;
 
@@ -191,8 +190,9 @@ pub(crate) fn parts(dir: &Path) -> Result<(), Failed> {
                 vec![4]
             }
             "MemberSet" => {
-                let (set, size) = decode_member_set(&bytes, version, CookieLimit::Enforced)?;
-                compare("size", &vector["length"], size.into());
+                let mut reader = Reader::new(&bytes);
+                let set = reader.member_set(version, CookieLimit::Enforced)?;
+                compare("size", &vector["length"], reader.offset().into());
                 compare("members", &members_of_vector(&fields["members"], version)?, say_members(&set));
                 compare("cookie", &fields["configCookie"], hex::encode(&set.cookie).into());
                 encode_member_set(&set, version, CookieLimit::Enforced, &mut ours)?;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::super::LegacyModel;
 use super::super::tests::{TestReplica, empty_vote, header, member, node, request};
-use rsl_core_protocol::engine::{ChangeToken, Command, Consensus, Engine, Input, Role, StopReason};
+use rsl_core_protocol::engine::{ChangeToken, Command, Consensus, Engine, Event, Role, StopReason};
 use rsl_core_protocol::types::{Ballot, Decree, MemberSet};
 use rsl_core_protocol::wire::{Message, Prepare, Vote, VoteContent};
 
@@ -117,7 +117,7 @@ fn sole_member_wedges<C: Consensus>() -> (bool, TestReplica<C>) {
 fn relinquish_loses_a_request<C: Consensus>() -> (bool, TestReplica<C>) {
     let mut replica = TestReplica::<C>::elected(3);
     let commands = [Command::RelinquishPrimary, Command::Replicate(vec![request(1)])];
-    replica.give(commands.into_iter().map(Input::Command).collect());
+    replica.give(commands.into_iter().map(Event::Command).collect());
     replica.wait(Duration::from_millis(10));
     replica.peer_accepts();
     replica.wait(Duration::from_millis(10));
@@ -162,7 +162,7 @@ fn answer_is_withheld<C: Consensus>() -> (bool, TestReplica<C>) {
     let old = Vote::new(old, &VoteContent::default()).unwrap();
     let votes = [empty_vote(3, 1, ballot(2, 3)), old];
     let from = TestReplica::<C>::origin(3);
-    replica.give(votes.map(|vote| Input::Message { from, message: Message::Vote(vote) }).into());
+    replica.give(votes.map(|vote| Event::Message { from, message: Message::Vote(vote) }).into());
     assert_eq!(replica.core.status().accepted.decree, Decree(1));
     (accepts(&replica) == 0, replica)
 }

@@ -7,7 +7,7 @@ use legacy_model::{LegacyModel, NoStart};
 use rsl_core::replica::{Config, Replica, Setup, StartError, StateMachine};
 use rsl_core::types::{Instant, MemberId, ProtocolVersion};
 use rsl_core_protocol::engine::{
-    Consensus, Direction, Effect, Input, Recovered, Role, Settings, Status, StopReason,
+    Consensus, Direction, Effect, Event, Output, Parameters, Restart, Role, Status, StopReason,
 };
 use rsl_core_storage::{Directory, RestoreError, RestoreSettings, RestoreTarget, Restored, data_directory};
 use rsl_tool::common::output;
@@ -30,25 +30,24 @@ struct MortalModel {
 }
 
 impl Consensus for MortalModel {
-    const HAS_IDENTITY: bool = LegacyModel::HAS_IDENTITY;
-
-    fn recover(settings: Settings, disk: Recovered, seed: u64, now: Instant) -> Self {
-        MortalModel { model: LegacyModel::recover(settings, disk, seed, now), death: None }
+    fn open(parameters: Parameters, restart: Restart, seed: u64, now: Instant) -> Self {
+        MortalModel { model: LegacyModel::open(parameters, restart, seed, now), death: None }
     }
 
-    fn turn(&mut self, now: Instant, inputs: Vec<Input>, effects: &mut Vec<Effect>) {
+    fn handle(&mut self, now: Instant, mut events: Vec<Event>, output: &mut Output) {
         if let Some((_, why)) = &self.death {
             die(why);
         }
         // Status queries on the learn port run no turn, because a paused replica gets them too. A due timer
-        // still runs one, since the driver then adds the state of the links to the inputs.
-        let is_query = |input: &Input| matches!(input, Input::Message { from, .. } if from.direction == Direction::Learn);
-        if !inputs.is_empty() && inputs.iter().all(is_query) {
-            self.model.take_aside(now, inputs, effects);
+        // still runs one, since the driver then adds the state of the links to the events.
+        events.retain(LegacyModel::knows);
+        let is_query = |event: &Event| matches!(event, Event::Message { from, .. } if from.direction == Direction::Learn);
+        if !events.is_empty() && events.iter().all(is_query) {
+            self.model.take_aside(now, events, &mut output.effects);
         } else {
-            self.model.turn(now, inputs, effects);
+            self.model.handle(now, events, output);
         }
-        effects.retain(|effect| match effect {
+        output.effects.retain(|effect| match effect {
             Effect::Stop(StopReason::Panicked(why)) => {
                 self.death = Some((now, why.clone()));
                 false

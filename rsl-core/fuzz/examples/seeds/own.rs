@@ -226,7 +226,7 @@ pub fn wanted_members() -> Result<Vec<u8>> {
     let id = MemberId::from_number(1);
     let node = Node { id, ip: IP, rsl_port: 1, learn_port: 2, app_port: 0, host_name: "host".into() };
     let nobody = MemberSet { nodes: Vec::new(), cookie: Bytes::new() };
-    Ok(nobody.with_wish(1, &[node]).ok_or("the cookie has no room")?.cookie.to_vec())
+    Ok(nobody.with_wish_from(1, &[node], &nobody).ok_or("the cookie has no room")?.cookie.to_vec())
 }
 
 fn text_input() -> Seeds {

@@ -130,11 +130,6 @@ impl<S: Copy + PartialEq> Attempts<S> {
         None
     }
 
-    #[doc(hidden)] // The name in release 1.1.0.
-    pub fn look(&mut self, now: Instant, sources: impl FnOnce() -> Vec<S>) -> Option<(S, Arc<Watch>)> {
-        self.poll(now, sources)
-    }
-
     /// Cancels all attempts, because a copy is complete or is not needed.
     pub fn give_up(&mut self) {
         for attempt in self.running.drain(..) {

@@ -35,8 +35,6 @@ pub use journal::{Releaser, open_journal, rotate_journal};
 pub(crate) use pacing::Yielding;
 pub use pacing::{Pacer, StoppedTimer, Timer};
 pub use presence::{DirectoryCheck, check_directory};
-#[doc(hidden)] // The name in release 1.1.0.
-pub use presence::{DirectoryCheck as Sight, check_directory as look};
 pub use room::reserve_for;
 pub use scrub::Schedule;
 pub use state_stream::{receive_state, send_state};

@@ -16,67 +16,29 @@ use super::reports::Reports;
 use super::right_to_vote::DirectoryMetadata;
 use super::{Action, Environment, NodeEvent, NodeSettings, Sources, first_event, prepare, queries};
 use crate::engine::{
-    Absence, Answer, Consensus, Direction, Effect, Engine, Event, Output, Parameters, PeerLink, Probe,
-    Question, Restart, Role, Status, StopReason, Unready,
+    Absence, Answer, Consensus, Direction, Effect, Engine, Event, Parameters, PeerLink, Probe, Question,
+    Restart, Role, Status, StopReason, Unready,
 };
 use crate::shared::NodeState;
 use crate::start::Started;
-use crate::types::{Instant, MemberId, MemberSet, Position};
+use crate::types::{Instant, MemberId, MemberSet};
 use crate::wire::Message;
 use crate::wire::admin::{Edit, Findings, Wanted};
 
-/// The subset of [`Consensus`] that this node calls. It is used as a trait object, so that drivers need no
-/// type parameter.
-pub(super) trait DynCore: Send {
-    fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output);
-    fn deadline(&self) -> Option<Instant>;
-    fn status(&self) -> Status;
-    fn is_primary(&self) -> bool;
-    fn return_mark(&self) -> Option<Position>;
-    fn must_relearn(&self) -> bool;
-    fn state(&self) -> CoreState;
-}
-
-impl<C: Consensus> DynCore for C {
-    fn handle(&mut self, now: Instant, events: Vec<Event>, output: &mut Output) {
-        Consensus::handle(self, now, events, output);
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        Consensus::deadline(self)
-    }
-
-    fn status(&self) -> Status {
-        Consensus::status(self)
-    }
-
-    fn is_primary(&self) -> bool {
-        Consensus::is_primary(self)
-    }
-
-    fn return_mark(&self) -> Option<Position> {
-        Consensus::return_mark(self)
-    }
-
-    fn must_relearn(&self) -> bool {
-        Consensus::must_relearn(self)
-    }
-
-    fn state(&self) -> CoreState {
-        let Status { promised, passed, .. } = Consensus::status(self);
-        CoreState {
-            role: self.role(),
-            version: self.version(),
-            promised,
-            passed,
-            is_pipelining: self.is_pipelining(),
-        }
+fn state_of(core: &dyn Consensus) -> CoreState {
+    let Status { promised, passed, .. } = core.status();
+    CoreState {
+        role: core.role(),
+        version: core.version(),
+        promised,
+        passed,
+        is_pipelining: core.is_pipelining(),
     }
 }
 
 /// The constructor of a consensus core other than the engine.
 #[derive(Clone, Copy, Debug)]
-pub struct OtherCore(fn(Parameters, Restart, u64, Instant) -> Box<dyn DynCore>);
+pub struct OtherCore(fn(Parameters, Restart, u64, Instant) -> Box<dyn Consensus>);
 
 impl OtherCore {
     /// Returns the constructor for the consensus core `C`, or `None` if `C` is the regular `Engine`.
@@ -92,7 +54,7 @@ impl OtherCore {
 /// A node that runs an [`OtherCore`] instead of the engine. Its methods are documented on
 /// [`ReplicaNode`](super::ReplicaNode), under the same names.
 pub struct LegacyNode {
-    pub(super) core: Box<dyn DynCore>,
+    pub(super) core: Box<dyn Consensus>,
     /// The state of the consensus core after it last ran.
     pub(super) core_state: CoreState,
     settings: NodeSettings,
@@ -121,7 +83,7 @@ impl LegacyNode {
         let restart = prepare(&mut settings, state, started);
         let core = open(settings.engine.clone(), restart, seed, now);
         LegacyNode {
-            core_state: core.state(),
+            core_state: state_of(&*core),
             core,
             dispatcher: Dispatcher::new(&settings.engine, state, &started.files),
             events: first_event(started).into_iter().collect(),
@@ -226,7 +188,7 @@ impl LegacyNode {
 
     fn run_core(&mut self, now: Instant, events: Vec<Event>) {
         self.core.handle(now, events, &mut self.dispatcher.output);
-        self.core_state = self.core.state();
+        self.core_state = state_of(&*self.core);
     }
 
     fn order_effects(&mut self, now: Instant, actions: &mut Vec<Action>) {

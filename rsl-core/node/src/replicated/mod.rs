@@ -38,8 +38,6 @@ pub use crate::service_data::{
 };
 pub use crate::shared::Traits;
 pub use alarm::Alarm;
-#[doc(hidden)] // The name up to release 1.3.0.
-pub use application::ByteApplication as Application;
 pub use application::{Answer, ByteApplication, Callers, CoreHost, Snapshot, Store};
 pub use batch::{Batch, Done};
 pub use handover::{LeaderTransfer, Shutdown, ShutdownStep, TransferStep};
@@ -51,5 +49,3 @@ pub use state_check::proof::Objects;
 pub use submit::{Failure, NUMBERED_SLOTS, Next, Retries, Submission, Term, TooEarly};
 pub use unknown_values::note_unknown_value;
 pub use value_check::ValueCheck;
-#[doc(hidden)] // The names in release 1.1.0.
-pub use {application::CoreHost as Host, submit::Submission as Admission};

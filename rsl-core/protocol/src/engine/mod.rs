@@ -61,7 +61,6 @@
 //! | `catching_up.rs` | fetches votes and checkpoints, drops old log files |
 //! | `reconfiguring.rs` | enters another configuration |
 //! | `status.rs` | what drivers may read |
-//! | `earlier.rs` | adapters for drivers of earlier releases |
 //!
 //! | part | what it owns |
 //! |---|---|
@@ -173,7 +172,6 @@ mod concern;
 mod consensus;
 mod context;
 mod core;
-mod earlier;
 mod effect;
 mod electing;
 mod emitter;
@@ -216,7 +214,6 @@ pub use claims::Claim;
 pub use concern::Concern;
 pub use consensus::Consensus;
 pub use context::Role;
-pub use earlier::{Input, Notice, Options, Settings};
 pub use effect::{
     AbortReason, AppendSeq, Apply, BootstrapResult, BootstrapToken, ChangeToken, Destination, Effect,
     FetchId, FetchKind, Output, Question, QuestionId, RequestToken, SaveRequest, StopReason,

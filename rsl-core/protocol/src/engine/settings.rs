@@ -10,7 +10,6 @@ use crate::types::{MemberId, ProtocolVersion};
 /// The validated settings of one engine. If a field's description mentions randomization, the engine applies
 /// that randomization itself.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Parameters {
     /// The member id of this replica.
     pub member: MemberId,

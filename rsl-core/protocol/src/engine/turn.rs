@@ -80,7 +80,7 @@ impl Engine {
     }
 
     /// Handles the events, proposals and timers. The documentation of the module lists the steps [PROTO-53].
-    pub(super) fn run_turn(&mut self, now: Instant, events: &mut Vec<Event>, effects: &mut Vec<Effect>) {
+    fn run_turn(&mut self, now: Instant, events: &mut Vec<Event>, effects: &mut Vec<Effect>) {
         assert!(now >= self.cx.now, "the clock of the driver never goes backwards");
         self.cx.now = now;
         self.out.swap(effects);

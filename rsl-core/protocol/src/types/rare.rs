@@ -164,12 +164,6 @@ thread_local! {
 }
 
 impl RareBranch {
-    /// A deprecated alias of `Returned`. Non-voting members need no branch of their own, because they rejoin
-    /// a set like any other member.
-    #[deprecated(note = "use `RareBranch::Returned`")]
-    #[expect(non_upper_case_globals, reason = "programs name it like a variant")]
-    pub const FollowsWithoutVote: RareBranch = RareBranch::Returned;
-
     /// Increments this thread's counter for the branch. The counters never affect the behaviour of a replica.
     pub fn reached(self) {
         COUNTS.with(|counts| counts[self as usize].update(|count| count + 1));

@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::codec::{Reader, put_ballot};
 use super::parcel::Field as _;
 use super::{DecodeError, EncodeError, Message, Statement, Supplement, checksum, parcel};
-use crate::types::{Decree, DirectoryId, Position, ProtocolVersion, SetClaim, SetId, SetProposal};
+use crate::types::{Decree, DirectoryId, ProtocolVersion, SetClaim, SetId, SetProposal};
 
 /// The first bytes of the trailer.
 const MAGIC: &[u8; 8] = b"RSLHELLO";
@@ -34,8 +34,6 @@ const VOTING_STATUS_SIZE: u16 = 16;
 const IN_DOUBT: u64 = u64::MAX;
 /// The longest trailer to read. Later versions may add fields before the checksum.
 const MAX_SIZE: u16 = 1024;
-/// The value of `StatusResponse::state` that means that the sender is primary [WIRE-96].
-const PRIMARY: u32 = 1;
 /// The position of the message length in the header.
 const MESSAGE_LENGTH: std::ops::Range<usize> = 2..6;
 
@@ -166,19 +164,6 @@ impl Announcement {
     #[must_use]
     pub fn fits(message: &Message) -> bool {
         message.traits().has_announcement && !message.header().member.is_empty()
-    }
-
-    /// Returns the primary's newest vote if `message` is a status reply in which the primary reports that
-    /// vote as committed.
-    #[deprecated(
-        note = "earlier releases may announce a `passed` from after the answer; the engine reads the answer itself"
-    )]
-    #[must_use]
-    pub fn chosen(&self, message: &Message) -> Option<Position> {
-        let Message::StatusResponse(response) = message else { return None };
-        let header = &response.header;
-        let is_own_vote = response.state == PRIMARY && header.ballot.member == header.member;
-        (is_own_vote && self.passed == Some(header.decree)).then(|| header.position())
     }
 
     /// The bytes of the trailer.

@@ -301,17 +301,3 @@ fn put_node(node: &Node, version: ProtocolVersion, out: &mut BytesMut) -> Result
     out.put_slice(&node.host_name);
     Ok(())
 }
-
-/// Decodes a member set from the start of `bytes`. Returns it with its encoded length.
-///
-/// # Errors
-/// Those of [`Reader::member_set`].
-pub fn decode_member_set(
-    bytes: &Bytes,
-    version: ProtocolVersion,
-    limit: CookieLimit,
-) -> Result<(MemberSet, usize), DecodeError> {
-    let mut reader = Reader::new(bytes);
-    let set = reader.member_set(version, limit)?;
-    Ok((set, reader.offset()))
-}

@@ -15,7 +15,6 @@
 //! | `parcel.rs`, `bodies.rs` | messages with a body of our own: their bytes, and their fields |
 //! | `wish.rs` | the member list that an operator has requested, and what delays it |
 //! | `checked.rs` | how far a member's state has been checked |
-//! | `earlier.rs` | the names that earlier releases had for parcels |
 //! | [`admin`] | the requests of operators' tools |
 //! | `encode.rs` | `Message::decode`, `Message::encode`, the message checksum |
 //! | [`codec`] | integers, ids, ballots, cookies, member sets; also used by files |
@@ -34,7 +33,6 @@ mod bodies;
 mod checked;
 mod checksum;
 pub mod codec;
-mod earlier;
 mod encode;
 mod error;
 mod header;
@@ -51,8 +49,6 @@ mod traits;
 mod vote;
 mod wish;
 
-#[doc(hidden)] // The name in release 1.1.0.
-pub use announcement::VotingStatus as Standing;
 pub use announcement::{Announcement, LaneAddress, VotingStatus};
 pub(crate) use announcement::{put_claim, read_claim};
 pub use bodies::{
@@ -61,8 +57,7 @@ pub use bodies::{
 };
 pub use checked::Checked;
 pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
-pub use codec::{CookieLimit, decode_member_set, encode_member_set, member_set_size};
-pub use earlier::{Follows, Parcel, Pulse};
+pub use codec::{CookieLimit, encode_member_set, member_set_size};
 pub use encode::message_checksum;
 pub use error::{DecodeError, EncodeError};
 pub use header::{CHECKSUM_FROM, MAGIC, PREFIX_SIZE, RawHeader};

@@ -33,15 +33,9 @@ struct WishCookie {
 }
 
 impl MemberSet {
-    /// A copy of this member set for configuration `number`, with the list `wanted` recorded in its cookie.
-    /// `None` if the cookie has no room for that list.
-    #[must_use]
-    pub fn with_wish(&self, number: u32, wanted: &[Node]) -> Option<MemberSet> {
-        self.with_wish_from(number, wanted, self)
-    }
-
-    /// Like [`with_wish`](Self::with_wish), but also records which members the change has added or promoted
-    /// so far. `before` is the member set from before the operator's request.
+    /// A copy of this member set for configuration `number`, with the list `wanted` recorded in its cookie,
+    /// and with the members that the change has added or promoted so far. `before` is the member set from
+    /// before the operator's request. `None` if the cookie has no room for that list.
     #[must_use]
     pub fn with_wish_from(&self, number: u32, wanted: &[Node], before: &MemberSet) -> Option<MemberSet> {
         let mark = |node: &Node| match before.get(node.id) {
@@ -311,7 +305,7 @@ mod tests {
     #[test]
     fn a_wish_holds_only_for_its_configuration() {
         let (present, wanted) = (set(&[1, 2, 4], "own"), set(&[1, 4], "own"));
-        let recorded = present.with_wish(5, &wanted.nodes).unwrap();
+        let recorded = present.with_wish_from(5, &wanted.nodes, &present).unwrap();
         assert_eq!((recorded.wish(5), recorded.without_wish()), (Some(wanted), Some(present.clone())));
         let noted = present.with_wish_from(5, &set(&[1, 4], "").nodes, &set(&[1, 2], "")).unwrap();
         assert_eq!((noted.wish(5), noted.before_wish(5)), (recorded.wish(5), Some(set(&[1, 2], "own"))));
@@ -329,6 +323,6 @@ mod tests {
         assert_eq!(moved.without_wish(), Some(set(&[7], "own")));
         assert_eq!(recorded.succeeded_by(present.nodes.clone()), present);
         let full = MemberSet { cookie: vec![0; MAX_MEMBER_SET_COOKIE - 50].into(), ..present };
-        assert_eq!(full.with_wish(5, &full.nodes), None);
+        assert_eq!(full.with_wish_from(5, &full.nodes, &full), None);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{LEARN_PORT, Plan};
 use crate::rng::Rng;
-use rsl_core_protocol::engine::Settings;
+use rsl_core_protocol::engine::Parameters;
 use rsl_core_protocol::types::{MemberId, ProtocolVersion};
 
 /// The two sets of defaults. A test of `rsl-core` compares them with the table of settings.
@@ -25,14 +25,11 @@ impl Defaults {
 
     /// The settings of the engine, for a member without an id.
     #[must_use]
-    pub const fn settings(self) -> Settings {
+    pub const fn settings(self) -> Parameters {
         const fn millis(defaults: Defaults, ported: u64, new: u64) -> Duration {
             Duration::from_millis(if matches!(defaults, Defaults::New) { new } else { ported })
         }
-        Settings {
-            member: MemberId::EMPTY,
-            learn_port: LEARN_PORT,
-            version: ProtocolVersion::V6,
+        Parameters {
             new_leader_grace_period: millis(self, 15_000, 2_000),
             heartbeat_interval: millis(self, 2_000, 1_000),
             election_delay: millis(self, 10_000, 700),
@@ -53,6 +50,7 @@ impl Defaults {
             promote_while_catching_up: false,
             remote_bootstrap: true,
             use_global_accept_flag: matches!(self, Defaults::New),
+            ..Parameters::new(MemberId::EMPTY, LEARN_PORT, ProtocolVersion::V6)
         }
     }
 
@@ -65,8 +63,8 @@ impl Defaults {
 
     /// These defaults with the size limits of `drawn`, because no run is long enough to fill a log of the
     /// real size.
-    pub(crate) const fn with_sizes_of(self, drawn: &Settings) -> Settings {
-        Settings {
+    pub(crate) const fn with_sizes_of(self, drawn: &Parameters) -> Parameters {
+        Parameters {
             max_checkpoint_interval: drawn.max_checkpoint_interval,
             max_log_len: drawn.max_log_len,
             max_cache_len: drawn.max_cache_len,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use self::episodes::EpisodeBuilder;
 use super::{Defaults, Durations, Plan, Profile, Service, Weather};
 use crate::rng::Rng;
-use rsl_core_protocol::engine::{Limits, Settings};
+use rsl_core_protocol::engine::{Limits, Parameters};
 use rsl_core_protocol::types::ProtocolVersion;
 
 /// The number of machines that stay switched off until the operator needs them.
@@ -187,7 +187,10 @@ impl Plan {
         let mut plan = Plan {
             begins_as_legacy: vec![false; initial],
             initial,
-            settings: Settings { max_log_len: rng.pick(&[16, 64, 256, 1024]) * 1024, ..defaults.settings() },
+            settings: Parameters {
+                max_log_len: rng.pick(&[16, 64, 256, 1024]) * 1024,
+                ..defaults.settings()
+            },
             defaults: Some(defaults),
             weather: Weather { jitter: rng.millis(0, 5), ..Weather::FAIR },
             load: unit * rng.pick(&[2, 3, 6]) / 10,

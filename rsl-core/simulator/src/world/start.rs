@@ -19,7 +19,7 @@ use legacy_model::LegacyModel;
 use rsl_core_node::files::{FileSettings, StoppedTimer};
 use rsl_core_node::start::{self, OtherRestore, StartError, Started};
 use rsl_core_node::{Action, AnyNode, NodeEvent, NodeSettings, OtherCore, Restoring};
-use rsl_core_protocol::engine::{Parameters, Recovered, StopReason};
+use rsl_core_protocol::engine::{Recovered, StopReason};
 use rsl_core_protocol::format::{LEGACY_GUARD_FILE, Promise, copy_mark};
 use rsl_core_protocol::types::{Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion};
 use rsl_core_storage::{Disk, MemDisk, Note, RestoreError};
@@ -189,14 +189,13 @@ impl Start<'_> {
         let plan = self.plan;
         // Some starts use shipped defaults instead of the plan's settings.
         let defaults = plan.defaults_of_start(self.node, rng);
-        let settings = match defaults {
+        let mut engine = match defaults {
             Some(defaults) => defaults.with_sizes_of(&plan.settings),
             None => plan.settings.clone(),
         };
         // Shipped defaults also decide several switches below: on for a new service, off for a ported one.
         let default_switch = defaults.map(|defaults| defaults == Defaults::New);
 
-        let mut engine = Parameters::from(settings);
         engine.member = self.member.id;
         engine.version = self.version;
         engine.learn_port = self.member.effective_learn_port();

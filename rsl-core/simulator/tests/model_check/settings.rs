@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rsl_core_node::NodeSettings;
-use rsl_core_protocol::engine::{Parameters, Settings};
+use rsl_core_protocol::engine::Parameters;
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
 
 /// The length of a lease.
@@ -24,7 +24,7 @@ pub(crate) struct Features {
 
 impl Features {
     pub(crate) fn settings(self, member: u64) -> NodeSettings {
-        let mut engine = Parameters::from(settings(member));
+        let mut engine = settings(member);
         (engine.fast_failover, engine.read_lease) = (self.fast_failover, self.leases.then_some(LEASE));
         NodeSettings { pipelining: self.pipelining, ..engine.into() }
     }
@@ -54,31 +54,12 @@ pub(crate) fn members(numbers: impl IntoIterator<Item = u64>) -> Arc<MemberSet> 
     Arc::new(MemberSet { nodes: numbers.into_iter().map(node).collect(), cookie: Bytes::new() })
 }
 
-fn settings(member: u64) -> Settings {
-    let second = Duration::from_secs(1);
-    Settings {
-        member: id(member),
-        learn_port: 20001,
-        version: ProtocolVersion::V6,
-        new_leader_grace_period: second * 15,
-        heartbeat_interval: second * 2,
-        election_delay: second * 10,
+fn settings(member: u64) -> Parameters {
+    Parameters {
         election_randomize_percent: 0,
-        max_election_randomize: second,
-        initialize_retry_interval: second,
-        prepare_retry_interval: second,
-        vote_retry_interval: second * 3,
-        receive_timeout: second * 5,
-        vote_max_outstanding_interval: second * 480,
-        checkpoint_query_interval: second * 5,
-        join_messages_interval: second,
-        max_checkpoint_interval: Duration::ZERO,
         max_log_len: 1 << 30,
         log_len_randomize_percent: 0,
-        max_cache_len: 50 << 20,
-        max_vote_len: 100 << 20,
-        promote_while_catching_up: false,
-        remote_bootstrap: true,
         use_global_accept_flag: true,
+        ..Parameters::new(id(member), 20001, ProtocolVersion::V6)
     }
 }

@@ -58,13 +58,7 @@ impl Replica {
         machine: Arc<dyn StateMachine>,
         restore: Restore,
     ) -> Result<Replica, StartError> {
-        let other_core = OtherCore::of::<C>();
-        if other_core.is_some() && C::HAS_IDENTITY {
-            tracing::warn!(
-                "this consensus core runs as a legacy member, without the checks of its set and its directory"
-            );
-        }
-        let core = CoreChoice { other_core, restore: Some(restore) };
+        let core = CoreChoice { other_core: OtherCore::of::<C>(), restore: Some(restore) };
         Replica::start_with(setup, |replica| CallbackHost::attach(machine, replica), core)
     }
 

@@ -15,7 +15,7 @@ use crate::format::{DirectoryRecord, IDENTITY_FILE, Identity, IdentityError, Lin
 use crate::guard::LegacyBarrier;
 use crate::repairs::read_repairs;
 use crate::rewrite::publish;
-use crate::types::{Node, SetClaim, SetId};
+use crate::types::{Node, SetId};
 use crate::wire::checksum;
 
 /// The maximum size of an identity file. Later layouts may be longer than the current one.
@@ -61,20 +61,6 @@ impl Directory {
             self.update_guard_on(disk)?;
         }
         Ok(())
-    }
-
-    /// Assigns the directory to another replica set while no replica uses it. An operator needs this to
-    /// rebuild a set from its surviving members: old members that return later are then recognized as
-    /// belonging to a different set. `identity` is the current identity of the directory, and `at` is the
-    /// time in seconds since 1970.
-    ///
-    /// # Errors
-    /// Like [`write_identity`](Self::write_identity).
-    pub fn assign_set(&self, identity: &Identity, set: SetId, at: u64) -> io::Result<Identity> {
-        let claim = SetClaim { settled: Some(set), proposal: None };
-        let identity = identity.claiming(claim, at);
-        self.write_identity(&identity)?;
-        Ok(identity)
     }
 }
 

@@ -67,8 +67,7 @@ fn newer_versions_may_have_raw_bodies() {
     assert_eq!(copied.get(&path("3.codex")), Some(bytes));
 }
 
-/// A checkpoint at N contains the vote of N + 1. If a request names no next vote, the first vote of the
-/// execution queue is used [STOR-48].
+/// A checkpoint at N contains the vote of N + 1 [STOR-48].
 #[test]
 fn the_next_vote_is_the_next() {
     let disk = disk();
@@ -79,18 +78,6 @@ fn the_next_vote_is_the_next() {
         assert!(matches!(error, PublishError::Verify(CheckpointError::NextVote { .. })), "{error}");
     }
     assert_eq!(names(&disk), [""; 0]);
-    let head = vote_of(ProtocolVersion::V4, 4, 1);
-    let named = vote_of(ProtocolVersion::V4, 4, 2);
-    let mut request = crate::engine::SaveRequest {
-        at: Decree(3),
-        next_vote: None,
-        promised: ballot(2),
-        version: ProtocolVersion::V4,
-        configuration: Configuration::empty(1),
-    };
-    assert_eq!(NewCheckpoint::from_request(&request, &head, member("1")).next_vote, head);
-    request.next_vote = Some(named.clone());
-    assert_eq!(NewCheckpoint::from_request(&request, &head, member("1")).next_vote, named);
 }
 
 /// Reading a damaged block fails. Reading earlier blocks works, and opening the file checks no
@@ -514,7 +501,7 @@ fn opening_prepares_the_directory() {
     let disk = MemDisk::with_directory(Path::new("/srv"));
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let open = |working: &str, add| {
-        Directory::open_for(Arc::clone(&shared), Path::new(working), member("alpha"), add)
+        Directory::open_after(Arc::clone(&shared), Path::new(working), member("alpha"), add, None)
             .map(|directory| directory.path().to_owned())
     };
     let data = PathBuf::from("/srv/work/alpha");

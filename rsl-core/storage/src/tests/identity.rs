@@ -19,7 +19,8 @@ fn the_identity_file() {
     directory.write_identity(&identity).unwrap();
     assert_eq!(read_identity(&disk, &root()).unwrap(), Some(identity));
     let set = SetId::from_bytes([2; 16]).unwrap();
-    let assigned = directory.assign_set(&identity, set, 77).unwrap();
+    let assigned = identity.claiming(crate::types::SetClaim { settled: Some(set), proposal: None }, 77);
+    directory.write_identity(&assigned).unwrap();
     assert_eq!(read_identity(&disk, &root()).unwrap(), Some(assigned));
     assert_eq!((assigned.claim.settled, assigned.settled_at, assigned.directory), (Some(set), 77, id));
     drop(directory);

@@ -145,7 +145,7 @@ fn damage_is_detected() {
     let start = |bytes: &[u8]| {
         let disk = disk.fork();
         disk.put(&file, bytes);
-        let opened = Directory::open_for(Arc::new(disk), &root(), member_id(), true);
+        let opened = Directory::open_after(Arc::new(disk), &root(), member_id(), true, None);
         opened.map(drop).map_err(|error| error.to_string())
     };
     assert_eq!(missing_from_logs(&disk, &root().join("1")).unwrap(), 0);

@@ -14,6 +14,17 @@ pub(super) fn new_members() -> Vec<Node> {
     members(6).nodes[3..].to_vec()
 }
 
+/// Converts a directory for a new set with the given members, as `rsl convert --members` does.
+fn give_members(disk: &Arc<dyn Disk>, dir: &Path, members: &[Node]) -> std::io::Result<()> {
+    let mut conversion = Conversion::new(disk, dir);
+    conversion.members = Some(members.to_vec());
+    let plan = conversion.plan()?;
+    if !plan.problems.is_empty() {
+        return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, plan.problems.join("; ")));
+    }
+    conversion.perform(&plan)
+}
+
 fn examine(disk: &MemDisk) -> Survivor {
     Survivor::examine(&shared(disk), &root(), &mut |_| true).unwrap()
 }

@@ -152,24 +152,6 @@ fn reading_is_all_it_needs() {
     assert_eq!(replayed.executed, Decree(8));
 }
 
-/// Earlier names of the module keep working for existing callers.
-#[test]
-#[expect(deprecated, reason = "these are the earlier names")]
-fn earlier_names_work() {
-    let disk = disk();
-    put_log(&disk, 0, &votes(0..=4));
-    let mut app = App::default();
-    let replayed = rerun(&arc(&disk), &root(), Decree(2), &mut app).unwrap();
-    assert_eq!((replayed.executed, app.executed.len()), (Decree(2), 2));
-    let saved: Result<_, RerunSaveError> =
-        save_rerun(&arc(&disk), &path("out"), &replayed, Decree(9), &mut app);
-    assert_eq!(saved.unwrap().decree, Decree(9));
-    let file = disk.open(&path("out").join("9.codex"), OpenMode::Write).unwrap();
-    let size = file.size().unwrap();
-    Room::new(size, 512).make(&*file, size, size + 1).unwrap();
-    assert_eq!(file.size().unwrap(), size + 1 + 4 * 512);
-}
-
 /// With several votes in flight, the newest one is not that of the next decree [V7-21].
 #[test]
 fn the_next_vote_follows_the_replayed_state() {

@@ -239,7 +239,7 @@ fn a_replica_restarts_on_real_files() {
     let scratch = tempfile::tempdir().unwrap();
     let working = scratch.path().join("work");
     let data = data_directory(&working, member("1"), true).unwrap();
-    let open = || Directory::open_for(Arc::new(OsDisk), &working, member("1"), true).unwrap();
+    let open = || Directory::open_after(Arc::new(OsDisk), &working, member("1"), true, None).unwrap();
     {
         let directory = open();
         let mut restored = restore(&directory, &settings(), &mut App::default()).unwrap();

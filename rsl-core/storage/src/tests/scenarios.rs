@@ -1,10 +1,8 @@
 //! The conformance scenarios of protocol.md that concern restarts.
 
-use std::time::Duration;
-
 use super::*;
 use crate::engine::{
-    AppendSeq, ConnectionId, Direction, Effect, Engine, Input, Origin, Outbox, Recovered, Settings,
+    AppendSeq, ConnectionId, Direction, Effect, Engine, Event, Origin, Outbox, Output, Parameters, Recovered,
 };
 use crate::types::{Instant, Position};
 use crate::wire::Message;
@@ -71,49 +69,29 @@ fn what_checkpoints_may_look_like() {
     assert_eq!((restored.unwrap().recovered.checkpoint, app.executed), (None, (1..=8).collect()));
 }
 
-fn engine_settings() -> Settings {
-    let second = Duration::from_secs(1);
-    Settings {
-        member: member("1"),
-        learn_port: 20_002,
-        version: ProtocolVersion::V4,
-        new_leader_grace_period: 15 * second,
-        heartbeat_interval: 2 * second,
-        election_delay: 10 * second,
-        election_randomize_percent: 10,
-        max_election_randomize: second,
-        initialize_retry_interval: second,
-        prepare_retry_interval: second,
-        vote_retry_interval: 3 * second,
-        receive_timeout: 5 * second,
-        vote_max_outstanding_interval: 480 * second,
-        checkpoint_query_interval: 5 * second,
-        join_messages_interval: second,
-        max_checkpoint_interval: Duration::ZERO,
+fn engine_settings() -> Parameters {
+    Parameters {
         max_log_len: 1 << 20,
         log_len_randomize_percent: 0,
-        max_cache_len: 50 << 20,
-        max_vote_len: 100 << 20,
-        promote_while_catching_up: false,
-        remote_bootstrap: true,
         use_global_accept_flag: true,
+        ..Parameters::new(member("1"), 20_002, ProtocolVersion::V4)
     }
 }
 
 /// The answers of a restarted replica to one message. Its log is durable immediately.
 fn answers(recovered: Recovered, message: Message) -> Vec<Message> {
     let now = Instant(1_000_000_000);
-    let mut engine = Engine::recover(engine_settings(), recovered, 1, now);
+    let mut engine = Engine::open(engine_settings(), recovered.into(), 1, now);
     let address = std::net::SocketAddrV4::new(std::net::Ipv4Addr::LOCALHOST, 50_000);
     let from = Origin { connection: ConnectionId(1), direction: Direction::Inbound, address };
     let mut outbox = Outbox::default();
     let mut sent = Vec::new();
-    let mut inputs = vec![Input::Message { from, message }];
+    let mut inputs = vec![Event::Message { from, message }];
     for _ in 0..5 {
-        let mut effects = Vec::new();
-        engine.turn(now, std::mem::take(&mut inputs), &mut effects);
+        let mut output = Output::default();
+        engine.handle(now, std::mem::take(&mut inputs), &mut output);
         let mut durable = AppendSeq(0);
-        for effect in effects {
+        for effect in output.effects {
             match effect {
                 Effect::Append { seq, .. } => durable = seq,
                 Effect::Send { to, message, after } => sent.extend(outbox.submit(to, message, after)),
@@ -122,7 +100,7 @@ fn answers(recovered: Recovered, message: Message) -> Vec<Message> {
         }
         if durable > AppendSeq(0) {
             sent.extend(outbox.appended(durable));
-            inputs.push(Input::Appended { through: durable });
+            inputs.push(Event::Appended { through: durable });
         }
     }
     sent.into_iter().map(|(_, message)| message).collect()

@@ -3,12 +3,20 @@
 use bytes::{Bytes, BytesMut};
 
 use super::super::codec::{Reader, length_u32, put_ballot, put_member_id, put_primary_cookie};
-use super::super::{
-    CookieLimit, DecodeError, EncodeError, decode_member_set, encode_member_set, member_set_size,
-};
+use super::super::{CookieLimit, DecodeError, EncodeError, encode_member_set, member_set_size};
 use super::{as_read, ballot, member, node};
 use crate::types::{MAX_MEMBER_SET_COOKIE, MemberSet, Node, ProtocolVersion};
 use ProtocolVersion::{V1, V3, V4, V6};
+
+/// The member set at the start of `bytes`, and its encoded length.
+fn decode_member_set(
+    bytes: &Bytes,
+    version: ProtocolVersion,
+    limit: CookieLimit,
+) -> Result<(MemberSet, usize), DecodeError> {
+    let mut reader = Reader::new(bytes);
+    Ok((reader.member_set(version, limit)?, reader.offset()))
+}
 
 /// What `put` appends.
 fn written(put: impl FnOnce(&mut BytesMut)) -> Vec<u8> {

@@ -10,8 +10,8 @@ use crate::types::ProtocolVersion::{V1, V3, V6};
 use crate::types::{Ballot, Decree, Instant, MemberId, Position};
 use crate::wire::parcel::{self, Field, bodies};
 use crate::wire::{
-    BatchId, DecodeError, Doubt, Follows, Forward, Header, Heartbeat, HeartbeatResponse, InquiryResponse,
-    Kind, LogRange, Message, Named, Parcel, Placement, Prepare, Pulse, ReadIndexResponse, StatusResponse,
+    BatchId, DecodeError, Doubt, Forward, Header, Heartbeat, HeartbeatResponse, InquiryResponse, Kind,
+    LogRange, Message, Named, Placement, Prepare, ReadIndexResponse, StatusResponse,
 };
 use crate::wire::{Reminder, ServiceReport, Summary};
 
@@ -27,8 +27,8 @@ fn carrier(kind: u8, numbers: &[u64], tail: &[u8]) -> Prepare {
     Prepare { header: Header { ballot: Ballot::EMPTY, ..sender() }, cookie }
 }
 
-/// Each parcel, its envelope, and its earlier name.
-fn parcels() -> Vec<(Named, Prepare, Parcel)> {
+/// Each parcel, and its envelope.
+fn parcels() -> Vec<(Named, Prepare)> {
     let (from, id, at) = (sender(), BatchId { run: 5, number: 6 }, Instant(9));
     let (accepted, chosen, fence, lease) = (Decree(4), Decree(3), Decree(2), Duration::from_millis(1));
     let heartbeat = Heartbeat { at, accepted, chosen, fence, asks_for_lease: true, may_save: false };
@@ -41,29 +41,19 @@ fn parcels() -> Vec<(Named, Prepare, Parcel)> {
         ..HeartbeatResponse::default()
     };
     vec![
-        (
-            Named::Heartbeat(from, heartbeat),
-            carrier(1, &[9, 4, 3, 2, 1, 0], b""),
-            Parcel::Pulse(Pulse { at, accepted, chosen, fence, asks_for_lease: true, may_save: false }),
-        ),
-        (
-            Named::HeartbeatResponse(from, response),
-            carrier(2, &[9, 3, 1000, 1, 8], b"\0\0"),
-            Parcel::Follows(Follows { at, rests_at: chosen, lease, wants_to_save: true, payload: 8 }),
-        ),
-        (Named::Chosen(from, chosen), carrier(3, &[3], b""), Parcel::Chosen(chosen)),
+        (Named::Heartbeat(from, heartbeat), carrier(1, &[9, 4, 3, 2, 1, 0], b"")),
+        (Named::HeartbeatResponse(from, response), carrier(2, &[9, 3, 1000, 1, 8], b"\0\0")),
+        (Named::Chosen(from, chosen), carrier(3, &[3], b"")),
         (
             Named::Forward(from, Forward { id, requests: requests(&["a", "bc"]) }),
             carrier(4, &[5, 6, 2, 1], b"a\x02\0\0\0\0\0\0\0bc"),
-            Parcel::Writes(id, requests(&["a", "bc"])),
         ),
         (
             Named::ForwardPlaced(from, Placement { decree: chosen, batches: vec![(id, 4)] }),
             carrier(5, &[3, 1, 5, 6, 4], b""),
-            Parcel::Placed(chosen, vec![(id, 4)]),
         ),
-        (Named::ForwardRepeated(from, id), carrier(6, &[5, 6], b""), Parcel::Repeated(id)),
-        (Named::ForwardRefused(from, id), carrier(7, &[5, 6], b""), Parcel::Refused(id)),
+        (Named::ForwardRepeated(from, id), carrier(6, &[5, 6], b"")),
+        (Named::ForwardRefused(from, id), carrier(7, &[5, 6], b"")),
     ]
 }
 
@@ -181,7 +171,7 @@ fn own_messages() -> Vec<(Named, Message)> {
         ),
         (Named::Unknown(carrier(0, &[], b"")), Message::Prepare(carrier(0, &[], b""))),
     ];
-    all.extend(parcels().into_iter().map(|(named, carrier, _)| (named, Message::Prepare(carrier))));
+    all.extend(parcels().into_iter().map(|(named, carrier)| (named, Message::Prepare(carrier))));
     all
 }
 
@@ -225,9 +215,9 @@ fn a_learner_never_sends_a_ballot() {
 #[test]
 fn a_parcel_arrives_whole_or_not_at_all() {
     let mut malformed = vec![carrier(4, &[5, 6, 1, 0], b""), carrier(5, &[3, u64::MAX], b"")];
-    for (named, whole, earlier) in parcels() {
-        assert!(Parcel::is_in(&whole));
-        assert_eq!(Parcel::decode(&whole.cookie), Ok((7, earlier)));
+    for (named, whole) in parcels() {
+        assert!(parcel::is_carrier(&whole));
+        assert_eq!(Named::from(Message::Prepare(whole.clone())), named);
         // The answer to a heartbeat ends with two fields that earlier releases do not send.
         let least = whole.cookie.len() - if matches!(named, Named::HeartbeatResponse(..)) { 2 } else { 0 };
         assert_eq!(
@@ -237,7 +227,6 @@ fn a_parcel_arrives_whole_or_not_at_all() {
         malformed.extend((4..least).map(|end| Prepare { cookie: whole.cookie.slice(..end), ..whole }));
     }
     for carrier in malformed {
-        assert!(Parcel::decode(&carrier.cookie).is_err());
         assert_eq!(Named::from(Message::Prepare(carrier.clone())), Named::Unknown(carrier));
     }
 }

@@ -153,11 +153,6 @@ impl SetIdentity {
         self.announcement.voting_status = Some(voting_status);
     }
 
-    #[doc(hidden)] // The name in release 1.1.0.
-    pub const fn set_standing(&mut self, voting_status: VotingStatus) {
-        self.set_voting_status(voting_status);
-    }
-
     /// Announces `statement`, which describes this replica's configuration and history, from now on.
     pub const fn set_statement(&mut self, statement: Statement) {
         self.announcement.statement = Some(statement);
