@@ -92,7 +92,7 @@
 #define RSL_WRITE_KEY 4
 
 // Flag of a write with RSL_WRITE_KEY: the write is a repeat exactly if its field `request` has the same
-// bytes as the first time. Every member needs release 1.3.0 from then on. Since ABI 1.20.
+// bytes as the first time. Since ABI 1.20.
 #define RSL_WRITE_REQUEST 8
 
 // The library may verify a checkpoint by loading it into a temporary second state, which may share data with

@@ -87,17 +87,10 @@ public:
     // Like write_once, with an idempotency key of 1 to 1,024 bytes. `request` is what the client has asked
     // for, such as the method, path and body of an HTTP request. For the retention from the start of the
     // first call, the same bytes get the first answer at any member, whatever the command is, and other bytes
-    // get OtherCommand. KeysFull says that the setting key_memory is used up, and TooEarly that a member may
-    // run a release before 1.3.0.
+    // get OtherCommand. KeysFull says that the setting key_memory is used up.
     Call<Answer> write_idempotent(std::string_view key, std::string_view request, std::chrono::milliseconds retention,
                                   const Command& command, Timeout timeout = std::chrono::seconds(30)) const {
         return submit(command, RSL_WRITE_KEY | RSL_WRITE_REQUEST, {}, timeout, key, retention, request);
-    }
-    // The earlier form of write_idempotent. It compares the commands, so it can give the first answer to
-    // another request, and it refuses a retry whose command has a new random id.
-    Call<Answer> write_with_key(std::string_view key, std::chrono::milliseconds retention, const Command& command,
-                                Timeout timeout = std::chrono::seconds(30)) const {
-        return submit(command, RSL_WRITE_KEY, {}, timeout, key, retention);
     }
     // Like write_at_leader for each command, in this order and at less cost. It completes with their answers. They are no transaction:
     // after Unknown any number of the first ones may be applied. They are Invalid if they exceed both queue_limit and max_message_size.

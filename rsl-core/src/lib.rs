@@ -66,9 +66,7 @@
 //! | [`types`] | decrees, member ids, member sets | |
 //!
 //! The features `tls` and `pkcs12` add TLS between the members, and its keys from PKCS#12 files. All these
-//! are on by default. So is `load-in-place`, which only the deprecated `json_state!` needs, and with which
-//! some other crates do not compile. To leave it out, write
-//! `default-features = false, features = ["standard"]`.
+//! are on by default. The feature `standard` names the same set.
 //! `sim` adds the simulator and the model of the legacy library.
 //!
 //! In the repository, `docs/SERVICES.md` explains how to take a service to production. `[PROTO-66]` at the

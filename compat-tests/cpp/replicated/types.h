@@ -221,7 +221,7 @@ struct Pantry {
     double spare = 0;
 };
 
-// rsl-core/tests/directories/README.md says how release 1.1.0 has made the directory [V7-61].
+// rsl-core/tests/directories/README.md says how the directory was made [V7-61].
 inline void kept_directory() {
     fs::copy(fs::path(__FILE__).parent_path() / "../../../rsl-core/tests/directories/serialize", scratch / "1");
     const auto member = rsl::Replicated<Pantry>::start(founder(1, 1, ".")).value();
@@ -229,8 +229,9 @@ inline void kept_directory() {
     Basket basket;
     basket.items.reserve(1000);
     basket.items.insert({"tea", "rice", "salt", "oil"});
-    CHECK(member.write_with_key("saved", 1h, basket).get() == 1 && member.write_with_key("logged", 1h, basket).get() == 2);
-    FAILS(OtherCommand, "", member.write_with_key("logged", 1h, Basket{{"tea"}}));
+    // These keys have no request, so their commands are compared.
+    CHECK(member.write_idempotent("saved", "", 1h, basket).get() == 1 && member.write_idempotent("logged", "", 1h, basket).get() == 2);
+    FAILS(OtherCommand, "", member.write_idempotent("logged", "", 1h, Basket{{"tea"}}));
     member.checkpoint().get();
     CHECK(member.health()->is_ready && member.read([](const Pantry& pantry) { return pantry.stock.at("tea"); }).get() == 2);
 }

@@ -56,7 +56,7 @@ inline void limits_and_cancelled_waits() {
     }
 
     std::vector<rsl::Call<Total>> writes;
-    for (int write = 0; write < 16; ++write) writes.push_back(bank.write_with_key("key", 1h, add(1), 1h));
+    for (int write = 0; write < 16; ++write) writes.push_back(bank.write_idempotent("key", "1", 1h, add(1), 1h));
     FAILS(Busy, "", writes.back().result());
     // The last command would fail with another text if it were encoded.
     std::vector<Order> many(20000, add(1));
@@ -73,17 +73,16 @@ inline void web() {
     auto update = bank.subscribe({}, total_of).get();
     CHECK(update.state == 0 && update.changes.empty());
 
-    CHECK(bank.write_with_key("a", 1h, add(5)).get().value == 5);
-    CHECK(other.write_with_key("a", 1h, add(5)).get().value == 5);
-    FAILS(OtherCommand, "", other.write_with_key("a", 1h, add(6)));
+    CHECK(bank.write_idempotent("a", "5", 1h, add(5)).get().value == 5);
+    CHECK(other.write_idempotent("a", "5", 1h, add(5)).get().value == 5);
+    FAILS(OtherCommand, "", other.write_idempotent("a", "6", 1h, add(6)));
     const std::string zero(1, '\0');
     CHECK(bank.write_idempotent(zero, {}, 1h, add(1)).get().value == 6);
     CHECK(other.write_idempotent(zero, "", 1h, add(2)).get().value == 6);
     FAILS(OtherCommand, "first command stands", other.write_idempotent(zero, zero, 1h, add(1)));
-    CHECK(other.write_with_key(zero, 1h, add(1)).get().value == 6);
-    CHECK(FAILS(KeysFull, "key_memory", bank.write_with_key("c", 1h, add(1))).advice() == rsl::Advice::Retry);
-    FAILS(Invalid, "empty", bank.write_with_key("", 1h, add(1)));
-    FAILS(Invalid, "retention", bank.write_with_key("c", -1s, add(1)));
+    CHECK(FAILS(KeysFull, "key_memory", bank.write_idempotent("c", "1", 1h, add(1))).advice() == rsl::Advice::Retry);
+    FAILS(Invalid, "empty", bank.write_idempotent("", "1", 1h, add(1)));
+    FAILS(Invalid, "retention", bank.write_idempotent("c", "1", -1s, add(1)));
     CHECK(bank.read([](const Bank& state) { return state.applying.position == state.last; }).get() && !rsl::Applying::current());
 
     update = other.subscribe(update.next, total_of).get();

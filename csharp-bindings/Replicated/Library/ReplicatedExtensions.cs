@@ -49,8 +49,7 @@ public static class ReplicatedExtensions
     /// Replicates a command once within the retention of an idempotency key. <paramref name="request"/> is
     /// what the client has asked for, such as the method, path and body of an HTTP request. The same bytes
     /// get the first answer at any member, whatever the command is, and other bytes get
-    /// <see cref="Failure.OtherCommand"/>. It fails with <see cref="Failure.TooEarly"/> until every member
-    /// runs release 1.3.0.
+    /// <see cref="Failure.OtherCommand"/>.
     /// </summary>
     /// <exception cref="ReplicatedException">There is no answer. A repeat within the retention is always harmless.</exception>
     /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>
@@ -63,20 +62,6 @@ public static class ReplicatedExtensions
         CancellationToken cancellationToken = default) =>
         WriteCall<TCommand, TAnswer>.Start(
             member.Replica, command, new() { Key = new(key, retention) { Request = request } }, cancellationToken);
-
-    /// <summary>
-    /// The earlier form of <see cref="WriteIdempotentAsync"/>. It compares the commands, so it can give the
-    /// first answer to another request, and it refuses a retry whose command has a new random id.
-    /// </summary>
-    /// <exception cref="ReplicatedException">There is no answer. A repeat within the retention is always harmless.</exception>
-    /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>
-    public static ValueTask<TAnswer> WriteWithKeyAsync<TCommand, TAnswer>(
-        this IReplicated<IReplicatedState<TCommand, TAnswer>> member,
-        string key,
-        TimeSpan retention,
-        TCommand command,
-        CancellationToken cancellationToken = default) =>
-        WriteCall<TCommand, TAnswer>.Start(member.Replica, command, new() { Key = new(key, retention) }, cancellationToken);
 
     /// <summary>
     /// Replicates commands in this order at less cost, and returns their answers. Only a leader takes them. They are no transaction:

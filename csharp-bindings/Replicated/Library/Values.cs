@@ -69,16 +69,14 @@ public readonly record struct IdempotencyKey(ReadOnlyMemory<byte> Bytes, TimeSpa
     {
     }
 
-    /// <summary>
-    /// What the client has asked for, as in <see cref="ReplicatedExtensions.WriteIdempotentAsync"/>. Without
-    /// it the commands are compared, which is not exact.
-    /// </summary>
-    public ReadOnlyMemory<byte>? Request { get; init; }
+    /// <summary>What the client has asked for, as in <see cref="ReplicatedExtensions.WriteIdempotentAsync"/>. A write refuses null.</summary>
+    // The type is nullable so that a null does not turn into an empty request, which would match every other one.
+    public required ReadOnlyMemory<byte>? Request { get; init; }
 
     /// <summary>Returns a key that shares no memory with the caller.</summary>
     internal IdempotencyKey Copy() => Request is ReadOnlyMemory<byte> request
         ? new(Bytes.ToArray(), Retention) { Request = request.ToArray() }
-        : new(Bytes.ToArray(), Retention);
+        : this;
 }
 
 /// <summary>How a command is written.</summary>

@@ -6,6 +6,8 @@ using System.Text.Json.Serialization;
 
 namespace Tests;
 
+#pragma warning disable CS0618 // The tests cover the obsolete JsonState.
+
 sealed class Archive : JsonState<Archive.Shelves>, IReplicatedState<Archive.Order, Archive.Receipt>
 {
     public enum Status

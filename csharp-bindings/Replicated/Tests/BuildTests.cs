@@ -8,6 +8,8 @@ using static Tests.Checks;
 
 namespace Tests;
 
+#pragma warning disable CS0618 // The tests cover the obsolete JsonState.
+
 static class BuildTests
 {
     enum Role

@@ -7,6 +7,8 @@ using Microsoft.Extensions.Logging;
 
 namespace Tests;
 
+#pragma warning disable CS0618 // The tests cover the obsolete JsonState.
+
 static partial class DefaultTests
 {
     [Test]

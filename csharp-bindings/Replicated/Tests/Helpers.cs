@@ -2,6 +2,8 @@
 
 namespace Tests;
 
+#pragma warning disable CS0618 // The tests cover the obsolete JsonState.
+
 class Exact<T> : RecordState<T>, IReplicatedState<Ledger.Payment, long>
     where T : new()
 {

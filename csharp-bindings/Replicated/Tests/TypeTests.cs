@@ -12,6 +12,8 @@ using System.Text.Json.Serialization;
 
 namespace Tests;
 
+#pragma warning disable CS0618 // The tests cover the obsolete JsonState.
+
 static class TypeTests
 {
     enum Status
@@ -325,15 +327,15 @@ static class TypeTests
         await set.ShakeAsync(1, 0, random => (long)(random % 1000), state => string.Join(' ', state.Data.OrderBy(one => one.Key)));
     }
 
-    /// <summary>rsl-core/tests/directories/README.md says how release 1.1.0 has made the directory [V7-61].</summary>
+    /// <summary>rsl-core/tests/directories/README.md says how the directory was made [V7-61].</summary>
     [Test]
     static async Task ADirectoryOfTheFirstJsonStateOpens()
     {
         using Place place = Place.WithKept("dotnet-json-state");
         await using var member = await Replicated.StartAsync<Archive>(place.Alone());
         await member.ReadyAsync();
-        Equal(1, (await member.WriteWithKeyAsync("saved", TimeSpan.FromHours(1), new Archive.Order("a", ["y", "x"]))).Count);
-        Equal(2, (await member.WriteWithKeyAsync("logged", TimeSpan.FromHours(1), new Archive.Order("b", ["y", "x"]))).Count);
+        Equal(1, (await member.WriteIdempotentAsync("saved", default, TimeSpan.FromHours(1), new Archive.Order("a", ["y", "x"]))).Count);
+        Equal(2, (await member.WriteIdempotentAsync("logged", default, TimeSpan.FromHours(1), new Archive.Order("b", ["y", "x"]))).Count);
         await member.CheckpointAsync();
         Equal(
             """a 20 2 null 255 {"$type":"book","Title":"a","Status":1,"Since":"2020-02-29T01:02:03Z","Cover":"AQI="} 2 (Infinity, 19.90) [b, 01:00:00]""",
@@ -347,11 +349,11 @@ static class TypeTests
         using Place place = new();
         await using (var earlier = await Replicated.StartAsync(place.Alone(), () => new Function<Card, Card>(card => card)))
         {
-            await earlier.WriteWithKeyAsync("k", TimeSpan.FromHours(1), new Card("a"));
+            await earlier.WriteOnceAsync(new(1, 1), new Card("a"));
             await earlier.CheckpointAsync();
         }
         await using var later = await Replicated.StartAsync(place.Alone(), () => new Function<Noted, Noted>(_ => new("again")));
-        Equal(new Noted("a"), await later.WriteWithKeyAsync("k", TimeSpan.FromHours(1), new Noted("a")));
+        Equal(new Noted("a"), await later.WriteOnceAsync(new(1, 1), new Noted("a")));
     }
 
     static ulong Digest<T>(T value) => new Holder<Box<T>> { Data = { Value = value } }.Digest();

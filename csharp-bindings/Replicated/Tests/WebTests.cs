@@ -10,6 +10,8 @@ using Microsoft.Extensions.Logging;
 
 namespace Tests;
 
+#pragma warning disable CS0618 // The tests cover the obsolete JsonState.
+
 static class WebTests
 {
     internal const string StopHostArgument = "--fail-under-a-host";
@@ -24,9 +26,10 @@ static class WebTests
         Equal(7, await set[0].WriteIdempotentAsync("a", body, Hour, new Deposit(7)));
         Equal(7, await set[0].WriteIdempotentAsync("a", body, Hour, new Deposit(8)));
         await Fails(Failure.OtherCommand, async () => await set[0].WriteIdempotentAsync("a", other, Hour, new Deposit(7)));
-        // An empty request is compared too, whereas a write without one has its command compared.
+        // An empty request is compared too.
         await Fails(Failure.OtherCommand, async () => await set[0].WriteIdempotentAsync("a", default, Hour, new Deposit(7)));
-        Equal(7, await set[0].WriteWithKeyAsync("a", Hour, new Deposit(7)));
+        WriteOptions withoutRequest = new() { Key = new("a", Hour) { Request = null } };
+        await Throws<ArgumentException>(async () => await set[0].WriteAsync(new Deposit(7), withoutRequest));
         Equal(7, await set[0].ReadAsync(bank => bank.Total));
     }
 
@@ -41,12 +44,12 @@ static class WebTests
         var state = await follower.SubscribeAsync((Bank bank) => bank.Total).FirstAsync();
         Check(state is { HasState: true, State: 0 });
 
-        Equal(7, await follower.WriteWithKeyAsync("a", Hour, new Deposit(7)));
-        Equal(7, await other.WriteWithKeyAsync("a", Hour, new Deposit(7)));
-        await Fails(Failure.OtherCommand, async () => await other.WriteWithKeyAsync("a", Hour, new Deposit(8)));
-        Equal(Advice.Retry, (await Fails(Failure.KeysFull, async () => await other.WriteWithKeyAsync("b", Hour, new Deposit(8)))).Advice);
-        Contains("empty", (await Fails(Failure.Invalid, async () => await other.WriteWithKeyAsync("", Hour, new Deposit(8)))).Message);
-        Contains("retention", (await Fails(Failure.Invalid, async () => await other.WriteWithKeyAsync("b", default, new Deposit(8)))).Message);
+        Equal(7, await follower.WriteIdempotentAsync("a", new byte[] { 7 }, Hour, new Deposit(7)));
+        Equal(7, await other.WriteIdempotentAsync("a", new byte[] { 7 }, Hour, new Deposit(7)));
+        await Fails(Failure.OtherCommand, async () => await other.WriteIdempotentAsync("a", new byte[] { 8 }, Hour, new Deposit(8)));
+        Equal(Advice.Retry, (await Fails(Failure.KeysFull, async () => await other.WriteIdempotentAsync("b", new byte[] { 8 }, Hour, new Deposit(8)))).Advice);
+        Contains("empty", (await Fails(Failure.Invalid, async () => await other.WriteIdempotentAsync("", new byte[] { 8 }, Hour, new Deposit(8)))).Message);
+        Contains("retention", (await Fails(Failure.Invalid, async () => await other.WriteIdempotentAsync("b", new byte[] { 8 }, default, new Deposit(8)))).Message);
 
         MemberProgress before = follower.Progress;
         Task<MemberProgress> progress = follower.ProgressChangedAsync(before);

@@ -1,5 +1,5 @@
-//! Any bytes as a state that `serde_state!` or `json_state!` has saved, in JSON or CBOR: the memory of a load
-//! is bounded by the input, both helpers load the same, and what is loaded survives a save and another load.
+//! Any bytes as a state that `serde_state!` has saved, in JSON or CBOR: the memory of a load is bounded by
+//! the input, and what is loaded survives a save and another load.
 
 #![no_main]
 
@@ -8,25 +8,21 @@ use std::io;
 use libfuzzer_sys::fuzz_target;
 use peak_alloc::PeakAlloc;
 use rsl_core::replicated::{Application, StateDigest};
-use rsl_core_fuzz::state::{LoadedInPlace, State};
+use rsl_core_fuzz::state::State;
 
 #[global_allocator]
 static HEAP: PeakAlloc = PeakAlloc;
 
-/// A load has buffers, and `json_state!` first saves the factory's object.
+/// A load has buffers.
 const FIXED_MEMORY: usize = 256 << 10;
 /// Two bytes can be a whole state among the children, or a new name that the load notes.
 const MEMORY_PER_BYTE: usize = 1 << 10;
 
 fuzz_target!(|data: &[u8]| {
-    let mut in_place = LoadedInPlace(State::for_cbor());
-    let loaded_in_place = load_in_bounded_memory(&mut in_place, data);
     let mut state = State::for_cbor();
     if load_in_bounded_memory(&mut state, data).is_err() {
         return;
     }
-    loaded_in_place.expect("`json_state!` refuses nothing that `serde_state!` loads");
-    assert_same(&in_place.0, &state);
 
     let mut saved = Vec::new();
     state.save(&mut saved).expect("what was loaded can be saved");

@@ -101,18 +101,3 @@ impl Application for State {
 
     rsl_core::serde_state!(State);
 }
-
-/// The same state with the earlier helper, whose load overwrites the factory's object.
-#[derive(Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct LoadedInPlace(pub State);
-
-#[allow(deprecated, reason = "released programs use it")]
-impl Application for LoadedInPlace {
-    type Command = ();
-    type Answer = ();
-
-    fn apply(&mut self, (): ()) {}
-
-    rsl_core::json_state!(LoadedInPlace);
-}

@@ -77,8 +77,8 @@ pub fn run<Command, Answer: Codec, E>(
     batch.run_bytes(apply)
 }
 
-/// The first half of [`Replicated::write_with_key`], which checks and hashes the key. The key's bytes are not
-/// needed afterwards.
+/// The first half of [`Replicated::write_idempotent`], which checks and hashes the key. The key's bytes are
+/// not needed afterwards.
 ///
 /// # Errors
 /// When the key or its retention is invalid.
@@ -90,11 +90,11 @@ pub fn key<A: Replicable>(
     member.key(key, retention)
 }
 
-/// The second half of [`Replicated::write_with_key`]: writes the command with the result of [`key`].
+/// The second half of [`Replicated::write_idempotent`]: writes the command with the result of [`key`].
 ///
 /// # Errors
-/// Like [`Replicated::write_with_key`].
-pub fn write_with_key<A: Replicable>(
+/// Like [`Replicated::write_idempotent`].
+pub fn write_keyed<A: Replicable>(
     member: &Replicated<A>,
     key: Key,
     command: &A::Command,

@@ -49,8 +49,7 @@ impl<A: Replicable> Replicated<A> {
     /// not compared, so each attempt may put a new random id into its command. Only the SHA-256 of `request`
     /// is replicated, so it may have any length.
     ///
-    /// All members must run release 1.3.0 or a later one. After the first such write, an earlier release
-    /// cannot follow the set any more.
+    /// A key that was first written without a request, as the C ABI allows, is compared by its command.
     ///
     /// # Errors
     /// The errors of [`write_anywhere`](Self::write_anywhere), and these:
@@ -74,24 +73,6 @@ impl<A: Replicable> Replicated<A> {
         self.forward(Kind::Keyed(key), command, timeout).await
     }
 
-    /// The earlier form of [`write_idempotent`](Self::write_idempotent), which needs only release 1.1.0 at
-    /// every member. It compares the commands, as [`write_once`](Self::write_once) does. So it can give the
-    /// first answer to another request, and it refuses a retry whose command has a new random id.
-    ///
-    /// Both calls share one table. If a key is used with both, their commands are compared.
-    ///
-    /// # Errors
-    /// Like `write_idempotent`.
-    pub async fn write_with_key(
-        &self,
-        key: impl AsRef<[u8]>,
-        retention: Duration,
-        command: &A::Command,
-        timeout: Duration,
-    ) -> Result<A::Answer, WriteError> {
-        self.forward(Kind::Keyed(self.key(key.as_ref(), retention)?), command, timeout).await
-    }
-
     pub(super) fn key(&self, key: &[u8], retention: Duration) -> Result<Key, WriteError> {
         let (hash, retention) = encoded(key, retention)?;
         let memory = self.inner.replica.shared().config.key_memory;
@@ -103,7 +84,7 @@ impl<A: Replicable> Replicated<A> {
 mod tests {
     use super::*;
 
-    /// Members of different releases have to agree on the hash of a key.
+    /// Logs and checkpoints hold this hash.
     #[test]
     fn the_hash_is_the_beginning_of_sha_256() {
         let (hash, retention) = encoded(b"abc", Duration::from_millis(1)).unwrap();

@@ -63,7 +63,7 @@
 //! |---|---|
 //! | `start`, `start_on_disk` | the start continues, and the replica then ends. Until then its directory and its ports are in use |
 //! | `write`, `write_many`, `write_anywhere` | the commands may still be applied, once at most |
-//! | `write_once`, `write_once_anywhere`, `write_idempotent`, `write_with_key` | the same, and nothing is repeated any more. A call with the same id or key tells the outcome |
+//! | `write_once`, `write_once_anywhere`, `write_idempotent` | the same, and nothing is repeated any more. A call with the same id or key tells the outcome |
 //! | `read`, `follow`, `ready`, `ended`, `leader_changed`, [`Stream::next`], [`Subscription::next`] | nothing has happened, and nothing is lost |
 //! | `checkpoint`, `backup` | the checkpoint may still be taken. The backup is written whole, or not at all |
 //! | `set_members`, `add_member` | the set continues the change if it has committed the request. A repeated call waits for the change |

@@ -147,7 +147,7 @@ struct KeyedWrite {
 
 impl Call for KeyedWrite {
     async fn run(&mut self) -> Outcome {
-        bindings::write_with_key(&self.member, self.key, &self.command, self.timeout).await.into()
+        bindings::write_keyed(&self.member, self.key, &self.command, self.timeout).await.into()
     }
 }
 

@@ -62,7 +62,7 @@ pub const RSL_WRITE_AT_LEADER: u32 = 2;
 /// by a comparison of the commands, which is not exact. Since ABI 1.16.
 pub const RSL_WRITE_KEY: u32 = 4;
 /// Flag of a write with RSL_WRITE_KEY: the write is a repeat exactly if its field `request` has the same
-/// bytes as the first time. Every member needs release 1.3.0 from then on. Since ABI 1.20.
+/// bytes as the first time. Since ABI 1.20.
 pub const RSL_WRITE_REQUEST: u32 = 8;
 
 /// The library may verify a checkpoint by loading it into a temporary second state, which may share data with

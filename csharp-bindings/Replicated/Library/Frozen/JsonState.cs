@@ -1,7 +1,7 @@
 // A state that gets Save, Load and a digest from the fields of its data [V7-60].
 //
-// This folder is frozen: released programs and their checkpoints rely on what it does, so it gets no new
-// features. RecordState shares its shapes and its digest, and uses its loader for earlier checkpoints.
+// This folder is frozen: some stored states have no other reader, so it stays and gets no new features.
+// RecordState shares its shapes and its digest, and uses its loader for the checkpoints of a JsonState.
 
 using Rsl.Records;
 using Rsl.Saving;
@@ -13,10 +13,11 @@ namespace Rsl;
 /// All fields of the data are saved, also private ones, unless they or their properties have [JsonIgnore]. Loading runs the constructors
 /// and initializers first, so a field that a checkpoint lacks keeps its initial value. The digest is the same in every process. It ignores
 /// the order of sets and dictionaries, and fields that are empty or equal in many objects, so a later build can add one. A member names
-/// what it cannot save when it starts, and warns of each field that a load may change. CHANGELOG.md has the
+/// what it cannot save when it starts, and warns of each field that a load may change. JsonState.md has its faults, and the
 /// steps of a move. Commands and answers have enums by name.
 /// </remarks>
 /// <typeparam name="TData">All that the commands change.</typeparam>
+[Obsolete("A load of JsonState can lose or change data in silence. Use RecordState: csharp-bindings/Replicated/JsonState.md has the steps.")]
 public abstract class JsonState<TData> : IDigestState, IHasEnumsByName, IStateHelper
     where TData : new()
 {
@@ -57,7 +58,7 @@ public abstract class JsonState<TData> : IDigestState, IHasEnumsByName, IStateHe
         }
         catch (Exception error) when (error is not OutOfMemoryException)
         {
-            // A program that has run with an earlier release must start.
+            // The check only warns, so its failure must not stop the start.
             refusals.Add($"{GetType().Name} cannot be checked: {error.Message}");
         }
         return refusals.Select(refusal => $"A load of JsonState may not be exact, and RecordState would refuse this: {refusal}");
@@ -65,7 +66,7 @@ public abstract class JsonState<TData> : IDigestState, IHasEnumsByName, IStateHe
 }
 
 /// <summary>
-/// Marks a state whose commands and answers have enums by name. Any other state writes numbers, because the members of an earlier release
-/// read nothing else.
+/// Marks a state whose commands and answers have enums by name. Any other state writes numbers, and the fingerprints of
+/// its stored commands depend on that.
 /// </summary>
 internal interface IHasEnumsByName;

@@ -97,11 +97,15 @@ internal sealed unsafe class WriteCall<TCommand, TAnswer> : Call, IValueTaskSour
         {
             throw new ArgumentException("A timeout cannot be negative, and a write with AtLeader has none.", nameof(options));
         }
+        if (options.Key is { Request: null })
+        {
+            throw new ArgumentException("A key needs a Request, which tells a repeat from another request.", nameof(options));
+        }
         return new()
         {
             Size = (uint)sizeof(Native.Write),
             Flags = (options.Id is null ? 0 : Native.WriteOnce) | (options.AtLeader ? Native.WriteAtLeader : 0)
-                | (options.Key is null ? 0 : Native.WriteKey) | (options.Key?.Request is null ? 0 : Native.WriteRequest),
+                | (options.Key is null ? 0 : Native.WriteKey | Native.WriteRequest),
             RetentionMs = (ulong)Math.Max(Math.Ceiling(options.Key?.Retention.TotalMilliseconds ?? 0), 0),
             Client = options.Id?.Client ?? 0,
             Number = options.Id?.Number ?? 0,

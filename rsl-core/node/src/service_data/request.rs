@@ -66,7 +66,7 @@ pub struct Key {
     /// compute the request's age. The submitter estimates it. It is nonzero after an operator has set the
     /// time back, and while timestamps come from a slow clock.
     pub turned_back: u64,
-    /// What a repeat must match. `None` for `write_with_key`, which compares the commands instead.
+    /// What a repeat must match. With `None` (kind 7), the commands are compared instead.
     pub request: Option<RequestHash>,
 }
 

@@ -1,8 +1,8 @@
 //! Loads a saved state, from JSON or from CBOR [V7-60].
 //!
 //! The service's *factory* has created an initial object before the load. `serde_state!` replaces that object
-//! with the loaded one, and `json_state!` overwrites its fields in place. A saved value is *unknown* if the
-//! type of this build has no field for it, unless the service has listed its name as `removed`.
+//! with the loaded one. A saved value is *unknown* if the type of this build has no field for it, unless the
+//! service has listed its name as `removed`.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, BufReader, Cursor, Read};
@@ -37,15 +37,14 @@ impl Read for ReadAhead {
 #[derive(Debug)]
 pub struct Loader<'a, T> {
     state: &'a mut T,
-    is_in_place: bool,
     /// The factory's object, once the loaded one has replaced it.
     factory_object: Option<T>,
     names: Names,
 }
 
 impl<'a, T: Serialize + DeserializeOwned + Send> Loader<'a, T> {
-    pub(super) fn in_place(state: &'a mut T) -> Self {
-        Loader { state, is_in_place: true, factory_object: None, names: Names::new() }
+    pub(super) fn new(state: &'a mut T) -> Self {
+        Loader { state, factory_object: None, names: Names::new() }
     }
 
     /// Reads the state.
@@ -54,16 +53,13 @@ impl<'a, T: Serialize + DeserializeOwned + Send> Loader<'a, T> {
     /// The errors of the state's `Deserialize`.
     pub fn read<'de, D: Deserializer<'de>>(&mut self, from: D) -> Result<(), D::Error> {
         let from = Watched::value(from, &mut self.names);
-        if self.is_in_place {
-            return T::deserialize_in_place(from, self.state);
-        }
         let loaded = T::deserialize(from)?;
         self.factory_object = Some(std::mem::replace(self.state, loaded));
         Ok(())
     }
 
     /// Loads the state. Returns the saved values that have no field, and tells the member about them.
-    pub(super) fn load(
+    fn load(
         &mut self,
         from: &mut dyn Read,
         json: &Json<T>,
@@ -143,7 +139,7 @@ pub fn replace<T: Serialize + DeserializeOwned + Send + Sync>(
     kept: &[Kept<T>],
     removed: &[&str],
 ) -> io::Result<()> {
-    let mut loader = Loader { state, is_in_place: false, factory_object: None, names: Names::new() };
+    let mut loader = Loader::new(state);
     let unknown = Vec::from_iter(loader.load(from, json, removed)?);
     if !unknown.is_empty() {
         return Err(io::Error::other(format!(

@@ -52,41 +52,6 @@ macro_rules! serde_state {
         $(, snapshot: $snapshot:ident)?
         $(,)?
     ) => {
-        $crate::save_and_digest!($type);
-        $($crate::snapshot_by!($snapshot);)?
-
-        fn load(&mut self, from: &mut dyn ::std::io::Read) -> ::std::io::Result<()> {
-            let kept: &[$crate::replicated::saved::Kept<Self>] = &[$($((
-                ::std::stringify!($($field).+),
-                |one, other| ::std::mem::swap(&mut one.$($field).+, &mut other.$($field).+),
-            )),+)?];
-            $crate::replicated::saved::replace(self, from, &$crate::json_calls!(), kept, &[$($($removed),*)?])
-        }
-    };
-}
-
-/// The option `snapshot` of `serde_state!`.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! snapshot_by {
-    (copy) => {
-        fn snapshot(&self) -> ::std::option::Option<$crate::replicated::Snapshot> {
-            ::std::option::Option::Some($crate::replicated::saved::copy(self, &$crate::json_calls!()).0)
-        }
-
-        fn snapshot_with_digest(
-            &self,
-        ) -> ::std::option::Option<($crate::replicated::Snapshot, ::std::option::Option<u64>)> {
-            ::std::option::Option::Some($crate::replicated::saved::copy(self, &$crate::json_calls!()))
-        }
-    };
-}
-
-/// What `serde_state!` and `json_state!` have in common.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! save_and_digest {
-    ($type:ty) => {
         fn save(&self, into: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
             $crate::replicated::saved::save(self, into, &$crate::json_calls!())
         }
@@ -115,6 +80,33 @@ macro_rules! save_and_digest {
                 }
             }
             ::std::option::Option::Some(self)
+        }
+
+        $($crate::snapshot_by!($snapshot);)?
+
+        fn load(&mut self, from: &mut dyn ::std::io::Read) -> ::std::io::Result<()> {
+            let kept: &[$crate::replicated::saved::Kept<Self>] = &[$($((
+                ::std::stringify!($($field).+),
+                |one, other| ::std::mem::swap(&mut one.$($field).+, &mut other.$($field).+),
+            )),+)?];
+            $crate::replicated::saved::replace(self, from, &$crate::json_calls!(), kept, &[$($($removed),*)?])
+        }
+    };
+}
+
+/// The option `snapshot` of `serde_state!`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! snapshot_by {
+    (copy) => {
+        fn snapshot(&self) -> ::std::option::Option<$crate::replicated::Snapshot> {
+            ::std::option::Option::Some($crate::replicated::saved::copy(self, &$crate::json_calls!()).0)
+        }
+
+        fn snapshot_with_digest(
+            &self,
+        ) -> ::std::option::Option<($crate::replicated::Snapshot, ::std::option::Option<u64>)> {
+            ::std::option::Option::Some($crate::replicated::saved::copy(self, &$crate::json_calls!()))
         }
     };
 }

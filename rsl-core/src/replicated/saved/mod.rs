@@ -1,12 +1,11 @@
-//! Saves, loads and checks a state for [`serde_state!`](crate::serde_state) and `json_state!` [V7-60].
+//! Saves, loads and checks a state for [`serde_state!`](crate::serde_state) [V7-60].
 //!
-//! A state is saved as JSON whenever JSON restores it exactly, so that release 1.1.0 can load it. Any other
-//! state is saved as CBOR. The macro passes in the `serde_json` functions; the module [`json`](super::json)
-//! explains why.
+//! A state is saved as JSON whenever JSON restores it exactly, and otherwise as CBOR. The macro passes in the
+//! `serde_json` functions; the module [`json`](super::json) explains why.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `macros`, `frozen` | Define `serde_state!`, and its deprecated predecessor `json_state!`. |
+//! | `macros` | Defines `serde_state!`. |
 //! | `digest`, `hashes`, `std_types` | Hash a state, and find the format that it needs. |
 //! | `write`, `read` | Encode and decode CBOR. |
 //! | `load`, `watched`, `names` | Load a state, and find the saved values for which it has no field. |
@@ -14,7 +13,6 @@
 
 mod copy;
 mod digest;
-mod frozen;
 mod hashes;
 mod load;
 mod macros;
@@ -35,12 +33,11 @@ use serde::de::DeserializeOwned;
 
 pub use self::copy::copy;
 use self::digest::{Format, Survey};
-pub use self::frozen::load;
 pub use self::load::{Kept, Loader, locate, replace};
 use super::StoreResult;
 
-/// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). Release
-/// 1.1.0 used version 0.
+/// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). A log can
+/// also hold digests of version 0, which are never compared with these.
 pub const SCHEME: u32 = 2;
 
 /// The first bytes of a state that is saved as CBOR. The nesting depth of the state follows them.

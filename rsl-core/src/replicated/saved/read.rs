@@ -3,13 +3,12 @@
 //! `Reader` is a `serde` deserializer. In CBOR, each item begins with a *header* that gives its kind, and its
 //! value or length. The lists and maps of a saved state have no length, and end with the header `Break`.
 
-use std::any::type_name;
 use std::io::Read;
 
 use ciborium_ll::{Decoder, Header, simple, tag};
 use serde::Serialize;
-use serde::de::value::{MapAccessDeserializer, SeqDeserializer, StrDeserializer};
-use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny, Visitor};
+use serde::de::value::{MapAccessDeserializer, StrDeserializer};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Error as _, Visitor};
 
 use super::write::SOME;
 use super::{Error, Loader};
@@ -30,12 +29,6 @@ pub(super) fn read<T: Serialize + DeserializeOwned + Send>(
     if has_more_bytes { Err(Error::custom("further bytes follow the state")) } else { Ok(()) }
 }
 
-/// Overwrites a state with its own `saved` bytes, but empties each list that `serde` reads in place. Any
-/// other `Deserialize`, such as a conversion to an array, gets all that its `Serialize` has written.
-pub(super) fn empty_lists<T: DeserializeOwned>(saved: &[u8], depth: u32, state: &mut T) -> Result<(), Error> {
-    T::deserialize_in_place(&mut Reader { empties_lists: true, ..Reader::new(saved, depth) }, state)
-}
-
 struct Reader<R> {
     from: R,
     /// A header that was read ahead.
@@ -44,8 +37,6 @@ struct Reader<R> {
     bytes: Vec<u8>,
     /// How many more levels of nesting the saved depth allows.
     levels_left: u32,
-    /// Whether the lists that are read in place get no items; see [`empty_lists`].
-    empties_lists: bool,
 }
 
 fn damaged() -> Error {
@@ -54,7 +45,7 @@ fn damaged() -> Error {
 
 impl<R: Read> Reader<R> {
     const fn new(from: R, depth: u32) -> Reader<R> {
-        Reader { from, peeked: None, bytes: Vec::new(), levels_left: depth + 1, empties_lists: false }
+        Reader { from, peeked: None, bytes: Vec::new(), levels_left: depth + 1 }
     }
 
     fn next_header(&mut self) -> Result<Header, Error> {
@@ -183,17 +174,6 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
         }
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        // A visitor that reads in place returns nothing.
-        let reads_in_place = || type_name::<V::Value>() == type_name::<()>();
-        if self.empties_lists && reads_in_place() {
-            // Skip the saved items, and present an empty list.
-            self.deserialize_any(IgnoredAny)?;
-            return visitor.visit_seq(SeqDeserializer::new(std::iter::empty::<()>()));
-        }
-        self.deserialize_any(visitor)
-    }
-
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         if self.consume_if(Header::Simple(simple::NULL))? {
             visitor.visit_none()
@@ -236,7 +216,7 @@ impl<'de, R: Read> de::Deserializer<'de> for &mut Reader<R> {
     }
 
     serde::forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct tuple tuple_struct map
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map
         struct identifier ignored_any
     }
 }

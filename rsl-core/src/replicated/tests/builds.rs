@@ -326,7 +326,10 @@ async fn a_kept_directory_of_the_first_json_state_opens() {
         Replicated::start(Settings::new(&place.0, "1", &members(1)).unwrap(), Words::default).await.unwrap();
     for (key, word) in [("saved", "a"), ("logged", "b")] {
         let add = Add { word: word.to_owned(), note: None };
-        assert_eq!(member.write_with_key(key, TEST_TIMEOUT, &add, TEST_TIMEOUT).await.unwrap(), "done");
+        assert_eq!(
+            member.write_idempotent(key, word, TEST_TIMEOUT, &add, TEST_TIMEOUT).await.unwrap(),
+            "done"
+        );
     }
     member.checkpoint().await.unwrap();
     assert_eq!(member.read(|state| state.words.join(" ")).await.unwrap(), "a b");

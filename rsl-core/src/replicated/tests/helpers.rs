@@ -1,6 +1,4 @@
-//! Members with `serde_state!` and `json_state!`, on the directories of earlier releases [V7-60].
-
-#![expect(deprecated, reason = "earlier programs use `json_state!`")]
+//! Members with `serde_state!`, also on kept directories [V7-60].
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +18,7 @@ struct AddNumber {
 crate::json_codec!(Add, AddNumber);
 
 macro_rules! words {
-    ($name:ident, $field:ident, $command:ty, $helper:ident $($options:tt)*) => {
+    ($name:ident, $field:ident, $command:ty $(, $($options:tt)*)?) => {
         #[derive(Default, Serialize, Deserialize)]
         #[serde(default)]
         struct $name {
@@ -36,17 +34,15 @@ macro_rules! words {
                 "done".to_owned()
             }
 
-            crate::$helper!($name $($options)*);
+            crate::serde_state!($name $(, $($options)*)?);
         }
     };
 }
 
-words!(Old, words, Add, json_state);
-words!(New, words, Add, serde_state);
-words!(Copied, words, Add, serde_state, snapshot: copy);
-words!(OldRenamed, entries, Add, json_state);
-words!(NewRenamed, entries, Add, serde_state);
-words!(Numbers, words, AddNumber, serde_state);
+words!(Words, words, Add);
+words!(Copied, words, Add, snapshot: copy);
+words!(Renamed, entries, Add);
+words!(Numbers, words, AddNumber);
 
 fn copy_of(name: &str) -> Place {
     let place = Place::new();
@@ -77,14 +73,13 @@ async fn add<A: Application<Command = Add> + Default>(place: &Place, members: &[
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_of_each_release_moves_to_the_new_macro_and_back() {
+async fn the_kept_directories_of_both_digest_schemes_open_whole() {
     let members = members(1);
     for name in ["json-state", "json-state-2"] {
-        assert_eq!(add::<Old>(&copy_of(name), &members).await, r#"{"words":["a","b","c"]}"#);
         let place = copy_of(name);
-        assert_eq!(add::<New>(&place, &members).await, r#"{"words":["a","b","c"]}"#);
+        assert_eq!(add::<Words>(&place, &members).await, r#"{"words":["a","b","c"]}"#);
         assert_eq!(add::<Copied>(&place, &members).await, r#"{"words":["a","b","c","c"]}"#);
-        assert_eq!(add::<Old>(&place, &members).await, r#"{"words":["a","b","c","c","c"]}"#);
+        assert_eq!(add::<Words>(&place, &members).await, r#"{"words":["a","b","c","c","c"]}"#);
     }
 }
 
@@ -129,17 +124,13 @@ async fn each_copy_is_proved_with_the_digest_of_its_own_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_value_is_not_taken_for_a_new_digest() {
-    async fn check<A: Application + Default>() {
-        let place = copy_of("json-state-2");
-        let member = open::<A>(&place, &members(1)).await.unwrap();
-        let why = || bindings::health(&member).not_ready.concat();
-        until(|| why().contains("another state")).await;
-        assert!(why().contains("no field for a saved value") && !why().contains("declare"), "{}", why());
-        member.shutdown().await;
-    }
-    check::<OldRenamed>().await;
-    // This one refuses the checkpoint, and replays the whole log.
-    check::<NewRenamed>().await;
+    // The build refuses the checkpoint, and replays the whole log.
+    let place = copy_of("json-state-2");
+    let member = open::<Renamed>(&place, &members(1)).await.unwrap();
+    let why = || bindings::health(&member).not_ready.concat();
+    until(|| why().contains("another state")).await;
+    assert!(why().contains("no field for a saved value") && !why().contains("declare"), "{}", why());
+    member.shutdown().await;
 }
 
 /// [V7-53]
@@ -152,5 +143,5 @@ async fn an_unreadable_command_is_named_with_its_field_and_its_cure() {
         assert!(why.contains(words), "{why}");
     }
     assert!(!why.contains("poison") && !why.contains("skip"), "{why}");
-    assert_eq!(add::<New>(&place, &members).await, r#"{"words":["a","b","c"]}"#);
+    assert_eq!(add::<Words>(&place, &members).await, r#"{"words":["a","b","c"]}"#);
 }

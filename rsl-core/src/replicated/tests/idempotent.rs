@@ -78,25 +78,15 @@ async fn every_member_knows_exactly_which_request_is_a_retry() {
 
 /// [V7-62]
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_call_waits_for_a_member_that_was_never_heard_but_not_for_one_that_is_down() {
+async fn the_first_key_of_a_set_needs_only_a_majority() {
     let place = Place::new();
     let all = members(3);
     let set = [start(&place.0, 1, &all).await, start(&place.0, 2, &all).await];
     write(&set, "a=0").await;
-    let early = set[0].write_idempotent("k", "", HOUR, &"a=1".to_owned(), Duration::from_millis(300)).await;
-    assert!(matches!(early, Err(WriteError::NoKeysYet)), "{early:?}");
+    assert_eq!(send(&set[0], "k", "first", "a=1").await.unwrap(), "0");
 
-    let third = start(&place.0, 3, &all).await;
-    let has_noted_third = || {
-        let file = std::fs::read(place.0.join("1/identity.dat")).unwrap();
-        let record = crate::format::DirectoryRecord::decode(&file.into()).unwrap();
-        record.past.features_of("3".parse().unwrap()).is_some()
-    };
-    until(has_noted_third).await;
-    third.shutdown().await;
-    set[0].shutdown().await;
-    let restarted = start(&place.0, 1, &all).await;
-    assert_eq!(send(&restarted, "k", "", "a=1").await.unwrap(), "0");
+    let never_heard = start(&place.0, 3, &all).await;
+    assert_eq!(send(&never_heard, "k", "first", "a=2").await.unwrap(), "0");
 }
 
 /// The directory is never changed.
@@ -113,10 +103,10 @@ async fn kept_request_hashes_open() {
         assert_eq!(send(&member, key, "first", "a=9").await.unwrap(), answer);
         let error = send(&member, key, "second", command).await.unwrap_err();
         assert!(error.to_string().contains("first command stands") && error.advice() == Advice::Refused);
-        assert_eq!(
-            member.write_with_key(key, HOUR, &command.to_owned(), TEST_TIMEOUT).await.unwrap(),
-            answer
-        );
+        let without_request = bindings::key(&member, key.as_bytes(), HOUR).unwrap();
+        let command = command.to_owned();
+        let repeat = bindings::write_keyed(&member, without_request, &command, TEST_TIMEOUT);
+        assert_eq!(repeat.await.unwrap(), answer);
     }
     assert_eq!(send(&member, "plain", "any", "a=1").await.unwrap(), "0");
     assert!(matches!(send(&member, "plain", "any", "a=9").await, Err(WriteError::OtherCommand)));

@@ -53,7 +53,7 @@ async fn writes_that_wait_outside_the_queue_count_against_its_limit() {
     let settings = Settings::new(&directory.0, "1", &members(3)).unwrap();
     let settings = settings.setup(|setup| setup.queue_limit(crate::replica::ByteSize::bytes(1000)));
     let (member, command) = (Replicated::start(settings, Texts::default).await.unwrap(), "a=".repeat(200));
-    let offer = || Box::pin(member.write_with_key("key", TEST_TIMEOUT, &command, TEST_TIMEOUT));
+    let offer = || Box::pin(member.write_idempotent("key", "", TEST_TIMEOUT, &command, TEST_TIMEOUT));
     let context = &mut Context::from_waker(Waker::noop());
     // The second round finds the room of the dropped calls.
     for _ in 0..2 {

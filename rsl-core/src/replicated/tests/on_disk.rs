@@ -114,7 +114,7 @@ async fn a_store_keeps_idempotency_keys() {
         for (key, answer) in [("a", 1), ("b", 2)] {
             let (member, command) = (set.member(0), key.to_owned());
             assert_eq!(
-                member.write_with_key(key, 10 * TEST_TIMEOUT, &command, TEST_TIMEOUT).await.unwrap(),
+                member.write_idempotent(key, key, 10 * TEST_TIMEOUT, &command, TEST_TIMEOUT).await.unwrap(),
                 answer
             );
         }

@@ -6,7 +6,7 @@ use crate::net::tls::fixture::Place;
 const HOUR: Duration = Duration::from_secs(3600);
 
 async fn keyed(member: &Replicated<Texts>, key: &str, command: &str) -> Result<String, WriteError> {
-    member.write_with_key(key, HOUR, &command.to_owned(), TEST_TIMEOUT).await
+    member.write_idempotent(key, command, HOUR, &command.to_owned(), TEST_TIMEOUT).await
 }
 
 /// [V7-62]
@@ -28,7 +28,7 @@ async fn a_key_is_applied_once_through_a_fail_over_and_a_copy() {
 
     assert_eq!(keyed(member, "second", "a=2").await.unwrap(), "1");
     let (short, command) = (Duration::from_secs(3), "a=3".to_owned());
-    assert_eq!(member.write_with_key([0, 255], short, &command, TEST_TIMEOUT).await.unwrap(), "2");
+    assert_eq!(member.write_idempotent([0, 255], "", short, &command, TEST_TIMEOUT).await.unwrap(), "2");
     // The table is full until the short key has ended.
     loop {
         match keyed(member, "fourth", "a=4").await {
@@ -49,24 +49,16 @@ async fn a_bad_key_is_refused_by_name() {
     for (key, retention, words) in
         [("", HOUR, "empty"), (&"k".repeat(1025), HOUR, "1025 bytes"), ("k", Duration::ZERO, "retention")]
     {
-        let error = member.write_with_key(key, retention, &"a=1".to_owned(), TEST_TIMEOUT).await.unwrap_err();
+        let error =
+            member.write_idempotent(key, "", retention, &"a=1".to_owned(), TEST_TIMEOUT).await.unwrap_err();
         assert!(error.to_string().contains(words) && error.advice() == Advice::Refused, "{error}");
     }
-    member.write_with_key("k".repeat(1024), Duration::MAX, &"a=1".to_owned(), TEST_TIMEOUT).await.unwrap();
+    member
+        .write_idempotent("k".repeat(1024), "", Duration::MAX, &"a=1".to_owned(), TEST_TIMEOUT)
+        .await
+        .unwrap();
     member.shutdown().await;
     assert!(matches!(keyed(&member, "k", "a=1").await, Err(WriteError::Stopped)));
-}
-
-/// A member that was never heard may run a release that would end at the key [V7-62].
-#[tokio::test(flavor = "multi_thread")]
-async fn keys_wait_until_every_member_knows_them() {
-    let (place, all) = (Place::new(), members(3));
-    let set = [start(&place.0, 1, &all).await, start(&place.0, 2, &all).await];
-    write(&set, "a=0").await;
-    let early = set[0].write_with_key("k", HOUR, &"a=1".to_owned(), Duration::from_millis(300)).await;
-    assert!(matches!(early, Err(WriteError::NoKeysYet)), "{early:?}");
-    let _third = start(&place.0, 3, &all).await;
-    assert_eq!(keyed(&set[0], "k", "a=1").await.unwrap(), "0");
 }
 
 /// The directory is never changed.

@@ -33,8 +33,10 @@ internal static class Flaws
         return found;
     }
 
+#pragma warning disable CS0618 // This class checks a JsonState.
     private static Type? DataOf(Type? state) =>
         state is null ? null : state.IsGenericType && state.GetGenericTypeDefinition() == typeof(JsonState<>) ? state.GenericTypeArguments[0] : DataOf(state.BaseType);
+#pragma warning restore CS0618
 
     private static bool IsOfHelper(MemberInfo member) => member.DeclaringType?.Assembly == typeof(Flaws).Assembly;
 

@@ -267,8 +267,8 @@ impl Population {
         let retention = if hash < LASTING_KEYS { DAY } else { short_retention };
         let memory = KEY_COST * self.rng.pick(&[8, KEYS, KEYS]);
         let key_without_hash = core.key([hash, 0], retention, memory);
-        // Mix `write_with_key` (`None`) and `write_idempotent` under one key. The latter has one of two
-        // request hashes, whatever the command's fingerprint is.
+        // Mix writes with and without a request under one key. A request has one of two hashes, whatever the
+        // command's fingerprint is.
         let request_hash = match checksum(attempt.payload) % 7 {
             0 | 1 => None,
             2 | 3 => Some([1; 32]),
@@ -314,7 +314,7 @@ impl Population {
         Ok(self.plain(attempt))
     }
 
-    /// The request of `write_anywhere`, `write_once_anywhere`, `write_idempotent` or `write_with_key`.
+    /// The request of `write_anywhere`, `write_once_anywhere` or `write_idempotent`.
     pub(crate) fn forward(
         &mut self,
         attempt: WriteAttempt<'_>,

@@ -1,9 +1,9 @@
-//! What each macro does with skipped fields, and with saved values that have no field [V7-60].
+//! What a load does with skipped fields, and with saved values that have no field [V7-60].
 
 use serde::Deserializer;
 
 use super::*;
-use crate::replicated::saved::{Loader, load, replace};
+use crate::replicated::saved::{Loader, replace};
 
 /// The names for which a load fails.
 fn unknown<T: Serialize + DeserializeOwned + Send + Sync>(bytes: &[u8], removed: &[&str]) -> String {
@@ -149,37 +149,16 @@ macro_rules! bank {
 }
 
 #[test]
-#[expect(deprecated, reason = "programs of release 1.2.0 rely on `json_state!`")]
 fn a_skipped_field_is_reset_unless_it_is_kept() {
-    bank!(Old, crate::json_state!(Old););
     bank!(Plain, crate::serde_state!(Plain););
     bank!(Keeping, crate::serde_state!(Keeping, keep: [account.cache], removed: ["fee"]););
     bank!(Greedy, crate::serde_state!(Greedy, keep: [index, account,],););
     let json = r#"{"account":{"total":7}}"#;
     let with_fee = r#"{"account":{"total":7},"fee":1}"#;
-    assert_eq!(Old::after_load(with_fee), Ok([7, 2, 3]));
     assert_eq!(Plain::after_load(json), Ok([7, 0, 0]));
     assert!(Plain::after_load(with_fee).unwrap_err().contains(r#"`removed: ["fee"]`"#));
     assert_eq!(Keeping::after_load(with_fee), Ok([7, 2, 0]));
     assert!(Greedy::after_load(json).unwrap_err().starts_with("`keep: [index, account]` would overwrite"));
-}
-
-#[test]
-fn json_state_empties_only_the_lists_that_it_overwrites() {
-    #[derive(Serialize)]
-    struct Pair(Vec<u8>);
-    impl<'de> Deserialize<'de> for Pair {
-        fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Pair, D::Error> {
-            Ok(Pair(Vec::<u8>::deserialize(from)?[..2].to_vec()))
-        }
-    }
-    let after_load = |of_factory: Vec<u8>| {
-        let mut state = (Pair(of_factory), vec![Account { cache: 1, ..Account::default() }]);
-        load(&mut state, &mut &b"[[3,4],[{}]]"[..], &crate::json_calls!()).unwrap();
-        (state.0.0, state.1[0].cache)
-    };
-    assert_eq!(after_load(vec![1, 2]), (vec![3, 4], 0), "no panic has ended the first pass");
-    assert_eq!(after_load(Vec::new()).0, [3, 4], "the factory's own value need not load");
 }
 
 /// Its `Deserialize` works only if the input lends it the text.
@@ -221,7 +200,7 @@ fn long_json_continues_after_the_part_in_memory() {
     for limit in 0..bytes.len() + 2 {
         let read = |bytes: &[u8]| {
             let mut state = Value::Null;
-            Loader::in_place(&mut state).read_json(bytes, &crate::json_calls!(), limit).ok().map(|()| state)
+            Loader::new(&mut state).read_json(bytes, &crate::json_calls!(), limit).ok().map(|()| state)
         };
         assert_eq!(read(bytes), Some(json!(["one", 23])), "{limit}");
         assert_eq!(read(&[bytes, &b"4"[..]].concat()), None, "{limit}");

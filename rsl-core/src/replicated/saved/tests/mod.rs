@@ -31,11 +31,6 @@ fn loaded<T: Serialize + DeserializeOwned + Send + Sync>(mut fresh: T, bytes: &[
     super::replace(&mut fresh, &mut &*bytes, &crate::json_calls!(), &[], &[]).map(|()| fresh)
 }
 
-/// Loads as `json_state!` does.
-fn overwritten<T: Serialize + DeserializeOwned + Send>(mut fresh: T, bytes: &[u8]) -> std::io::Result<T> {
-    super::load(&mut fresh, &mut &*bytes, &crate::json_calls!()).map(|()| fresh)
-}
-
 /// Checks that a value comes back in the format that it needs, and beside a value that needs CBOR. Returns
 /// whether it is saved as JSON.
 #[track_caller]
@@ -44,11 +39,9 @@ fn works<T: Serialize + DeserializeOwned + Send + Sync + PartialEq + Debug>(valu
     let bytes = saved(&alone);
     let copy: Vec<T> = loaded(Vec::new(), &bytes).unwrap();
     assert_eq!((digest(&copy), &copy), (digest(&alone), &alone));
-    assert_eq!(overwritten(Vec::<T>::new(), &bytes).unwrap(), alone);
     let beside = (f64::INFINITY, alone);
     let copy: (f64, Vec<T>) = loaded((0.0, Vec::new()), &saved(&beside)).unwrap();
     assert_eq!((digest(&copy), &copy), (digest(&beside), &beside));
-    assert_eq!(overwritten((0.0, Vec::<T>::new()), &saved(&beside)).unwrap(), beside);
     !bytes.starts_with(MAGIC)
 }
 
@@ -157,7 +150,6 @@ fn depth_has_a_limit_and_ends_no_process() {
         let bytes = saved(&chain(depth));
         assert_eq!(bytes.starts_with(b"{"), is_json);
         assert!(loaded(Chain::default(), &bytes).unwrap() == chain(depth));
-        assert!(overwritten(Chain::default(), &bytes).unwrap() == chain(depth));
     }
     let mut endless = chain(1_000_000);
     let refusal = super::save(&endless, &mut Vec::new(), &crate::json_calls!()).unwrap_err().to_string();
@@ -295,27 +287,9 @@ fn usual_changes_of_a_type_keep_its_checkpoints_and_its_digest() {
             Limited { total: 0, limit: 100 }
         }
     }
-    let limited = overwritten(Limited::default(), &saved(&before)).unwrap();
+    let limited = loaded(Limited::default(), br#"{"count":3}"#).unwrap();
     assert_eq!((limited.total, limited.limit), (3, 100));
-    assert_ne!(digest(&limited), digest(&before));
-}
-
-#[test]
-fn with_json_state_a_skipped_field_keeps_what_the_factory_has_given_it() {
-    #[derive(Default, Serialize, Deserialize)]
-    #[serde(default)]
-    struct Limited {
-        numbers: Vec<f64>,
-        #[serde(skip)]
-        longest: usize,
-    }
-    for number in [1.0, f64::INFINITY] {
-        let bytes = saved(&(Limited { numbers: vec![number], longest: 1 },));
-        let (copy,) = overwritten((Limited { numbers: vec![5.0, 6.0], longest: 20 },), &bytes).unwrap();
-        assert_eq!((copy.numbers, copy.longest), (vec![number], 20));
-    }
-    let of_factory = vec![Limited { numbers: Vec::new(), longest: 20 }];
-    assert_eq!(overwritten(of_factory, &saved(&vec![Limited::default()])).unwrap()[0].longest, 0);
+    assert_ne!(digest(&limited), digest(&Limited { limit: 0, ..limited }));
 }
 
 #[test]
