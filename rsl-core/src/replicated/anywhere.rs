@@ -21,8 +21,8 @@ impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), but can be called on any member. The command is forwarded to the leader
     /// over the connections between the members. During an election, the call waits for a new leader. The
     /// command is applied at most once. The answer is returned after this member has applied the command, so
-    /// even [`read_local`](Self::read_local) then sees its effect. All members must run this release or a
-    /// later one. The call always returns within `timeout` plus a quarter of a second.
+    /// even [`read_local`](Self::read_local) then sees its effect. The call always returns within `timeout`
+    /// plus a quarter of a second.
     ///
     /// # Errors
     /// After [`WriteError::NotTaken`] or [`WriteError::Busy`], the command is never applied.

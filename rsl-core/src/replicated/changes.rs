@@ -158,8 +158,8 @@ impl<A: Replicable> Replicated<A> {
         loop {
             let catching_up = match states.recv().await {
                 Some(WishState::Done) => return Ok(()),
-                // The primary runs an earlier release, which does not take wishes.
-                Some(WishState::Refused(Obstacle::EarlierPrimary(_))) => {
+                // A legacy primary takes no wishes.
+                Some(WishState::Refused(Obstacle::LegacyPrimary(_))) => {
                     return Err(WriteError::NotLeader(self.leader()).into());
                 }
                 Some(WishState::Refused(why)) => return Err(refused(why)),

@@ -78,12 +78,6 @@ pub enum WriteError {
          (see docs/RECOVERY.md#a-wrong-clock)"
     )]
     KeyExpired,
-    /// Some member runs a release that does not know this call with an idempotency key, or its release is
-    /// unknown because it has never been heard from. Nothing was executed.
-    #[error(
-        "idempotency keys need this release at every member: one has an earlier release, or has not been heard yet"
-    )]
-    NoKeysYet,
     /// The checkpoint was taken, but could not be copied to the backup file.
     #[error("the backup cannot be written: {0}")]
     Backup(io::Error),
@@ -121,7 +115,6 @@ impl WriteError {
             | WriteError::NotTaken
             | WriteError::Busy
             | WriteError::KeysFull
-            | WriteError::NoKeysYet
             | WriteError::TooEarly { .. } => Advice::Retry,
             _ if self.is_not_executed() => Advice::Refused,
             _ => Advice::Unknown,

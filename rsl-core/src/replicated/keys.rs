@@ -60,7 +60,6 @@ impl<A: Replicable> Replicated<A> {
     /// | [`WriteError::KeysFull`] | the keys fill the [`key_memory`](super::Settings::key_memory) |
     /// | [`WriteError::AnswerLost`] | later answers have evicted the first answer |
     /// | [`WriteError::KeyExpired`] | the retention was over before the request got into the log |
-    /// | [`WriteError::NoKeysYet`] | a member may run an earlier release |
     pub async fn write_idempotent(
         &self,
         key: impl AsRef<[u8]>,

@@ -143,15 +143,7 @@ impl<A: Replicable> Stream<A> {
         if let Some(given) = self.set_hash {
             return given.encode_into(position);
         }
-        let Some(own) = self.replicated.set_hash() else { return position };
-
-        // Release 1.1.0 cannot resume in the middle of a batch if the position encodes the set's identity: it
-        // would repeat the whole batch.
-        let is_inside_batch = position.index != 0;
-        if is_inside_batch && self.replicated.inner.replica.shared().service.has_earlier_release() {
-            return position;
-        }
-        own.encode_into(position)
+        self.replicated.set_hash().map_or(position, |own| own.encode_into(position))
     }
 
     /// Decodes commands of this log entry into `ready`, beginning at `next_to_decode`.

@@ -129,14 +129,12 @@ impl<A: Replicable> Replicated<A> {
             if waits_only_as_leader && !self.inner.replica.is_primary() {
                 return Err(self.refusal(Refused::NotPrimary));
             }
-            let cannot_become_ready =
-                matches!(why, TooEarly::Version { may_rise: false, .. } | TooEarly::Keys { may_come: false });
+            let cannot_become_ready = matches!(why, TooEarly::Version { may_rise: false, .. });
             if now >= deadline || cannot_become_ready {
                 return Err(match why {
                     TooEarly::Version { version, held_at, .. } => {
                         WriteError::TooEarly { needs: A::version_for(command), version, held_at }
                     }
-                    TooEarly::Keys { .. } => WriteError::NoKeysYet,
                     TooEarly::Clocks => WriteError::NotTaken,
                 });
             }

@@ -300,7 +300,7 @@ impl From<WriteError> for Outcome {
             WriteError::NotTaken => RSL_OUTCOME_NOT_TAKEN,
             WriteError::Busy => RSL_OUTCOME_BUSY,
             WriteError::Invalid(_) => RSL_OUTCOME_INVALID,
-            WriteError::TooEarly { .. } | WriteError::NoKeysYet => RSL_OUTCOME_TOO_EARLY,
+            WriteError::TooEarly { .. } => RSL_OUTCOME_TOO_EARLY,
             WriteError::Stopped => RSL_OUTCOME_STOPPED,
             WriteError::KeysFull => RSL_OUTCOME_KEYS_FULL,
             WriteError::Unknown(_) | WriteError::KeyExpired => RSL_OUTCOME_UNKNOWN,

@@ -28,7 +28,7 @@ fn no_command_puts_an_ipv6_address_beside_a_legacy_member() {
         let said = rsl(&[&["member", words[0], text(&set.dir(place))], &words[1..]].concat()).unwrap_err();
         assert_has(
             &said,
-            "member 103 runs the legacy library or an earlier release, which does not know IPv6",
+            "member 103 runs the legacy library, which does not know IPv6",
         );
     };
     let new = at_ipv6("104");

@@ -19,9 +19,6 @@ use crate::types::Instant;
 /// A replica that needs a copy of the state asks its sources in passes. This is the minimum time between the
 /// starts of two passes.
 const PASS_INTERVAL: Duration = Duration::from_millis(200);
-/// How long to wait for a copy of the state from a source that runs an earlier release. Such a source sends
-/// no keep-alives while its application prepares the copy.
-const EARLIER_RELEASE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a replica that needs a copy of the state waits for a source that sends only keep-alives. After
 /// that, the primary must also supply a copy, even if the primary has to pause execution.
 pub const SPARES_PRIMARY: Duration = Duration::from_secs(60);
@@ -97,7 +94,7 @@ impl<S: Copy + PartialEq> Attempts<S> {
             self.untried = sources.into();
             self.next_pass_at = now + PASS_INTERVAL;
         }
-        let source = self.next_idle_source(now)?;
+        let source = self.next_idle_source()?;
 
         // If this source has stalled before, ask the next source at once instead of waiting for another
         // timeout.
@@ -119,11 +116,9 @@ impl<S: Copy + PartialEq> Attempts<S> {
     }
 
     /// Takes the next source of this pass, skipping those that are still answering an earlier attempt.
-    fn next_idle_source(&mut self, now: Instant) -> Option<S> {
+    fn next_idle_source(&mut self) -> Option<S> {
         while let Some(source) = self.untried.pop_front() {
-            let is_answering =
-                |attempt: &Attempt<S>| attempt.source == source && now.since(attempt.heard_at) < self.timeout;
-            if !self.running.iter().any(is_answering) {
+            if self.running.iter().all(|attempt| attempt.source != source) {
                 return Some(source);
             }
         }
@@ -195,16 +190,10 @@ impl<S: Copy + PartialEq> Attempts<S> {
         });
     }
 
-    /// Cancels the attempts to copy the state that have timed out. A silent source may run an earlier
-    /// release, which sends no keep-alives, so the oldest attempt on that source gets a longer timeout.
-    /// Meanwhile, new attempts on the same source are made, in case the oldest attempt's connection is dead.
+    /// Cancels the attempts to copy the state that have timed out.
     fn cancel_silent(&mut self, now: Instant) {
-        for (index, attempt) in self.running.iter().enumerate() {
-            let is_oldest = self.running[..index].iter().all(|older| older.source != attempt.source);
-            let may_be_earlier_release = is_oldest && !attempt.watch.is_kept_alive();
-            let timeout =
-                if may_be_earlier_release { self.timeout.max(EARLIER_RELEASE_TIMEOUT) } else { self.timeout };
-            if now.since(attempt.heard_at) >= timeout {
+        for attempt in &self.running {
+            if now.since(attempt.heard_at) >= self.timeout {
                 attempt.watch.end_as_silent();
             }
         }
@@ -357,11 +346,9 @@ mod tests {
     }
 
     #[test]
-    fn a_source_without_keep_alives_has_time_and_is_asked_again_meanwhile() {
+    fn a_source_that_never_answers_is_asked_again_after_the_timeout() {
         let mut run = Run::new("a");
-        run.until(2_990, |_, _| ());
-        assert_eq!(run.open(), [('a', 0), ('a', 2_950)]);
-        run.until(3_010, |_, _| ());
-        assert!(run.watches[0].has_ended());
+        run.until(60, |_, _| ());
+        assert_eq!((&run.asked[..], run.open()), (&[('a', 0), ('a', 50)][..], vec![('a', 50)]));
     }
 }

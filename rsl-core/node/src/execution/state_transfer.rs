@@ -75,9 +75,9 @@ impl Recipient {
         match *request {
             Request::Copy { at_least: Some(at_least), is_spare: true, .. }
             | Request::CopyWithin { at_least, is_spare: true, .. } => Some(Recipient::Spare(at_least)),
-            Request::State(at_least)
-            | Request::Copy { at_least: Some(at_least), .. }
-            | Request::CopyWithin { at_least, .. } => Some(Recipient::Member(at_least)),
+            Request::Copy { at_least: Some(at_least), .. } | Request::CopyWithin { at_least, .. } => {
+                Some(Recipient::Member(at_least))
+            }
             _ => None,
         }
     }
@@ -239,7 +239,7 @@ impl<'a> Executor<'a> {
         Some(Answer::Failed(why.to_owned()))
     }
 
-    /// Writes the answer to [`Request::State`], then the state, and then the promised ballot, framed like the
+    /// Writes the answer to [`Request::Copy`], then the state, and then the promised ballot, framed like the
     /// state. Keep-alives may be sent between any two writes.
     ///
     /// # Errors

@@ -496,8 +496,7 @@ impl Member {
     /// Removes from `links` the peers that must not be asked for a state on disk. Returns the learn ports of
     /// additional sources.
     pub(super) fn state_sources(&mut self, cx: &Context, links: &mut Vec<PeerLink>) -> Vec<SocketAddrV4> {
-        // Ask only peers known to be in this set. Another set may have taken over a silent member's address,
-        // and an earlier release gives its state to anybody.
+        // Ask only peers known to be in this set. Another set may have taken over a silent member's address.
         links.retain(|link| self.identity.machine.is_of_this_set(link.member));
         links.retain(|link| self.service.can_load_state_of(cx, link.member));
         // If an operator has named a member as the source, nobody else is asked.

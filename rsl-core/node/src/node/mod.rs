@@ -10,7 +10,7 @@
 //! | `readiness/` | whether the set can count on this replica and on its peers |
 //! | `member.rs` | calls the parts below in their order |
 //! | `right_to_vote/` | the identity and the metadata of this directory, and the check of every sender's set, address, history and directory |
-//! | `peers/` | the connections to the other members, their releases, and the sources of a copy |
+//! | `peers/` | the connections to the other members, what legacy ones lack, and the sources of a copy |
 //! | `file_watch.rs` | files that are deleted or moved while the replica runs |
 //! | `service/` | digests, clocks, versions and repairs of a `Replicated` |
 //! | `membership/` | the checks and the steps of a change of the members |
@@ -55,7 +55,7 @@ pub use self::interface::{Action, Environment, NodeEvent, Observation};
 pub use self::legacy::{LegacyNode, OtherCore};
 use self::member::Member;
 pub use self::membership::{CookieMaker, Wish, WishState, check_list, edited, is_met, is_settled, named_by};
-pub(crate) use self::peers::releases;
+pub(crate) use self::peers::legacy_limits;
 pub use self::peers::{Offer, Sources};
 pub use self::right_to_vote::{MetadataWrite, could_found_second_set};
 pub use self::service::{Order, ServiceStatus};

@@ -62,7 +62,17 @@ impl Reports {
             tracing::error!(
                 alert = true,
                 see = "docs/RECOVERY.md#a-legacy-member-cannot-follow",
-                "member {member} runs the legacy library or an earlier release: it {obstacles}. Start it with this release"
+                "member {member} runs the legacy library: it {obstacles}. Start it with this release"
+            );
+        }
+    }
+
+    pub(super) fn tell_too_old(&mut self, now: Instant, member: MemberId) {
+        if self.rate_limits.allows(now, ("too old", member)).is_some() {
+            tracing::error!(
+                alert = true,
+                see = "docs/RECOVERY.md#a-member-is-too-old",
+                "member {member} runs a release that is too old for this set. Start it with 1.5.0 or a later one"
             );
         }
     }

@@ -43,11 +43,6 @@ pub enum TooEarly {
     },
     /// The command needs a timestamp, and this member has not received the clock readings of a majority.
     Clocks,
-    /// The command has an idempotency key, and some member may run a release that does not support such keys.
-    Keys {
-        /// True if waiting may help, because no member is known to lack that support.
-        may_come: bool,
-    },
 }
 
 /// The result of submitting a numbered request to a member.
@@ -114,14 +109,6 @@ impl<A: ByteApplication> Core<A> {
                 && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest);
             return Err(TooEarly::Version { version, may_rise, held_at });
         }
-        if let Kind::Keyed(key) = &kind
-            && service.common_features.load(Ordering::Acquire) & key.feature() == 0
-            && !self.clients().keys.uses_feature_of(key)
-        {
-            // The first such key in the log would stop any member whose release cannot read it [V7-62].
-            let may_come = service.missing_features.load(Ordering::Acquire) & key.feature() == 0;
-            return Err(TooEarly::Keys { may_come });
-        }
         if self.admits_as_it_is(needs, kind) {
             return Ok((kind, None));
         }
@@ -153,7 +140,7 @@ impl<A: ByteApplication> Core<A> {
     /// `is_leader` must be false while a call of [`end_term`](Self::end_term) is pending, because the core is
     /// then still in an earlier term.
     ///
-    /// The leader must not propose a retry from an evicted client, because every release would execute it
+    /// The leader must not propose a retry from an evicted client, because every member would execute it
     /// again. If the original request was executed here, `clients` detects the retry. Otherwise the original
     /// is still pending and holds a slot. The slot limit then ensures that the client is not evicted before
     /// the retry is executed.
@@ -277,7 +264,6 @@ mod tests {
     use super::*;
     use crate::replicated::{Batch, Snapshot, Store, Traits};
     use crate::shared::{MajorityClock, Offset};
-    use crate::wire::Announcement;
 
     /// An application that never gets a command.
     struct Idle;
@@ -303,7 +289,6 @@ mod tests {
         const MINUTE: u64 = 60_000_000;
         let (slow, right, now) = (Time(10 * MINUTE), Time(70 * MINUTE), Instant(0));
         let service = ServiceState::default();
-        service.common_features.store(Announcement::KEYS, Ordering::Release);
         let clock = MajorityClock::among(vec![Offset::from_reading(slow, now)], 1, 2).unwrap();
         *service.clock.lock() = Some(clock.with_latest(Some(Offset::from_reading(right, now))));
         let core = Core::new(Idle, None, 0);
@@ -312,29 +297,6 @@ mod tests {
             core.admit((0, Kind::Keyed(key)), &service, || (right, now)),
             Ok((Kind::Keyed(Key { retention: 61 * MINUTE, ..key }), Some(slow)))
         );
-    }
-
-    /// [V7-62]
-    #[test]
-    fn a_request_hash_is_held_back_beside_a_member_that_knows_only_keys() {
-        let service = ServiceState::default();
-        let clocks = || (Time(1), Instant(0));
-        let offset = Offset::from_reading(Time(1), Instant(0));
-        let clock = MajorityClock::among(vec![offset], 1, 2).unwrap();
-        *service.clock.lock() = Some(clock.with_latest(Some(offset)));
-        let core = Core::new(Idle, None, 0);
-        let plain = core.key([1, 2], 10, 1 << 20);
-        let hashed = Key { request: Some([9; 32]), ..plain };
-        let refusal = |key| core.admit((0, Kind::Keyed(key)), &service, clocks).err();
-        assert_eq!(refusal(hashed), Some(TooEarly::Keys { may_come: true }));
-        for (features, due) in [
-            (Announcement::KEYS, Some(TooEarly::Keys { may_come: false })),
-            (Announcement::KEYS | Announcement::REQUEST_HASHES, None),
-        ] {
-            service.common_features.store(features, Ordering::Release);
-            service.missing_features.store(!features, Ordering::Release);
-            assert_eq!([plain, hashed].map(refusal), [None, due]);
-        }
     }
 
     #[test]

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 
 use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
-use rsl_core_protocol::wire::Announcement;
 
 use super::SUMMED_ENTRIES;
 use super::clients::{read_bytes, write_bytes};
@@ -23,16 +22,11 @@ type Hash = [u64; 2];
 type Expiry = (u64, Hash);
 
 impl Key {
-    /// The feature that a member needs to read a request with this key.
-    pub(crate) const fn feature(&self) -> u64 {
-        if self.request.is_some() { Announcement::REQUEST_HASHES } else { Announcement::KEYS }
-    }
-
     /// Adjusts the idempotency key so that a slow clock cannot make it expire early. `written` is the
     /// request's timestamp, `latest` is the latest plausible time, and `time_of_set` is the time of the set.
     /// The request counts as written at `latest`.
     ///
-    /// Every release measures retention by the time of the set, which jumps forward when a majority has
+    /// The table measures retention by the time of the set, which jumps forward when a majority has
     /// correct clocks again. So the retention is extended by the amount that the time of the set may be
     /// behind.
     pub(crate) fn written_at(self, written: Time, latest: Time, time_of_set: Time) -> Key {
@@ -77,11 +71,11 @@ pub(crate) struct Keys {
     /// How many microseconds the key table's clock is ahead of the time of the set. The two differ once an
     /// operator has set the time of the set back.
     ahead: u64,
-    /// True once the set has applied a request with an idempotency key. From then on, a member with an
-    /// earlier release cannot apply the set's log.
+    /// True once the set has applied a request with an idempotency key. Until then, a checkpoint has no
+    /// table of keys.
     is_on: bool,
-    /// True once the set has applied a request with a [`RequestHash`]. Until then, the table is saved in the
-    /// format that release 1.2.0 reads.
+    /// True once the set has applied a request with a [`RequestHash`]. Until then, the table is saved without
+    /// a place for those hashes.
     has_request_hashes: bool,
 }
 
@@ -92,11 +86,6 @@ impl Keys {
 
     pub(crate) const fn has_request_hashes(&self) -> bool {
         self.has_request_hashes
-    }
-
-    /// Whether the set has applied a request that needs the [feature](Key::feature) of this key.
-    pub(crate) const fn uses_feature_of(&self, key: &Key) -> bool {
-        if key.request.is_some() { self.has_request_hashes } else { self.is_on }
     }
 
     pub(crate) const fn turned_back(&self) -> u64 {
@@ -324,16 +313,16 @@ mod tests {
         }
     }
 
-    /// Otherwise a new member that was never heard would hold the call back again after a quiet hour.
+    /// The form of the saved table does not depend on which keys have expired.
     #[test]
     fn request_hashes_stay_in_use_when_the_last_one_has_expired() {
         let hashed = Key { request: Some([9; 32]), ..key(2).0 };
         let mut keys = Keys::default();
         keys.remember(key(1), Time(1), None);
-        assert!(keys.uses_feature_of(&key(1).0) && !keys.uses_feature_of(&hashed));
+        assert!(keys.is_on() && !keys.has_request_hashes());
         for (request, time) in [((hashed, 7.into()), 2), (key(3), 100)] {
             keys.remember(request, Time(time), Some(b"yes"));
-            assert!(keys.uses_feature_of(&hashed));
+            assert!(keys.has_request_hashes());
             let mut saved = Vec::new();
             keys.save(&mut saved).unwrap();
             assert_eq!(Keys::load(&mut &saved[..], true).unwrap(), keys);

@@ -69,10 +69,6 @@ pub struct ServiceState {
     pub(crate) lowest_version: Mutex<Option<u32>>,
     /// The lowest `max_set_version` that another member has last reported.
     pub(crate) max_set_version_of_others: Mutex<Option<u32>>,
-    /// The feature bits that all members are known to have.
-    pub(crate) common_features: AtomicU64,
-    /// The feature bits that some member is known to lack.
-    pub(crate) missing_features: AtomicU64,
     /// Makes the event loop send reports at once. It is set, for example, when a digest is ready or a
     /// checkpoint needs a digest.
     pub(crate) wants_evaluation: AtomicBool,
@@ -97,8 +93,6 @@ pub struct ServiceState {
     pub(crate) failed_save: Mutex<Option<String>>,
     /// Set if saving has failed at every peer from which the primary could copy a checkpoint.
     pub(crate) failed_save_of_others: Mutex<Option<String>>,
-    /// A member is known to run release 1.1.0 or an earlier one.
-    pub(crate) has_earlier_release: AtomicBool,
     is_abandoned: AtomicBool,
 }
 
@@ -119,11 +113,6 @@ impl ServiceState {
     /// remaining work.
     pub fn is_abandoned(&self) -> bool {
         self.is_abandoned.load(Ordering::SeqCst) && self.is_on()
-    }
-
-    /// Whether a member is known to run release 1.1.0 or an earlier one.
-    pub fn has_earlier_release(&self) -> bool {
-        self.has_earlier_release.load(Ordering::Relaxed)
     }
 
     /// Stores the settings. Called before the start.

@@ -52,18 +52,17 @@ pub enum Request {
     Transfer(MemberId),
     /// Begins to save a checkpoint of this decree or a later one.
     Checkpoint(Decree),
-    /// Requests a backup: the newest checkpoint, or a copy of the application's state on disk.
+    /// A [`Copy`](Request::Copy) for a backup that ends before `pause_ms`. A replica refuses it.
     Backup,
     /// Asks a primary to copy a checkpoint of this decree or a later one from another member. A replica that
     /// is not primary, or is the only voter, saves the checkpoint itself.
     CopyCheckpoint(Decree),
-    /// Requests a copy of the application's state on disk. The replica must have applied the given decree.
-    /// Like fetching a checkpoint, this needs no permission.
+    /// A [`Copy`](Request::Copy) for a member that ends before `pause_ms`. A replica refuses it.
     State(Decree),
-    /// A [`State`](Request::State) or a [`Backup`](Request::Backup) with keep-alives. It is encoded like
-    /// those requests, with two more fields that earlier releases ignore.
+    /// Requests a copy of the application's state on disk, with keep-alives. A member needs no permission for
+    /// it. A backup needs one, and gets the newest checkpoint if the state is in memory.
     Copy {
-        /// The decree that the copied state must include, as in `Request::State`. `None` requests a backup.
+        /// The decree that the copied state must include. `None` requests a backup.
         at_least: Option<Decree>,
         /// The longest time for which the serving replica may send nothing, in milliseconds.
         pause_ms: u32,
@@ -76,7 +75,7 @@ pub enum Request {
     CopyWithin {
         /// The identity of the set. It is encoded after the other fields.
         set: SetId,
-        /// The decree that the copied state must include, as in `Request::State`.
+        /// The decree that the copied state must include.
         at_least: Decree,
         /// See the field `pause_ms` of [`Copy`](Request::Copy).
         pause_ms: u32,
@@ -117,8 +116,7 @@ pub enum Request {
     /// Asks how many bytes of checkpoints the replica has written since it started. Needs no permission.
     WrittenBytes,
     /// Asks for the replica's [`Leadership`]. A primary waits for a majority for at most this many
-    /// milliseconds. Needs no permission. It is encoded as a `Describe` with a field, so releases before
-    /// 1.3.0 answer with a [`Description`].
+    /// milliseconds. Needs no permission. It is encoded as a `Describe` with a field.
     Leadership(u32),
     /// A member passes on an operator's order to move it, and is answered as for a `Wish`. The receiver first
     /// sends the request back to the new address, where [`Answer::Done`] confirms the order.
@@ -172,8 +170,7 @@ pub enum Answer {
     /// length and a checksum. The other two fields are the state's configuration number and members.
     State(Decree, u32, MemberSet),
     /// Like [`State`](Answer::State), for a store that a newer build changed before a rollback. The last
-    /// field is the version of that build. It is appended to the encoding of `State`, so earlier releases
-    /// ignore it.
+    /// field is the version of that build. It is appended to the encoding of `State`.
     RolledBackState(Decree, u32, MemberSet, u32),
     /// The answer to [`Request::Findings`].
     Findings(Box<Findings>),
@@ -198,7 +195,7 @@ bodies! {
         pub wanted: Option<MemberSet>,
         /// What the requested change of the members is waiting for.
         pub obstacle: Option<Obstacle>,
-        /// The member whose vote a failed handover would take back. Releases before 1.3.0 do not say it.
+        /// The member whose vote a failed handover would take back.
         pub early_voter: Option<MemberId>,
     }
 }

@@ -124,7 +124,7 @@ bodies! {
         /// Identifies the member whose `offer` is blocked by `obstacle`. `None` if the blocked change is
         /// already stored in the configuration.
         pub obstacle_of: Option<MemberId>,
-        /// Which `MemberNote` messages the sender has received. Release 1.1.0 does not send this field.
+        /// Which `MemberNote` messages the sender has received. Every sender fills it in.
         pub echo: Option<Echo>,
     }
 
@@ -204,20 +204,19 @@ bodies! {
         /// The error text of the sender's last checkpoint, if that checkpoint failed. Either the
         /// application's `save` failed, or the *proof* did: the trial load that verifies a saved checkpoint.
         pub failed_proof: Option<Bytes>,
-        /// What the sender knows about its state. Releases before 1.2.0 do not send this field.
+        /// What the sender knows about its state. A report without it is ignored.
         pub state: Option<StateReport>,
         /// How long the sender took to compute its last digest [V7-65].
         pub digest_took: Option<Duration>,
         /// The result of comparing the sender's state with the digests in the log: `Matched`, `Contradicted`,
-        /// still `Unchecked`, or impossible (`NoDigest` or `NotComparable`). Releases before 1.3.0 do not
-        /// send this field.
+        /// still `Unchecked`, or impossible (`NoDigest` or `NotComparable`).
         pub checked: Option<Checked>,
         /// Why the sender's last digest has failed.
         pub failed_digest: Option<Bytes>,
-        /// The sender's setting `max_set_version`. Releases before 1.4.0 neither send nor obey it [V7-53].
+        /// The sender's setting `max_set_version` [V7-53].
         pub max_set_version: Option<u32>,
         /// Whether a build with the version of the set could start on the sender's files. `None` if the
-        /// sender keeps no files for a rollback, or runs a release before 1.5.0 [V7-63].
+        /// sender keeps no files for a rollback [V7-63].
         pub has_way_back: Option<bool>,
     }
 
@@ -245,11 +244,10 @@ bodies! {
         pub readable_through: Decree,
         /// The last decree in the sender's log when the sender's process started.
         pub started_after: Decree,
-        /// If `digest_scheme` is not 0, `ServiceReport::digests` is transmitted in this field instead, so
-        /// that release 1.1.0 does not see the digests. See `ServiceReport::with_digests_moved`.
+        /// If `digest_scheme` is not 0, `ServiceReport::digests` is transmitted in this field instead. See
+        /// `ServiceReport::with_digests_moved`.
         pub digests: Vec<(Decree, u64)>,
-        /// Carries `ServiceReport::reproduced` if `digest_scheme` is not 0, so that release 1.1.0 does not
-        /// see the value.
+        /// Carries `ServiceReport::reproduced` if `digest_scheme` is not 0.
         pub reproduced: Option<Decree>,
     }
 
@@ -288,9 +286,8 @@ bodies! {
 }
 
 impl ServiceReport {
-    /// If `digest_scheme` is not 0, moves the digests into `state` to hide them from release 1.1.0. That
-    /// release would compare them with its own digests even if a different algorithm computed them. A second
-    /// call moves the digests back.
+    /// On the wire, the digests are inside `state` if `digest_scheme` is not 0. The sender's call moves them
+    /// there, and the receiver's call moves them back.
     #[must_use]
     pub fn with_digests_moved(mut self) -> ServiceReport {
         if let Some(state) = self.state.as_mut().filter(|state| state.digest_scheme != 0) {

@@ -181,16 +181,13 @@ pub enum Obstacle {
     CatchUp(Vec<MemberId>),
     /// These members do not follow the primary, and the remaining new voters do not form a majority.
     NoMajority(Vec<MemberId>),
-    /// These members run a release that does not support non-voting members.
-    EarlierRelease(Vec<MemberId>),
-    /// This member is the primary, and its release is too old to store a pending request to change the
-    /// members.
-    EarlierPrimary(MemberId),
+    /// These members run the legacy library, which does not support non-voting members.
+    LegacyMembers(Vec<MemberId>),
+    /// This member is the primary, and runs the legacy library, which cannot store a pending request to
+    /// change the members.
+    LegacyPrimary(MemberId),
     /// A later request for other members, or a forced change, has replaced this request.
     Replaced,
-    /// These members follow the primary, but none of them is in touch with a majority of the new voters.
-    /// Only a primary with release 1.2.0 reports this.
-    Apart(Vec<MemberId>),
     /// The primary has never heard from these members, so it does not know whether their release supports
     /// non-voting members.
     UnknownRelease(Vec<MemberId>),
@@ -203,7 +200,7 @@ impl fmt::Display for Obstacle {
         let each = |ids: &[MemberId], what: &str| {
             ids.iter().map(|id| format!("member {id} {what}")).collect::<Vec<_>>().join("; ")
         };
-        const EARLIER: &str = "runs the legacy library or an earlier release";
+        const LEGACY: &str = "runs the legacy library";
         match self {
             Obstacle::Changing => f.write_str("the members are being changed"),
             Obstacle::NoPrimary => f.write_str("no primary answers (see docs/RECOVERY.md#no-primary)"),
@@ -218,7 +215,7 @@ impl fmt::Display for Obstacle {
             Obstacle::NoMajority(ids) => {
                 write!(f, "the new set would have no majority: {}", each(ids, "does not answer, or has acknowledged no vote lately"))
             }
-            Obstacle::EarlierRelease(ids) => write!(f, "{}, which does not know non-voting members", each(ids, EARLIER)),
+            Obstacle::LegacyMembers(ids) => write!(f, "{}, which does not know non-voting members", each(ids, LEGACY)),
             Obstacle::UnknownRelease(ids) => {
                 f.write_str(&each(ids, "does not answer: start or remove it first, because it may not know non-voting members"))
             }
@@ -227,19 +224,14 @@ impl fmt::Display for Obstacle {
                 "the primary stays, because {}. A member does not lead while it saves, or if its service declines",
                 each(ids, "has not taken over")
             ),
-            Obstacle::EarlierPrimary(id) => write!(f, "the primary, member {id}, {EARLIER}"),
+            Obstacle::LegacyPrimary(id) => write!(f, "the primary, member {id}, {LEGACY}"),
             Obstacle::Replaced => f.write_str("another change of the members has taken the place of this one"),
-            Obstacle::Apart(ids) => write!(
-                f,
-                "the new set could elect no primary: the members {} do not hear each other. Check their firewalls and host names",
-                ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-            ),
         }
     }
 }
 
-/// An obstacle is encoded as the number of its variant and a list of members. An unknown number, from a later
-/// release, is decoded as [`Obstacle::Changing`].
+/// An obstacle is encoded as the number of its variant and a list of members. The number 8 is reserved.
+/// An unknown number is decoded as [`Obstacle::Changing`].
 impl Field for Obstacle {
     fn size(&self) -> usize {
         self.parts().size()
@@ -256,10 +248,9 @@ impl Field for Obstacle {
             2 => Obstacle::Checkpoint,
             3 => Obstacle::CatchUp(ids),
             4 => Obstacle::NoMajority(ids),
-            5 => Obstacle::EarlierRelease(ids),
-            6 => Obstacle::EarlierPrimary(ids.first().copied().unwrap_or(MemberId::EMPTY)),
+            5 => Obstacle::LegacyMembers(ids),
+            6 => Obstacle::LegacyPrimary(ids.first().copied().unwrap_or(MemberId::EMPTY)),
             7 => Obstacle::Replaced,
-            8 => Obstacle::Apart(ids),
             9 => Obstacle::UnknownRelease(ids),
             10 => Obstacle::NoSuccessor(ids),
             _ => Obstacle::Changing,
@@ -275,10 +266,9 @@ impl Obstacle {
             Obstacle::Checkpoint => (2, Vec::new()),
             Obstacle::CatchUp(ids) => (3, ids.clone()),
             Obstacle::NoMajority(ids) => (4, ids.clone()),
-            Obstacle::EarlierRelease(ids) => (5, ids.clone()),
-            Obstacle::EarlierPrimary(id) => (6, vec![*id]),
+            Obstacle::LegacyMembers(ids) => (5, ids.clone()),
+            Obstacle::LegacyPrimary(id) => (6, vec![*id]),
             Obstacle::Replaced => (7, Vec::new()),
-            Obstacle::Apart(ids) => (8, ids.clone()),
             Obstacle::UnknownRelease(ids) => (9, ids.clone()),
             Obstacle::NoSuccessor(ids) => (10, ids.clone()),
         }

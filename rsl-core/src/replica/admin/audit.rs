@@ -73,7 +73,7 @@ fn line(sender: &Requester, request: &Request) -> String {
         Request::Transfer(id) => format!("transfer leadership to member {id:?}"),
         Request::Checkpoint(decree) => format!("save a checkpoint of decree {decree}"),
         Request::CopyCheckpoint(decree) => format!("copy a checkpoint of decree {decree}"),
-        Request::Backup | Request::Copy { .. } => "take a backup".to_owned(),
+        Request::Copy { .. } => "take a backup".to_owned(),
         Request::UncheckedBackup(_) => "take an unchecked backup".to_owned(),
         Request::Check => "check the states of the members".to_owned(),
         Request::TakeState(id) => format!("take the state of member {id:?}"),

@@ -161,8 +161,7 @@ impl Administration {
         self.audit.accepted(sender, request);
 
         // A backup may take hours and changes nothing, so a stopping replica does not wait for it.
-        let is_backup =
-            matches!(request, Request::Backup | Request::Copy { .. } | Request::UncheckedBackup(_));
+        let is_backup = matches!(request, Request::Copy { .. } | Request::UncheckedBackup(_));
         let _answering = if is_backup { None } else { Some(self.answer_lock.read()) };
 
         let answer = match request {
@@ -195,13 +194,16 @@ impl Administration {
                 return self.send_state(request, Recipient::UncheckedBackup, None, into);
             }
             // A state on disk is sent itself. For a state in memory, the backup is the newest checkpoint.
-            Request::Backup | Request::Copy { .. } if shared.stored.is_on() => {
+            Request::Copy { .. } if shared.stored.is_on() => {
                 return self.send_state(request, Recipient::Backup, None, into);
             }
-            Request::Backup | Request::Copy { .. } => match self.files.answer_backup(shared, into) {
+            Request::Copy { .. } => match self.files.answer_backup(shared, into) {
                 Ok(sent) => return sent,
                 Err(error) => failed(format_args!("the checkpoint cannot be read: {error}")),
             },
+            Request::Backup | Request::State(_) => {
+                failed("this request comes from a release that is too old: use 1.5.0 or a later one")
+            }
             _ => failed("this release does not know that request"),
         };
         audit::log_outcome(sender, request, &answer);
@@ -224,17 +226,14 @@ impl Administration {
             return send(&refusal, into);
         }
         let serve = |into: &mut dyn Write| shared.executor(&*self.machine).serve_state(recipient, into);
-        match request {
-            Request::Copy { pause_ms, .. }
-            | Request::CopyWithin { pause_ms, .. }
-            | Request::UncheckedBackup(pause_ms) => {
-                let keep_alive_interval = Duration::from_millis((*pause_ms).into());
-                self.last_transfer.send(receiver_name, keep_alive_interval, into, serve)
-            }
-            // Send no keep-alives, because a receiver of an earlier release would mistake them for damaged
-            // data.
-            _ => serve(into),
-        }
+        let (Request::Copy { pause_ms, .. }
+        | Request::CopyWithin { pause_ms, .. }
+        | Request::UncheckedBackup(pause_ms)) = request
+        else {
+            unreachable!("only these requests ask for a state")
+        };
+        let keep_alive_interval = Duration::from_millis((*pause_ms).into());
+        self.last_transfer.send(receiver_name, keep_alive_interval, into, serve)
     }
 
     fn order(&self, order: Order) -> Answer {

@@ -28,8 +28,8 @@ impl Shared {
 
 impl Replica {
     /// Submits a request on any member. It goes to the primary over the set's own connections, and waits
-    /// through elections for up to `timeout`. It is executed once at most. The primary must run this release
-    /// or a later one. Never blocks.
+    /// through elections for up to `timeout`. It is executed once at most. The primary must not be a legacy
+    /// member. Never blocks.
     ///
     /// After `Ok`, exactly one callback of this replica returns the cookie: `execute`, or `abort_request`
     /// with

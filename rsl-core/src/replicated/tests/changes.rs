@@ -27,7 +27,7 @@ async fn three_with_one_dead(directory: &Place, all: &[Member]) -> Vec<Replicate
 
 /// The silent member has announced before that it knows non-voting members [V7-56].
 #[tokio::test(flavor = "multi_thread")]
-async fn silence_does_not_mean_an_earlier_release() {
+async fn silence_does_not_mean_a_legacy_member() {
     let (directory, all) = (Place::new(), members(5));
     let set = three_with_one_dead(&directory, &all).await;
     let joiners = [joining(&directory, &all[3]).await, joining(&directory, &all[4]).await];

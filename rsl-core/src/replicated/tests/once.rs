@@ -6,7 +6,7 @@ use super::*;
 use crate::net::tls::fixture::Place;
 use crate::node::replicated::Kind;
 
-/// The clients that every release remembers.
+/// The clients that the table remembers.
 const MANY: u64 = 10_000;
 
 /// Counts commands.
@@ -99,9 +99,9 @@ async fn a_repeat_in_a_long_queue_is_not_executed() {
     only.shutdown().await;
 }
 
-/// A leader of an earlier release logs the repeat, and executes it. So every member does.
+/// A stored log can hold the repeat of a forgotten client, which its set has executed. So a replay does too.
 #[tokio::test]
-async fn a_logged_repeat_is_executed_as_by_earlier_releases() {
+async fn a_logged_repeat_is_executed_again() {
     let directory = Place::new();
     let only = only_member(&directory.0, &members(1)).await;
     write_all(&only, 0..1).await;

@@ -87,8 +87,8 @@ impl Lists {
             Edit::Set(nodes) => {
                 check_list(nodes).map_err(EditError::Invalid)?;
                 members.nodes = nodes.iter().map(|node| completed(present, node)).collect();
-                // Scripts written for release 1.1.0 cancel a change by listing the original voters. That must
-                // not remove the non-voting members.
+                // Listing the original voters cancels an unfinished change. That must not remove the
+                // non-voting members.
                 let voters = MemberSet { nodes: before.voters().cloned().collect(), ..MemberSet::default() };
                 let restores_voters = is_same(&members, &voters) && !is_same(&members, wanted);
                 if self.has_wish && restores_voters {

@@ -401,8 +401,7 @@ impl PendingChange<'_> {
         let has_recent_ack =
             status.votes.iter().any(|(id, ack)| *id == member && now.since(ack.at) < timeout);
         // A member that still has to copy the state acknowledges entries too. Only the `echo` part of its
-        // note tells it apart. Without a fresh note, or from release 1.1.0, there is no echo, and the member
-        // counts.
+        // note tells it apart. Without a fresh note there is no echo, and the member counts.
         let echo = notes.of(now, member, lists.number).and_then(|note| note.echo.as_ref());
         let has_state = echo.is_none_or(|echo| echo.has_state);
         has_state && (member == own || has_recent_ack)
@@ -432,8 +431,8 @@ impl PendingChange<'_> {
         }
     }
 
-    /// Whether the target list may be stored in the configuration cookie of `next`. Every member's release
-    /// must support that, because an earlier one would pass the list to the application.
+    /// Whether the target list may be stored in the configuration cookie of `next`. No member may be a
+    /// legacy one, because that would pass the list to the application.
     fn can_be_recorded_in(&self, next: &MemberSet) -> bool {
         let lists = self.poll.lists;
         next.nodes.iter().chain(&self.wanted.nodes).all(|node| {

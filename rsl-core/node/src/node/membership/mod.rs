@@ -117,26 +117,21 @@ impl Poll<'_> {
         match (self.primary_note(), self.status.current_primary) {
             (Some(note), _) => note.obstacle.clone().unwrap_or(Obstacle::Changing),
             (None, Some(primary)) if self.peers.has_feature(primary, Announcement::WISHES) == Some(false) => {
-                Obstacle::EarlierPrimary(primary)
+                Obstacle::LegacyPrimary(primary)
             }
             (None, _) => Obstacle::NoPrimary,
         }
     }
 
-    /// Whether a member may vote and has applied nearly everything. A member of an earlier release reports
-    /// only whether it may vote.
+    /// Whether a member may vote and has applied nearly everything. A legacy member reports neither, so
+    /// nothing is known against it.
     fn is_ready(&self, member: MemberId) -> bool {
         let Poll { now, lists, notes, peers, .. } = *self;
-        if peers.has_feature(member, Announcement::WISHES) == Some(false) {
-            // Without summaries, nothing is known against the member.
-            let sends_summaries = peers.links.summarized_process(member).is_some();
-            !sends_summaries || peers.summaries.sound.contains(&member)
-        } else {
-            notes.of(now, member, lists.number).is_some_and(|note| note.is_ready)
-        }
+        let is_legacy = peers.has_feature(member, Announcement::WISHES) == Some(false);
+        is_legacy || notes.of(now, member, lists.number).is_some_and(|note| note.is_ready)
     }
 
-    /// Sends `note` to the other members whose release supports it.
+    /// Sends `note` to the other members, except for legacy ones.
     fn send_note(&self, cx: &Context, note: &MemberNote, actions: &mut Vec<Action>) {
         let header = self.peers.identity.header(&cx.core);
         for peer in self.lists.present.nodes.iter().map(|node| node.id) {
@@ -158,9 +153,7 @@ impl Poll<'_> {
             lists,
             obstacle: self.obstacle(),
             asker: self.primary_note().and_then(|note| note.obstacle_of),
-            is_confirmed: &|round, since| {
-                notes.is_confirmed(status.current_primary, lists.number, round, since)
-            },
+            is_confirmed: &|round| notes.is_confirmed(lists.number, round),
             is_ready: &|member| self.is_ready(member),
             participates,
         };
@@ -261,7 +254,7 @@ impl Wishes {
     /// Accepts an operator's request to change the members.
     pub(crate) fn add(&mut self, now: Instant, wish: Wish) {
         let next_round = self.notes.round + 1;
-        self.open.push(OpenWish::new(wish, next_round, now));
+        self.open.push(OpenWish::new(wish, next_round));
         self.poll_at = Some(now);
     }
 

@@ -100,26 +100,12 @@ impl Notes {
     }
 
     /// Returns whether a primary has confirmed that `number` is the latest committed configuration. The
-    /// confirmation must answer a `MemberNote` from this member with a sequence number of at least `round`. A
-    /// primary with release 1.1.0 sends no confirmations, so any of its `MemberNote` messages counts if it
-    /// arrived after `since`.
-    pub(super) fn is_confirmed(
-        &self,
-        primary: Option<MemberId>,
-        number: u32,
-        round: u64,
-        since: Instant,
-    ) -> bool {
-        self.last.iter().any(|(member, Received { at, note })| {
-            // This sender knows a later configuration, so its confirmation is not about `number`.
-            if note.configuration > number {
-                return false;
-            }
-            match &note.echo {
-                Some(echo) => self.echoes_own_round(&echo.confirmed, round),
-                None => Some(*member) == primary && *at > since,
-            }
-        })
+    /// confirmation must answer a `MemberNote` from this member with a sequence number of at least `round`.
+    pub(super) fn is_confirmed(&self, number: u32, round: u64) -> bool {
+        // The confirmation of a sender that knows a later configuration is not about `number`.
+        let notes =
+            self.last.values().map(|received| &received.note).filter(|note| note.configuration <= number);
+        notes.filter_map(|note| note.echo.as_ref()).any(|echo| self.echoes_own_round(&echo.confirmed, round))
     }
 
     pub(super) const fn moment(&self, now: Instant, status: &Status) -> Moment {
@@ -133,8 +119,7 @@ impl Notes {
         }
         // `status.votes` has the last acknowledgement of each member.
         let last_ack = status.votes.iter().find(|(id, _)| *id == member).map(|(_, ack)| ack);
-        let received = self.last.get(&member);
-        if let Some(Received { note, .. }) = received
+        if let Some(Received { note, .. }) = self.last.get(&member)
             && let Some(echo) = &note.echo
         {
             let names_this_primary = note.configuration == status.configuration && echo.promised == self.own;
@@ -142,9 +127,8 @@ impl Notes {
             let has_later_ack = last_ack.is_some_and(|ack| ack.decree > since.accepted);
             return has_later_note || has_later_ack;
         }
-        // Without an echo, as from an earlier release, only the times of arrival can be compared.
-        received.is_some_and(|received| received.at > since.at)
-            || last_ack.is_some_and(|ack| ack.at > since.at)
+        // A legacy member sends no notes, so only the time of arrival can be compared.
+        last_ack.is_some_and(|ack| ack.at > since.at)
     }
 
     pub(super) fn check_invariants(&self, cx: &Context) {

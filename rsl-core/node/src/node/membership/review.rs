@@ -18,7 +18,8 @@ use super::Term;
 use super::addresses::{HostNames, is_move, is_same_place, stays_reachable};
 use super::judge::votes;
 use crate::engine::{Absence, Probe, Status};
-use crate::node::releases::{LEGACY_FEATURES, Obstacle, Transition, Usage};
+use crate::node::legacy_limits::{LEGACY_FEATURES, Obstacle, Transition, Usage};
+use crate::node::peers::is_too_old;
 use crate::shared::{Cookie, NodeState, Refused};
 use crate::types::{MemberId, MemberSet, MemberSetError, Node};
 use crate::wire::VotingStatus;
@@ -63,11 +64,12 @@ pub enum ChangeRefused {
     /// in the set.
     #[error("{}", describe_absences(.0))]
     Newcomers(Vec<(MemberId, Absence)>),
-    /// A member lacks a feature that the set uses.
-    #[error(
-        "member {0} runs the legacy library or an earlier release, which does not know {1}: swap it to this release first"
-    )]
-    EarlierRelease(MemberId, &'static str),
+    /// A member runs the legacy library, which lacks a feature that the set uses.
+    #[error("member {0} runs the legacy library, which does not know {1}: swap it to this release first")]
+    LegacyMember(MemberId, &'static str),
+    /// A new member runs a release of this library before 1.5.0.
+    #[error("member {0} runs a release that is too old for this set: start it with 1.5.0 or a later one")]
+    TooOld(MemberId),
     /// A member has never answered, so its release is unknown. It may lack a feature that the change needs.
     #[error(
         "member {0} does not answer: start or remove it first, because it may not know non-voting members or IPv6 addresses"
@@ -333,7 +335,7 @@ impl Change {
             match state.features.lock().get(&member) {
                 None => return Err(ChangeRefused::UnknownRelease(member)),
                 Some(features) if Obstacle::NonVotingMembers.is_missing_from(*features) => {
-                    return Err(ChangeRefused::EarlierRelease(member, Obstacle::NonVotingMembers.name()));
+                    return Err(ChangeRefused::LegacyMember(member, Obstacle::NonVotingMembers.name()));
                 }
                 Some(_) => {}
             }
@@ -412,6 +414,12 @@ impl Change {
     /// Refuses the change if a member's release lacks a feature that the set would use. `announced` has the
     /// features of those that answered.
     fn check_releases(&self, state: &NodeState, announced: &[(MemberId, u64)]) -> Result<(), ChangeRefused> {
+        for &(member, features) in announced {
+            if is_too_old(features) && !self.present.contains(member) {
+                return Err(ChangeRefused::TooOld(member));
+            }
+        }
+
         let usage = Usage {
             is_pipelining: state.progress.has_pipelined(),
             stores_state: state.stored.is_on(),
@@ -434,7 +442,7 @@ impl Change {
         let during_change = &self.members_during_change();
         let transition = Transition { present: &self.present, during_change, wanted: self.wanted() };
         if let Some(conflict) = usage.refusal(transition, lacks) {
-            return Err(ChangeRefused::EarlierRelease(conflict.member, conflict.obstacle.name()));
+            return Err(ChangeRefused::LegacyMember(conflict.member, conflict.obstacle.name()));
         }
 
         // A member that has never answered may run the legacy library, which lacks IPv6. That matters only if

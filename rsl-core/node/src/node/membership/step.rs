@@ -13,7 +13,7 @@
 
 use super::addresses::{is_same_entry, stays_reachable};
 use super::judge::{Lists, votes};
-use crate::node::releases;
+use crate::node::legacy_limits;
 use crate::types::{MemberId, MemberSet, Node};
 use crate::wire::Obstacle;
 
@@ -136,17 +136,17 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
 
     let has_joiners = wanted.nodes.iter().any(|node| !present.contains(node.id));
     let mut next = if has_joiners { with_joiners(lists, wanted) } else { wanted.clone() };
-    let of_earlier_release = ids_where(&next, |node| (facts.lacks_non_voting)(node.id));
-    if !of_earlier_release.is_empty() {
-        // Some member's release does not support non-voting members, so new members vote at once. That is
+    let legacy_members = ids_where(&next, |node| (facts.lacks_non_voting)(node.id));
+    if !legacy_members.is_empty() {
+        // A legacy member does not support non-voting members, so new members vote at once. That is
         // harmless if the existing members form a majority without the new ones.
         for node in next.nodes.iter_mut().filter(|node| !present.contains(node.id)) {
             *node = node.voting(votes(wanted, node.id));
         }
         let counts = |member| counts_for_majority(present, &next, member, facts);
         let needs_joiners = has_joiners && !next.has_majority(counts);
-        if needs_joiners || conflicts_with_release(present, &next, wanted, facts) {
-            return Step::Wait(Obstacle::EarlierRelease(of_earlier_release));
+        if needs_joiners || conflicts_with_legacy(present, &next, wanted, facts) {
+            return Step::Wait(Obstacle::LegacyMembers(legacy_members));
         }
     }
     if has_joiners {
@@ -170,16 +170,17 @@ fn step_forward(lists: &Lists, wanted: &MemberSet, facts: &Facts<'_>) -> Step {
 }
 
 /// Whether the change needs non-voting members in a way that some member's release does not support.
-fn conflicts_with_release(
+fn conflicts_with_legacy(
     present: &MemberSet,
     next: &MemberSet,
     wanted: &MemberSet,
     facts: &Facts<'_>,
 ) -> bool {
-    let lacks_feature =
-        |member, feature| feature == releases::Obstacle::NonVotingMembers && (facts.lacks_non_voting)(member);
-    let transition = releases::Transition { present, during_change: next, wanted };
-    releases::Usage::default().refusal(transition, lacks_feature).is_some()
+    let lacks_feature = |member, feature| {
+        feature == legacy_limits::Obstacle::NonVotingMembers && (facts.lacks_non_voting)(member)
+    };
+    let transition = legacy_limits::Transition { present, during_change: next, wanted };
+    legacy_limits::Usage::default().refusal(transition, lacks_feature).is_some()
 }
 
 /// The step that gives members their wanted addresses, or `None` if all have them.

@@ -14,7 +14,7 @@ use crate::types::{
     Ballot, Configuration, Decree, Instant, MemberId, MemberSet, Node, Position, ProtocolVersion,
 };
 use crate::wire::admin::{Edit, MAX_LISTED};
-use crate::wire::{Header, LogRange, MemberNote, Obstacle, StatusResponse};
+use crate::wire::{Announcement, Header, LogRange, MemberNote, Obstacle, StatusResponse};
 
 /// "4" is member 4, "4n" has no vote, "4a" has an application port, and "4m" is at another address. "4h" has
 /// a host name too, and "4hu" has only that name.
@@ -139,7 +139,7 @@ fn a_ready_newcomer_is_a_better_successor_than_a_voter_that_lags() {
 }
 
 #[test]
-fn only_force_or_an_earlier_release_skips_the_handover() {
+fn only_force_or_a_legacy_successor_skips_the_handover() {
     assert_eq!(step("1 2 3", "2 3", ["", "", "2 3", ""]), change("2 3"));
     assert_eq!(step("1 2 3", "2 3", ["", "", "2", "3"]), change("2 3"));
     assert_eq!(step_with("1 2 3", "2 3", [""; 4], |facts| facts.is_forced = true), change("2 3"));
@@ -182,33 +182,54 @@ fn a_new_primary_delays_only_an_early_vote() {
     assert_eq!(as_new("1 2 3 + 4n > 1 2 4", "1 2 4"), change("1 2 4"));
 }
 
-/// Each configuration begins at version 6, but a legacy member could not read what came before.
-#[test]
-fn a_legacy_newcomer_is_refused_after_pipelining_has_paused() {
-    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+/// Reviews the addition of member 4, whose status reply has this announcement.
+fn review_of_newcomer(
+    state: &NodeState,
+    announcement: Option<Announcement>,
+    is_forced: bool,
+) -> Result<Vec<(MemberId, u64)>, ChangeRefused> {
     let newcomer = node("4");
-    let header = Header::new(ProtocolVersion::V6, newcomer.id, Decree::ZERO, 0, Ballot::EMPTY);
     let status = StatusResponse {
-        header,
+        header: Header::new(ProtocolVersion::V6, newcomer.id, Decree::ZERO, 0, Ballot::EMPTY),
         query: Position::default(),
         last_received_ago: 0,
         log: LogRange::default(),
         max_ballot: Ballot::EMPTY,
         state: 0,
     };
-    let legacy_answer = (status, None);
-    let review = |is_forced| {
-        let shown = lists("1 2 3").shown(None);
-        let change = questions_for(shown, ProtocolVersion::V6, &Edit::Add(node("4")), is_forced).unwrap();
-        change.review_newcomers(&state, vec![(newcomer.id, Some(legacy_answer))], |_, _| Vec::new())
-    };
+    let shown = lists("1 2 3").shown(None);
+    let change = questions_for(shown, ProtocolVersion::V6, &Edit::Add(node("4")), is_forced).unwrap();
+    change.review_newcomers(state, vec![(newcomer.id, Some((status, announcement)))], |_, _| Vec::new())
+}
+
+/// [V7-56]
+#[test]
+fn a_newcomer_is_refused_if_its_features_show_a_release_that_is_too_old() {
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+    let directory = crate::types::DirectoryId::from_bytes([1; 16]).unwrap();
+    let mut announcement = Announcement::new(1, directory, [127, 0, 0, 1].into(), 1, 2);
+    announcement.features = Announcement::REQUEST_HASHES - 1;
+    assert_eq!(
+        review_of_newcomer(&state, Some(announcement), true),
+        Err(ChangeRefused::TooOld(node("4").id))
+    );
+    announcement.features |= Announcement::REQUEST_HASHES;
+    assert!(review_of_newcomer(&state, Some(announcement), true).is_ok());
+}
+
+/// Each configuration begins at version 6, but a legacy member could not read what came before.
+#[test]
+fn a_legacy_newcomer_is_refused_after_pipelining_has_paused() {
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+    let newcomer = node("4");
+    let review = |is_forced| review_of_newcomer(&state, None, is_forced);
     assert_eq!(review(false), Ok(vec![(newcomer.id, 0)]));
     state.progress.set_pipelining(true);
     state.progress.set_pipelining(false);
     for is_forced in [false, true] {
         assert_eq!(
             review(is_forced),
-            Err(ChangeRefused::EarlierRelease(newcomer.id, "several votes in flight"))
+            Err(ChangeRefused::LegacyMember(newcomer.id, "several votes in flight"))
         );
     }
 }
@@ -253,10 +274,7 @@ fn no_step_costs_the_working_majority() {
     assert_eq!(step("1 2 3", "1 3", ["3", "", "", ""]), Step::Wait(Obstacle::NoMajority(ids("3"))));
     assert_eq!(step("1 2 3", "1 2 3 4", ["", "", "2", ""]), change("1 2 3 4"));
     for (wanted, down) in [("1 2 3 4", "3"), ("1 2 3 4n", ""), ("1 2 3n", "")] {
-        assert_eq!(
-            step("1 2 3", wanted, [down, "", "2", ""]),
-            Step::Wait(Obstacle::EarlierRelease(ids("2")))
-        );
+        assert_eq!(step("1 2 3", wanted, [down, "", "2", ""]), Step::Wait(Obstacle::LegacyMembers(ids("2"))));
     }
 }
 
@@ -353,7 +371,7 @@ fn a_member_judges_a_change_only_after_the_primary_has_confirmed_its_view() {
         newcomers: Vec::new(),
         watch: Box::new(|_| true),
     };
-    let mut open = OpenWish::new(wish, 1, Instant(0));
+    let mut open = OpenWish::new(wish, 1);
     let mut follow = |present, is_confirmed| {
         let lists = lists(present);
         let view = View {
@@ -363,7 +381,7 @@ fn a_member_judges_a_change_only_after_the_primary_has_confirmed_its_view() {
             lists: &lists,
             obstacle: Obstacle::Changing,
             asker: None,
-            is_confirmed: &|_, _| is_confirmed,
+            is_confirmed: &|_| is_confirmed,
             is_ready: &|_| true,
             participates: true,
         };

@@ -74,10 +74,9 @@ pub(super) struct View<'a> {
     /// change on which the primary is working.
     pub(super) obstacle: Obstacle,
     pub(super) asker: Option<MemberId>,
-    /// Returns whether the primary has confirmed that this member's configuration is current. The arguments
-    /// are the sequence number of a `MemberNote` and a time. A confirmation from before that message or time
-    /// does not count.
-    pub(super) is_confirmed: &'a dyn Fn(u64, Instant) -> bool,
+    /// Returns whether the primary has confirmed that this member's configuration is current. The argument is
+    /// the sequence number of a `MemberNote`. A confirmation from before that message does not count.
+    pub(super) is_confirmed: &'a dyn Fn(u64) -> bool,
     pub(super) is_ready: &'a dyn Fn(MemberId) -> bool,
     /// This replica is the primary or follows one.
     pub(super) participates: bool,
@@ -87,8 +86,10 @@ pub(super) struct View<'a> {
 #[derive(Debug)]
 pub(super) struct OpenWish {
     pub(super) wish: Wish,
-    /// `None` once the primary has confirmed that this member knows the newest configuration.
-    unconfirmed: Option<RequestTime>,
+    /// The sequence number of the first `MemberNote` that this member sends after the request. `None` once
+    /// the primary has confirmed, for that note or a later one, that this member knows the newest
+    /// configuration.
+    unconfirmed: Option<u64>,
     /// The membership change that this member last proposed to the primary. `Edit::Set` and `Edit::Cancel`
     /// are stored as the resulting member list.
     goal: Option<Edit>,
@@ -99,14 +100,6 @@ pub(super) struct OpenWish {
     blocked_since: Option<Instant>,
 }
 
-/// When a change was requested. A confirmation by the primary counts only if it is later.
-#[derive(Clone, Copy, Debug)]
-struct RequestTime {
-    /// The sequence number of the first `MemberNote` that this member sends after the request.
-    round: u64,
-    at: Instant,
-}
-
 /// Whether the primary works on a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum QueuePosition {
@@ -115,21 +108,15 @@ enum QueuePosition {
 }
 
 impl OpenWish {
-    pub(super) const fn new(wish: Wish, round: u64, now: Instant) -> OpenWish {
-        OpenWish {
-            wish,
-            unconfirmed: Some(RequestTime { round, at: now }),
-            goal: None,
-            is_recorded: false,
-            blocked_since: None,
-        }
+    pub(super) const fn new(wish: Wish, round: u64) -> OpenWish {
+        OpenWish { wish, unconfirmed: Some(round), goal: None, is_recorded: false, blocked_since: None }
     }
 
     /// Advances this membership change request and returns its state. If the member list must change and
     /// `offer` is still `None`, stores in `offer` the proposal to send to the primary.
     pub(super) fn advance(&mut self, view: &View<'_>, offer: &mut Option<WishOffer>) -> WishState {
         let View { status, lists, .. } = *view;
-        if self.unconfirmed.is_some_and(|request| (view.is_confirmed)(request.round, request.at)) {
+        if self.unconfirmed.is_some_and(view.is_confirmed) {
             self.unconfirmed = None;
         }
 
@@ -223,9 +210,9 @@ impl OpenWish {
         let is_whole_list = self.is_whole_list();
         let is_blocked = match obstacle {
             // Such a primary takes no request at all. The other obstacles concern only the current one.
-            Obstacle::EarlierPrimary(_) => true,
-            Obstacle::EarlierRelease(_) | Obstacle::UnknownRelease(_) => is_current,
-            Obstacle::NoMajority(_) | Obstacle::Apart(_) => is_current && !is_whole_list,
+            Obstacle::LegacyPrimary(_) => true,
+            Obstacle::LegacyMembers(_) | Obstacle::UnknownRelease(_) => is_current,
+            Obstacle::NoMajority(_) => is_current && !is_whole_list,
             _ => false,
         };
         if !is_blocked {

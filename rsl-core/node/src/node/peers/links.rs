@@ -243,15 +243,14 @@ impl Links {
         link.has_other_process || (is_stale && self.summarized_process(member).is_some())
     }
 
-    /// The incarnation (process identifier) of the replica at this member's address, if its release supports
-    /// `Summary` messages.
+    /// The incarnation (process identifier) of the replica at this member's address, if it takes `Summary`
+    /// messages.
     pub(crate) fn summarized_process(&self, member: MemberId) -> Option<u64> {
         let announcement = self.links.get(&member)?.announcement?;
         announcement.voting_status.map(|_| announcement.incarnation)
     }
 
-    /// Returns the incarnation (process identifier) of the replica that answers at this member's address,
-    /// whichever release it runs.
+    /// Returns the incarnation (process identifier) of the replica that answers at this member's address.
     pub(crate) fn process(&self, member: MemberId) -> Option<u64> {
         Some(self.links.get(&member)?.announcement?.incarnation)
     }
@@ -261,12 +260,6 @@ impl Links {
     pub(crate) fn has_yet_to_join(&self, member: MemberId) -> bool {
         let statement = self.links.get(&member).and_then(|link| link.announcement?.statement);
         statement.is_some_and(|statement| statement.configuration == 0)
-    }
-
-    /// Whether the process that last answered at this member's address runs a release without `Summary`
-    /// messages.
-    pub(crate) fn is_earlier_release(&self, member: MemberId) -> bool {
-        self.process(member).is_some() && self.summarized_process(member).is_none()
     }
 
     /// Extends the reply timeout for `member`, because the reply may be queued behind a large message that is

@@ -1,18 +1,25 @@
-//! The other members: the connections to them, what their releases can do, and which of them may be the
+//! The other members: the connections to them, what legacy ones cannot do, and which of them may be the
 //! source of a copy.
 
+pub(crate) mod legacy_limits;
 mod links;
 mod pipelining;
-pub(crate) mod releases;
 mod sources;
 
+pub(super) use self::legacy_limits::Founding;
 pub(super) use self::links::{Links, probe};
 pub(super) use self::pipelining::PipeliningSwitch;
-pub(super) use self::releases::Founding;
 pub(super) use self::sources::Inviters;
 pub use self::sources::{Offer, Sources};
 use super::right_to_vote::{IdentityState, Summaries};
 use crate::types::MemberId;
+use crate::wire::Announcement;
+
+/// Whether these announced features show a release of this library that may not share a set with this one.
+/// The oldest that may is 1.5.0, but 1.3.0 and 1.4.0 announce the same bits, so they go unnoticed [V7-56].
+pub(crate) const fn is_too_old(features: u64) -> bool {
+    features != legacy_limits::LEGACY_FEATURES && features & Announcement::REQUEST_HASHES == 0
+}
 
 /// What this replica knows about the other members.
 #[derive(Clone, Copy)]

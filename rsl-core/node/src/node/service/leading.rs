@@ -6,7 +6,6 @@
 //! `Leading`. `submit_own_requests` submits it. A request for a digest (`Kind::Check`) is either *routine*,
 //! which a member may skip to save time, or *demanded*, because a member or an operator waits for it.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Service;
@@ -17,7 +16,7 @@ use crate::service_data::{Kind, Time};
 use crate::shared::{Cookie, Grouping, Refused};
 use crate::state_check::{AWAITED_PAUSE, Applied, MIN_DIGEST_PAUSE, ROUTINE_PAUSE};
 use crate::types::{Decree, Instant, MemberId};
-use crate::wire::{Announcement, Checked, ServiceReport};
+use crate::wire::{Checked, ServiceReport};
 
 /// The shortest pause between two requests for a digest.
 const MIN_REQUEST_PAUSE: Duration = Duration::from_secs(2);
@@ -86,66 +85,26 @@ fn needs_digest_for_readiness(report: &ServiceReport) -> bool {
 }
 
 impl Service {
-    /// Tells the other threads which features the members have. For a member that is down, its last known
-    /// features are used [V7-62].
-    pub(super) fn watch_releases(&self, cx: &Context, peers: Peers<'_>) {
-        let mut are_all_known = !cx.members.nodes.is_empty();
-        // The feature bits that at least one member lacks.
-        let mut missing = 0;
-        for member in others(cx) {
-            match peers.identity.features_of(member) {
-                Some(features) => missing |= !features,
-                None => are_all_known = false,
-            }
-        }
-        let shared = &cx.state.service;
-        let common = if are_all_known { !missing } else { 0 };
-        shared.common_features.store(common, Ordering::Release);
-        shared.missing_features.store(missing, Ordering::Release);
-        // Release 1.1.0 is the last one that lacks this feature.
-        let has_earlier_release = missing & Announcement::NAMED_POSITIONS != 0;
-        shared.has_earlier_release.store(has_earlier_release, Ordering::Relaxed);
-    }
-
     /// Decides from the members' reports which internal requests are due: a record for the log, a higher
     /// version, and a digest.
     pub(super) fn plan_own_requests(&mut self, cx: &Context, peers: Peers<'_>) {
         let shared = &cx.state.service;
         let Some(traits) = shared.traits.get() else { return };
-        let lowest_of_others = others(cx).filter_map(|member| self.version_of(member, peers)).min();
+        let lowest_of_others = self.reports_of_others(cx).map(|report| report.version).min();
         *shared.lowest_version.lock() = lowest_of_others;
         let lowest_version = lowest_of_others.unwrap_or(u32::MAX).min(traits.version);
         let allowed_version = lowest_version.min(shared.max_set_version().unwrap_or(u32::MAX));
         // A member that has sent no report could be running any version, and have any `max_set_version`.
         let knows_members = !cx.members.nodes.is_empty();
-        let knows_all_versions =
-            knows_members && others(cx).all(|member| self.version_of(member, peers).is_some());
+        let knows_all_versions = knows_members && others(cx).all(|member| self.report_of(member).is_some());
         let common_version = knows_all_versions.then_some(allowed_version);
 
-        // Submit the library's own requests only if no connected member runs one of the oldest releases. Such
-        // a member would stop, because these requests contain no application command.
-        let may_submit = self.connected_earlier_release(peers).is_none();
         let applied = shared.applied.lock();
-        let may_record = may_submit && cx.state.request_queue.is_open();
+        let may_record = cx.state.request_queue.is_open();
         self.leading.due_record = if may_record { self.due_record(cx, peers, &applied) } else { None };
 
         let upgrade_needs_digest = self.plan_version(cx, &applied, common_version);
-        let can_request = traits.has_digest && may_submit;
-        self.plan_digest(cx, &applied, can_request, upgrade_needs_digest);
-    }
-
-    /// The version of the service that `member` runs, if that is known.
-    fn version_of(&self, member: MemberId, peers: Peers<'_>) -> Option<u32> {
-        if let Some(report) = self.report_of(member) {
-            return Some(report.version);
-        }
-        // An earlier release sends no reports, and counts as version 0.
-        let is_earlier_release = self.connected.contains(&member) && peers.links.is_earlier_release(member);
-        is_earlier_release.then_some(0)
-    }
-
-    fn connected_earlier_release(&self, peers: Peers<'_>) -> Option<MemberId> {
-        self.connected.iter().copied().find(|member| peers.links.is_earlier_release(*member))
+        self.plan_digest(cx, &applied, traits.has_digest, upgrade_needs_digest);
     }
 
     fn reports_of_others(&self, cx: &Context) -> impl Iterator<Item = &ServiceReport> {
@@ -282,12 +241,9 @@ impl Service {
     }
 
     /// Carries out an operator's order that all members compute a digest.
-    pub(super) fn demand_check(&mut self, cx: &Context, peers: Peers<'_>) -> Result<(), String> {
+    pub(super) fn demand_check(&mut self, cx: &Context) -> Result<(), String> {
         if !cx.state.service.traits.get().is_some_and(|traits| traits.has_digest) {
             return Err("its application offers no digest".to_owned());
-        }
-        if let Some(member) = self.connected_earlier_release(peers) {
-            return Err(format!("member {member} runs an earlier release, which takes no digests"));
         }
         submit(cx, Kind::Check { is_demanded: true }).map_err(|why| why.to_string())?;
         self.delegation.suspend(cx);
@@ -301,9 +257,7 @@ impl Service {
             return Err("its application keeps no time".to_owned());
         }
         if let Some(member) = others(cx).find(|member| self.report_of(*member).is_none()) {
-            return Err(format!(
-                "member {member} is silent or runs an earlier release, which would end at this request"
-            ));
+            return Err(format!("member {member} is silent, so its clock is unknown"));
         }
         let time = shared.time(self.clock.time_at(now), now).ok_or("too few clocks are known")?;
         tracing::warn!(

@@ -242,19 +242,8 @@ impl Service {
         is_at_listed_address: bool,
         report: ServiceReport,
     ) {
-        // The sender may have hidden its digests from release 1.1.0. This call moves them back.
         let mut report = report.with_digests_moved();
-        // Reports from release 1.1.0 have no `StateReport`, so fill in values that match its behaviour. That
-        // release compares digests only within one version of the service, and offers every checkpoint that
-        // it saves.
-        let version = report.version;
-        let state = report.state.get_or_insert_with(|| StateReport {
-            set_version: version,
-            digest_since: version,
-            is_sound: true,
-            ..StateReport::default()
-        });
-        let readable_through = state.readable_through;
+        let Some(StateReport { readable_through, .. }) = report.state else { return };
         report.digest_took = report.digest_took.map(|took| took.min(MAX_DIGEST_TIME));
         if !cx.state.service.is_on() || !cx.members.contains(member) || !is_within_limits(&report) {
             return;
@@ -307,15 +296,14 @@ impl Service {
         if mem::take(&mut self.needs_evaluation) || is_periodic {
             std::hint::cold_path();
             self.find_present(cx, peers, now, environment);
-            self.watch_clocks(cx, peers, now);
-            self.watch_releases(cx, peers);
+            self.watch_clocks(cx, now);
             let applied = cx.state.service.applied.lock();
             self.schedule.update(applied.digest_count, applied.digest_took, now);
             drop(applied);
             self.watch_verdict(cx, now);
             self.watch_max_set_version(cx);
             self.watch_rollout(cx);
-            self.watch_agreement(cx, peers, now);
+            self.watch_agreement(cx, now);
             self.watch_delegation(cx, now);
             self.plan_own_requests(cx, peers);
             self.note_failed_saves(cx);
@@ -491,7 +479,7 @@ impl Service {
             return Err(NO_SERVICE.to_owned());
         }
         match order {
-            Order::Check => self.demand_check(cx, peers),
+            Order::Check => self.demand_check(cx),
             Order::ResetTime => self.reset_time(cx, now),
             Order::TakeState(source) => self.take_state(cx, peers, source),
             Order::ChooseState => self.choose_state(cx, now),

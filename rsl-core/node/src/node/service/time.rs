@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use super::Service;
 use crate::node::context::Context;
-use crate::node::peers::Peers;
 use crate::service_data::Time;
 use crate::shared::{LatestClock, MajorityClock, Offset};
 use crate::types::Instant;
@@ -50,24 +49,20 @@ fn has_persisted(since: &mut Option<Instant>, holds: bool, now: Instant) -> bool
 }
 
 impl Service {
-    pub(super) fn watch_clocks(&mut self, cx: &mut Context, peers: Peers<'_>, now: Instant) {
-        self.update_majority_clock(cx, peers, now);
+    pub(super) fn watch_clocks(&mut self, cx: &mut Context, now: Instant) {
+        self.update_majority_clock(cx, now);
         self.report_skew(cx, now);
     }
 
     /// Computes the majority's clock from the members' reports, and passes it to the other threads.
-    fn update_majority_clock(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
+    fn update_majority_clock(&mut self, cx: &Context, now: Instant) {
         let own = cx.settings.engine.member;
         let heard = &self.heard;
         let voters = || cx.members.voters().map(|node| node.id);
-        // A member with an earlier release does not report its clock, so assume that its clock equals this
-        // replica's.
-        let shares_own_clock = |member| member == own || peers.links.is_earlier_release(member);
-        let other_reports =
-            voters().filter(|member| !shares_own_clock(*member)).filter_map(|member| heard.get(&member));
+        let other_reports = voters().filter(|member| *member != own).filter_map(|member| heard.get(&member));
         let other_clocks: Vec<_> =
             other_reports.map(|heard| Offset::from_reading(Time(heard.report.clock), heard.at)).collect();
-        let own_clock_count = voters().filter(|member| shares_own_clock(*member)).count();
+        let own_clock_count = usize::from(voters().any(|member| member == own));
         let quorum = voters().count() / 2 + 1;
         let clocks = LatestClock::clocks(&other_clocks, self.clock, own_clock_count, quorum);
         let time_of_set = cx.state.service.applied.lock().time;

@@ -60,10 +60,7 @@ impl CatchUp {
 
     /// Handles the successor's answer to a heartbeat. Returns true if it has caught up.
     pub(super) fn on_report(&mut self, cx: &Context, response: &HeartbeatResponse) -> bool {
-        let Some(executed) = response.executed else {
-            // The first release 1.0.0 sends neither field, so there is nothing to wait for.
-            return response.period.is_none();
-        };
+        let Some(executed) = response.executed else { return false };
         // The round is measured between the departures of two heartbeats, so distance does not lengthen it.
         let is_short = response.at.since(self.round_began_at) <= SHORT_ROUND;
         let newly_applied = self.executed.map_or(0, |before| executed.0.saturating_sub(before.0));

@@ -112,7 +112,7 @@ fn requests_and_answers_come_back_whole_or_not_at_all() {
         Answer::Failed("é".into()),
         Answer::File(8),
         Answer::Waits(Obstacle::CatchUp(vec![id])),
-        Answer::Refused(Obstacle::EarlierPrimary(id)),
+        Answer::Refused(Obstacle::LegacyPrimary(id)),
     ] {
         round_trip(&answer, &answer.encode().unwrap(), Answer::decode);
     }

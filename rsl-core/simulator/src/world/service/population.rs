@@ -225,7 +225,7 @@ impl Population {
                 format!("node {node} writes {time:?}, which only a minority of the clocks shows"),
             )),
             Ok(time) => Ok(Admission::Admitted(time)),
-            Err(TooEarly::Clocks | TooEarly::Keys { .. }) => Ok(Admission::TooEarly),
+            Err(TooEarly::Clocks) => Ok(Admission::TooEarly),
             Err(TooEarly::Version { .. }) => {
                 // The client sends a command that needs no particular version instead.
                 *payload = without_version(std::mem::take(payload));
@@ -275,14 +275,9 @@ impl Population {
             _ => Some([2; 32]),
         };
         let min_version = 0;
-        let mut admit = |key| {
-            let read_clocks = || (self.wall_time(node, attempt.now), local);
-            core.admit((min_version, Kind::Keyed(key)), shared, read_clocks)
-        };
-        match admit(Key { request: request_hash, ..key_without_hash }) {
-            Err(TooEarly::Keys { .. }) => admit(key_without_hash).ok(),
-            admitted => admitted.ok(),
-        }
+        let key = Key { request: request_hash, ..key_without_hash };
+        let read_clocks = || (self.wall_time(node, attempt.now), local);
+        core.admit((min_version, Kind::Keyed(key)), shared, read_clocks).ok()
     }
 
     /// The request of `write`, or of `checkpoint` if the payload asks for one.

@@ -201,15 +201,15 @@ fn submit(set: &mut Set, edit: &Edit, bar: &ProgressBar) -> Result<Wanted, Strin
 /// Explains why the set refuses an edit, and what the operator can do.
 fn refusal(edit: &Edit, obstacle: &Obstacle) -> String {
     match (obstacle, edit) {
-        (Obstacle::NoMajority(_) | Obstacle::Apart(_), _) => {
+        (Obstacle::NoMajority(_), _) => {
             format!("{obstacle} (--force makes the change all the same)")
         }
-        (Obstacle::EarlierRelease(_), Edit::Add(_) | Edit::Set(_)) => format!(
+        (Obstacle::LegacyMembers(_), Edit::Add(_) | Edit::Set(_)) => format!(
             "{obstacle}. So a new member votes at once: first remove the members that are down, and then add one member at a time with \
              `rsl member add --voting`"
         ),
-        (Obstacle::EarlierRelease(_), _) => format!("{obstacle}: swap it to this library first"),
-        (Obstacle::EarlierPrimary(primary), _) => {
+        (Obstacle::LegacyMembers(_), _) => format!("{obstacle}: swap it to this library first"),
+        (Obstacle::LegacyPrimary(primary), _) => {
             format!("{}; then run this command again", legacy_primary_error(*primary))
         }
         _ => obstacle.to_string(),

@@ -11,7 +11,6 @@ use crate::node::context::Context;
 use crate::node::member::Member;
 use crate::node::right_to_vote::generations::Held;
 use crate::node::right_to_vote::summaries::MAX_CHECKSUMS;
-use crate::state_check::History;
 use crate::types::{Decree, Instant};
 use crate::wire::{Announcement, Message, Refusal, Statement, Summary, VotingStatus};
 
@@ -50,21 +49,8 @@ pub(super) fn refresh_caller(cx: &Context, caller: &mut Caller, summary: &Summar
 }
 
 /// Combines the hashes that a sender has reported into one list, ordered by decree.
-fn sorted_sample(
-    history: &History,
-    statement: Option<&Statement>,
-    checksums: Vec<(Decree, u64)>,
-) -> Vec<(Decree, u64)> {
-    let mut sample: Vec<(Decree, u64)> = match statement {
-        Some(statement) => statement.history.iter().copied().chain(checksums).collect(),
-        // Add 1 to each checksum, so that the sample does not start with 0. A leading 0 would mean that the
-        // values are history hashes from which a replica may continue hashing. The offset does not affect
-        // comparisons, which use only the differences between checksums.
-        None => {
-            let comparable = history.since_change(checksums);
-            comparable.into_iter().map(|(decree, checksum)| (decree, checksum.wrapping_add(1))).collect()
-        }
-    };
+fn sorted_sample(statement: &Statement, checksums: Vec<(Decree, u64)>) -> Vec<(Decree, u64)> {
+    let mut sample: Vec<(Decree, u64)> = statement.history.iter().copied().chain(checksums).collect();
     sample.sort_unstable();
     sample.dedup();
     sample
@@ -81,29 +67,25 @@ impl Member {
         statement: Option<&Statement>,
         checksums: Vec<(Decree, u64)>,
     ) {
-        let Some(caller) = arrival.caller else { return };
+        let (Some(caller), Some(statement)) = (arrival.caller, statement) else { return };
         // If the first message on a connection is a refusal, `caller` is only the member's last known
         // process. A replica of another set may have taken over the address since then.
-        let is_from_other_process = statement.is_some_and(|stated| stated.incarnation != caller.incarnation);
-        if is_from_other_process || !arrival.is_of_set {
-            return;
-        }
-        let has_no_hashes = statement.is_none() && checksums.is_empty();
-        if has_no_hashes || checksums.len() > MAX_CHECKSUMS {
+        let is_from_other_process = statement.incarnation != caller.incarnation;
+        if is_from_other_process || !arrival.is_of_set || checksums.len() > MAX_CHECKSUMS {
             return;
         }
 
         let history = cx.state.history.lock();
         let differences = &mut self.summaries.differences;
-        let sample = sorted_sample(&history, statement, checksums);
+        let sample = sorted_sample(statement, checksums);
         differences.make_room(caller.member, &cx.members, &cx.settings.engine.limits);
         differences.hear(now, caller.member, caller.incarnation, sample);
         differences.compare(now, |decree| history.after(decree));
 
         // A serving member of a later configuration speaks for a majority. If its history differs, this
         // replica's is the wrong one.
-        let speaks_for_majority = statement
-            .is_some_and(|stated| stated.has_majority && stated.configuration > cx.configuration_number());
+        let speaks_for_majority =
+            statement.has_majority && statement.configuration > cx.configuration_number();
         let has_same_identity =
             || caller.settled.is_some() && caller.settled == *cx.state.set_identity.lock();
         if speaks_for_majority && has_same_identity() {

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use super::recording::digest_kind;
 use crate::node::context::Context;
-use crate::node::peers::Peers;
 use crate::node::service::Service;
 use crate::node::service::rollout::offers_checkpoints;
 use crate::state_check::{AWAITED_PAUSE, Applied, MIN_DIGEST_PAUSE};
@@ -109,7 +108,7 @@ impl Service {
     }
 
     /// Tells the other threads whether the members can agree on a digest that checks this state.
-    pub(in crate::node::service) fn watch_agreement(&mut self, cx: &Context, peers: Peers<'_>, now: Instant) {
+    pub(in crate::node::service) fn watch_agreement(&mut self, cx: &Context, now: Instant) {
         let shared = &cx.state.service;
         let Some(kind) = shared.digest_kind() else { return };
         let is_like_own = |report| digest_kind(report).is_some_and(|other| kind.is_like(other));
@@ -120,9 +119,6 @@ impl Service {
         });
         shared.can_be_judged.store(can_be_judged, Ordering::Relaxed);
         let prevents_agreement = |member: &MemberId| {
-            if peers.links.is_earlier_release(*member) {
-                return true;
-            }
             let Some(report) = self.report_of(*member) else { return false };
             // A primary without a digest asks for none.
             let is_primary_without_digest =

@@ -1,4 +1,4 @@
-//! The one list of features that the legacy library or an earlier release lacks.
+//! The one list of features that the legacy library lacks.
 //!
 //! A member is *stranded* if its library lacks a feature that the set uses. An example is a legacy member in
 //! a set with IPv6 addresses. A membership change that would strand a member is refused. When a set is first
@@ -8,6 +8,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::is_too_old;
 use crate::engine::Role;
 use crate::node::context::{Context, Turn};
 use crate::node::right_to_vote::IdentityState;
@@ -226,12 +227,13 @@ impl Founding {
         *self = Founding::Over;
     }
 
-    /// Reports each member whose own messages show that its library lacks a feature that the set uses.
+    /// Reports each member whose own messages show that it is too old, or lacks a feature that the set uses.
     pub(crate) fn report_stranded(cx: &mut Context, identity: &IdentityState, now: Instant) {
         for (member, features) in identity.machine.features() {
-            if let Some(features) = features
-                && let Some(obstacles) = Founding::obstacles_for(cx, features)
-            {
+            let Some(features) = features else { continue };
+            if is_too_old(features) {
+                cx.reports.tell_too_old(now, member);
+            } else if let Some(obstacles) = Founding::obstacles_for(cx, features) {
                 cx.reports.tell_stranded(now, member, &obstacles);
             }
         }
@@ -259,7 +261,7 @@ mod tests {
     use super::*;
     use crate::types::Node;
 
-    /// "a" is a member of this release, and "A" a legacy one. "a-" has no vote, "a6" has an IPv6 address, and
+    /// "a" is a member with this library, and "A" a legacy one. "a-" has no vote, "a6" has an IPv6 address, and
     /// "a?" has the host name "six".
     fn set(text: &str) -> MemberSet {
         let node = |word: &str| {
