@@ -4,8 +4,8 @@
 //! command is encoded again, and what is then missing is a *suspect*. A *probe* replaces a suspect with a
 //! value that fits no type. If the command still decodes as before, nothing reads that value.
 //!
-//! `check_whole` goes by names alone, and probes all suspects at once. It must keep accepting what it has
-//! accepted in earlier releases. Here a type may drop some values on purpose, so each name has its own probe.
+//! `check_whole` goes by names alone, and probes all suspects at once. It must keep accepting all that a
+//! stored log holds. Here a type may drop some values on purpose, so each name has its own probe.
 //! `DroppedValues.cs` does the same in C#.
 
 use std::cell::RefCell;

@@ -99,7 +99,7 @@ pub enum CopyStep {
 pub struct CopyPosition {
     decree: Decree,
     /// The source's promised ballot. Everything that the source has executed was committed under this ballot
-    /// or a lower one. `None` if the source runs an earlier release, or may have lost its promise.
+    /// or a lower one. `None` if the source may have lost its promise.
     promised: Option<Ballot>,
     /// The version of a newer build that changed the source's store before a rollback, or 0.
     applied_by: u32,
@@ -260,8 +260,8 @@ impl<'a> Executor<'a> {
                 })?;
                 let promised = *self.state.stored.promised.lock();
                 send_state(into, write)?;
-                // Ignore a failure. Backups and earlier releases do not read the ballot, and may already have
-                // closed the connection.
+                // Ignore a failure. A backup does not read the ballot, and may already have closed
+                // the connection.
                 if let Some(promised) = promised {
                     let _ = send_ballot(promised, into);
                 }

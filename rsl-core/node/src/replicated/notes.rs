@@ -21,8 +21,7 @@ const HEAD_KEY: u32 = 0;
 const TABLE_KEY: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"RSLNOTE1";
-/// Replaces `MAGIC` while the state is certainly wrong, so that an earlier release refuses the store instead
-/// of serving it [V7-58].
+/// Replaces `MAGIC` while the state is certainly wrong [V7-58].
 const CONTRADICTED: &[u8; 8] = b"RSLNOTE2";
 /// The length of the header entry in the store's metadata (key 0), without the `StoredVerdict` at its end.
 const HEAD_LEN: usize = MAGIC.len() + StoredPosition::SIZE + 12;
@@ -78,8 +77,8 @@ fn unreadable_head() -> io::Error {
     io::Error::other("note 0 is damaged, or of a later release")
 }
 
-/// Reads the `StoredVerdict` at the end of the header entry (key 0) of the store's metadata. Earlier releases
-/// do not write that part.
+/// Reads the `StoredVerdict` at the end of the header entry (key 0) of the store's metadata. The entry may
+/// end before that part.
 fn read_verdict(head: &[u8]) -> io::Result<StoredVerdict> {
     let verdict = head.get(HEAD_LEN..).unwrap_or_default();
     let (applied_by, tail) = verdict.split_first_chunk().unwrap_or((&[0; 4], &[]));
@@ -231,7 +230,7 @@ mod tests {
         }
     }
 
-    /// Release 1.2.0 writes these bytes into a store that contradicts the log.
+    /// A store that contradicts the log has these bytes.
     #[test]
     fn a_stored_verdict_keeps_its_bytes() {
         let (decree, digest) = (4_u64.to_le_bytes(), 5_u64.to_le_bytes());

@@ -3,7 +3,7 @@
 //! The table of clients is limited. Of an evicted (*forgotten*) client, only an upper bound of its request
 //! numbers remains. A request up to that bound may be a duplicate, and is refused.
 //!
-//! Checkpoints of earlier releases lack those bounds, so members can disagree about them. At the first
+//! A stored checkpoint may lack some of those bounds, so members can disagree about them. At the first
 //! `Kind::Checked` request in the log, every member therefore moves its bounds to `Clients::earlier` and
 //! begins an empty list. Execution uses only the new list, and a leader checks both before it proposes.
 //!
@@ -81,7 +81,7 @@ pub struct Clients {
     /// The clients that were evicted since the first `Kind::Checked` request, or all if there was none yet.
     forgotten: Forgotten,
     /// The clients that were evicted before the first `Kind::Checked` request. Execution must not depend on
-    /// this field, because it can differ between members: an earlier release's checkpoint leaves it
+    /// this field, because it can differ between members: a checkpoint without the bounds leaves it
     /// incomplete.
     earlier: Option<Forgotten>,
     pub(crate) keys: Keys,

@@ -34,8 +34,8 @@ pub struct DigestRecord {
 }
 
 impl DigestRecord {
-    /// The length of the short encoding of a `DigestRecord`, which release 1.1.0 can read. It is used if
-    /// `basis` is `Basis::Majority` and `scheme` is 0.
+    /// The length of the short encoding of a `DigestRecord`. It is used if `basis` is `Basis::Majority` and
+    /// `scheme` is 0.
     const SHORT: usize = 20;
 
     pub(crate) fn encode(self) -> Vec<u8> {

@@ -20,14 +20,13 @@ const RESET_TIME: u8 = 6;
 const KEYED: u8 = 7;
 const KEYED_WITH_REQUEST: u8 = 8;
 /// A request of kind `ALARM` that holds one of these markers instead of a command asks the members to compute
-/// a digest. An earlier release ignores the marker.
+/// a digest.
 const CHECK: &[u8] = b"RSLCHECK";
 const DEMANDED_CHECK: &[u8] = b"RSLCHECK!";
 /// A request of kind `ALARM` that holds this prefix and a position orders the members to skip the command at
 /// that position.
 const SKIP: &[u8] = b"RSLSKIP!";
-/// A request of kind `ALARM` with this prefix holds a `DigestRecord`. Release 1.1.0 reads only the short
-/// encoding of a `DigestRecord`, and treats the long encoding as a plain alarm.
+/// A request of kind `ALARM` with this prefix holds a `DigestRecord`, in its short or its long encoding.
 const DIGEST: &[u8] = b"RSLAGREE";
 /// A request of kind `ALARM` with this prefix and a decree says that the commands up to that decree need no
 /// check for unknown fields.

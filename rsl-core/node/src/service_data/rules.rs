@@ -10,7 +10,7 @@ use rsl_core_storage::SAVED_BY;
 use super::{Clients, Position, Time};
 
 /// Begins the checkpoint section that holds the `Rules` and precedes the table of clients. The section is
-/// left out if the `Rules` have their default value, so that earlier releases can read the checkpoint.
+/// left out if the `Rules` have their default value.
 const MAGIC: &[u8; 8] = b"RSLAPP04";
 
 /// The part of the replicated state, outside the application, that decides how commands are applied.

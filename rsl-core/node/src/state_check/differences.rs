@@ -83,7 +83,7 @@ impl Differences {
     }
 
     /// Drops the peers' checksums after a membership change, except for members that are known to differ.
-    /// Earlier releases do not hash membership changes, so checksums cannot be compared across one.
+    /// A peer's `Summary::checksums` reach back only to the last such change.
     pub(crate) fn forget_checksums(&mut self, members: &MemberSet) {
         self.peers.retain(|member, peer| peer.different.is_some() && members.contains(*member));
     }

@@ -129,14 +129,14 @@ impl History {
         )
     }
 
-    /// Removes from `sample` the hashes that precede the last membership change. Earlier releases do not hash
-    /// membership changes, so hashes cannot be compared across such a change.
+    /// Removes from `sample` the hashes that precede the last membership change, because
+    /// `Summary::checksums` covers only the current configuration.
     pub(crate) fn since_change(&self, mut sample: Vec<(Decree, u64)>) -> Vec<(Decree, u64)> {
         sample.retain(|(decree, _)| *decree >= self.unchanged_from);
         sample
     }
 
-    /// A sample of the history hashes that members of any release can compare with their own.
+    /// A sample of the history hashes for `Summary::checksums`.
     pub(crate) fn sample(&self) -> Vec<(Decree, u64)> {
         self.since_change(
             self.hashes_at(self.sums.sample().into_iter().map(|(at, _)| at).chain([self.unchanged_from])),

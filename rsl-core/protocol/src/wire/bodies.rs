@@ -90,8 +90,7 @@ bodies! {
         /// A chosen decree that the member's log holds durably. 0 while the member may not vote.
         pub held: Decree,
         /// Hashes of the member's committed history, taken at several decrees of its current configuration,
-        /// in ascending order. They are sent for the benefit of earlier releases, which cannot read
-        /// `statement`.
+        /// in ascending order. The receiver compares them together with the hashes in `statement`.
         pub checksums: Vec<(Decree, u64)>,
         /// If not 0, the member's files were deleted, and it needs to copy a checkpoint at this decree or
         /// later.
@@ -276,8 +275,7 @@ bodies! {
         pub ballot: Option<u64>,
         /// Replaces `held` if the receiver has reported the decree since its last start, and its directory is
         /// not in doubt. The receiver compares this decree with its *present* log, which may have grown since
-        /// startup. It is a separate field because earlier releases always compare `held` with the log at
-        /// startup, and would take a grown log for an old copy.
+        /// startup.
         pub held_in_this_run: Option<Decree>,
         /// True if the identity of the sender's set is not final yet, and the sender's history extends the
         /// receiver's history. Present only if `refusal` is `OtherSet` [V7-48].

@@ -16,8 +16,7 @@ use crate::types::{MAX_MEMBER_SET_COOKIE, MemberId, MemberSet, Node, ProtocolVer
 const MAGIC: &[u8; 8] = b"RSLWISH1";
 const LAYOUT: ProtocolVersion = ProtocolVersion::V6;
 /// After the requested list, the cookie has one byte (a *mark*) for each present member, which says what the
-/// change has done to it so far. A promoted member was there before the change, but had no vote. Release
-/// 1.2.0 takes it for an unchanged one.
+/// change has done to it so far. A promoted member was there before the change, but had no vote.
 const UNCHANGED: u8 = 0;
 const ADDED: u8 = 1;
 const PROMOTED: u8 = 2;
@@ -86,8 +85,7 @@ impl MemberSet {
     }
 
     /// Returns the current members, without the members and the vote that the [pending change](Self::wish)
-    /// has added. If release 1.1.0 wrote the cookie, returns all members, because it does not record
-    /// additions.
+    /// has added. Returns all members if the cookie has no marks.
     #[must_use]
     pub fn before_wish(&self, number: u32) -> Option<MemberSet> {
         let (wanted, marks) = self.read_wish(number)?;
@@ -303,7 +301,7 @@ mod tests {
         let mut standby = present.clone();
         standby.nodes[2] = standby.nodes[2].voting(false);
         let promoted = present.with_wish_from(5, &set(&[1, 4], "").nodes, &standby).unwrap();
-        assert_eq!(promoted.read_wish(5).unwrap().1, [0, 0, 2][..], "release 1.2.0 looks only for a 1");
+        assert_eq!(promoted.read_wish(5).unwrap().1, [0, 0, 2][..]);
         assert_eq!((promoted.wish(5), promoted.before_wish(5)), (recorded.wish(5), Some(standby)));
         let moved = MemberSet { nodes: set(&[7], "").nodes, ..recorded.clone() };
         assert_eq!(

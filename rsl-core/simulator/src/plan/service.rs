@@ -77,7 +77,7 @@ pub(crate) enum Incident {
     Stray { node: usize },
     /// The operator has a sound member take the state of another one.
     NeedlessRepair,
-    /// An earlier release has written a time that is years ahead.
+    /// The log has a time that is years ahead.
     TimeAhead,
     /// A new build, mostly with a flaw, is rolled out and back, again and again.
     BadRelease(Flaw),

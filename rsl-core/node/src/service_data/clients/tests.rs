@@ -52,7 +52,7 @@ fn first_layout(answer: &[u8]) -> Vec<u8> {
     [b"RSLAPP01", [1, 7, 3, answer.len() as u64].map(u64::to_le_bytes).as_flattened(), answer].concat()
 }
 
-/// Members of earlier releases can load the checkpoint as long as nobody is forgotten.
+/// A checkpoint has this layout as long as nobody is forgotten.
 #[test]
 fn the_first_layout_is_read_and_written() {
     let clients = Clients::load(&mut &first_layout(b"yes")[..]).unwrap().0;
@@ -90,7 +90,7 @@ fn a_checkpoint_has_as_many_fingerprints_as_fit() {
     assert_eq!(saved(&clients), [b"RSLAPP01", records.as_flattened(), b"yes"].concat());
 }
 
-/// A key without the hash of a request has the bytes of release 1.2.0 [V7-62].
+/// A key without the hash of a request has the shorter form [V7-62].
 #[test]
 fn the_notes_of_keys_keep_their_bytes() {
     let numbers = |all: &[u64]| all.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();

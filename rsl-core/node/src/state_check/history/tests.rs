@@ -75,7 +75,7 @@ fn a_member_that_is_behind_can_compare_the_answer_to_its_statement() {
 
 /// [V7-47]
 #[test]
-fn changes_of_the_members_count_except_beside_earlier_releases() {
+fn changes_of_the_members_count_except_in_the_checksums_of_a_summary() {
     let changed = |member| {
         let (id, ip, host_name) = (MemberId::from_number(member), [10, 0, 0, 1].into(), "".into());
         let nodes = vec![Node { id, ip, rsl_port: 1, learn_port: 2, app_port: 0, host_name }];

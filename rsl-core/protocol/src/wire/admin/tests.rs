@@ -17,7 +17,7 @@ fn round_trip<T: PartialEq + std::fmt::Debug>(
 
 /// [XFER-52]
 #[test]
-fn an_earlier_release_reads_a_copy_as_the_request_that_it_knows() {
+fn a_copy_begins_with_the_bytes_of_its_short_form() {
     for (at_least, earlier) in [(Some(Decree(9)), Request::State(Decree(9))), (None, Request::Backup)] {
         let bytes = Request::copy(at_least, Duration::from_secs(5), true).encode().unwrap();
         assert_eq!(Request::decode(&bytes), Ok(Request::Copy { at_least, pause_ms: 1250, is_spare: true }));
