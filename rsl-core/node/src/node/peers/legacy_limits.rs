@@ -261,7 +261,7 @@ mod tests {
     use super::*;
     use crate::types::Node;
 
-    /// "a" is a member with this library, and "A" a legacy one. "a-" has no vote, "a6" has an IPv6 address, and
+    /// "a" runs this library, and "A" the legacy one. "a-" has no vote, "a6" has an IPv6 address, and
     /// "a?" has the host name "six".
     fn set(text: &str) -> MemberSet {
         let node = |word: &str| {
