@@ -234,7 +234,9 @@ impl Plan {
             let at = error.span().map_or(0, |span| span.start);
             let start = text[..at].rfind('\n').map_or(0, |end| end + 1);
             let line = text[start..].lines().next().unwrap_or_default();
-            format!("{}\nthe line is {line:?}", error.to_string().trim_end())
+            // The error quotes the line as it is, which hides an invisible character.
+            let escaped = if line.is_ascii() { String::new() } else { format!(" in {line:?}") };
+            format!("{}{escaped}", error.to_string().trim_end())
         })?;
         plan.version = protocol.unwrap_or(plan.version);
         plan.check()?;
@@ -266,6 +268,12 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_shows_an_invisible_character() {
+        let error = Plan::parse("title =\u{A0}1", None).unwrap_err();
+        assert!(error.ends_with(r#" in "title =\u{a0}1""#), "{error}");
+    }
 
     #[test]
     fn a_plan_is_read_with_its_defaults() {
