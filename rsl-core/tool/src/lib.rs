@@ -1,5 +1,5 @@
-//! The operator's commands of the program `rsl`, which the package `rsl-cli` builds. This crate is an internal
-//! part of that program, and its interface may change in any release.
+//! The operator's commands of the program `rsl`, which the package `rsl-cli` builds. This crate is an
+//! internal part of that program, and its interface may change in any release.
 //!
 //! | folder | job |
 //! |---|---|

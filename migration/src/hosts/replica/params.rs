@@ -58,8 +58,8 @@ impl SettingArgs {
     }
 }
 
-/// The settings that get a flag here. Those for TLS have theirs in [`TlsArgs`](rsl_tool::common::tls::TlsArgs),
-/// and those of `Replicated` do not apply to a host.
+/// The settings that get a flag here. Those for TLS have theirs in
+/// [`TlsArgs`](rsl_tool::common::tls::TlsArgs), and those of `Replicated` do not apply to a host.
 fn settings_with_flags() -> impl Iterator<Item = &'static Setting> {
     ALL.iter().filter(|setting| !setting.is_for_tls() && setting.group != Group::Replicated)
 }
