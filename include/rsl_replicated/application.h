@@ -74,7 +74,7 @@ template <class S> inline constexpr bool is_serialized = !has_load<S> && !has_sa
 template <class S> using ChoosesCopy = Is<SavedCopy, typename S::Snapshot>;
 template <class S> inline constexpr bool chooses_copy = compiles<void, ChoosesCopy, S>;
 
-// The type of the result decides, so that a member of an earlier program cannot match by its name.
+// The type of the result decides, so that an unrelated member of the state cannot match by its name.
 template <class S> using ChangesDigest = Is<DigestChange, std::decay_t<decltype(lvalue<S>().digest_changed_in_service_version())>>;
 template <class S> inline constexpr bool changes_digest = compiles<void, ChangesDigest, S>;
 

@@ -82,7 +82,7 @@ template <class T> inline constexpr bool is_number = std::is_arithmetic_v<T> || 
     std::is_same_v<T, Int128> || std::is_same_v<T, Uint128>;
 template <class T> inline constexpr bool may_be_absent = compiles<void, IsOptional, T> || compiles<void, IsOwner, T>;
 
-// Release 1.1.0 had scheme 0.
+// A log may also hold digests of scheme 0, which are not comparable with these.
 inline constexpr std::uint32_t digest_scheme = 2;
 // The most structs and pairs that are saved inside each other. The stack of a callback has room for them.
 inline constexpr int max_depth = 4096;
@@ -263,7 +263,7 @@ template <bool of_state> struct NumberWriter {
     void begin(std::uint64_t number, std::uint64_t bytes) const {
         for (; bytes > 0; --bytes, number >>= 7) into->sputc(static_cast<char>(number | 0x80));
     }
-    // Release 1.1.0 refuses a number of more than ten bytes, and so does not cut it.
+    // The lower half always takes ten bytes, so a reader of 64 bits refuses the number instead of cutting it.
     void wide(Bits bits) const {
         begin(bits.low, 10);
         (*this)(bits.high);
@@ -295,7 +295,7 @@ inline Number read_number(std::streambuf& from, bool may_be_wide = false) {
 template <class T, class Sink> void write_value(const T& value, Sink& sink);
 
 // A struct is the number and the bytes of each value that is not blank, and then a zero. In a state, the length of that zero tells how many
-// blank values have followed: none for two bytes, and up to eight. Release 1.1.0 reads any such zero, and has written one byte.
+// blank values have followed: none for two bytes, and up to eight. A zero of one byte, as in old checkpoints, does not tell.
 template <class T, class Sink> void write_struct(const T& value, Sink& sink) {
     if (sink.depth == max_depth) return sink.too_deep();
     ++sink.depth;

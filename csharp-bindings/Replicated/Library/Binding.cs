@@ -87,7 +87,7 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
             }
             catch (Exception error) when (error is not OutOfMemoryException)
             {
-                // A program that has run with an earlier release must start.
+                // This check only looks for a mistake, so its own failure must not stop a correct program.
                 return [$"The defaults in a {typeof(TCommand).Name} cannot be checked: {error.Message}"];
             }
         }

@@ -1,4 +1,4 @@
-// The state in rsl-core/tests/directories/dotnet-json-state. It uses what release 1.1.0 could save, so it must not change.
+// The state in rsl-core/tests/directories/dotnet-json-state. That checkpoint is plain JSON, and this type must not change.
 
 using System.Collections.Immutable;
 using System.Text.Json;

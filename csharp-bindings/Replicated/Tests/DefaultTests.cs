@@ -165,7 +165,7 @@ static partial class DefaultTests
         await StartsWithoutWarning<Takes<Unaffected>>();
     }
 
-    /// <summary>Members with an earlier release apply the same log.</summary>
+    /// <summary>A replay of the log must give the state that the set has had.</summary>
     [Test]
     static async Task AJsonStateWarnsAndReadsCommandsAsBefore()
     {

@@ -140,7 +140,7 @@ static class TypeTests
         league.Ranks.UnionWith(["x", "y"]);
         Equal("y", Copy(league, isPlain: false).Ranks.Min);
 
-        // Release 1.1.0 has saved no comparers.
+        // Plain JSON holds no comparers.
         Holder<Box<Listing>> earlier = new();
         earlier.Load(new MemoryStream("""{"Value":{"Status":"Closed","Numbers":[2,1]}}"""u8.ToArray()));
         Equal(2, earlier.Data.Value!.Numbers.Min);
@@ -358,7 +358,7 @@ static class TypeTests
 
     static ulong Digest<T>(T value) => new Holder<Box<T>> { Data = { Value = value } }.Digest();
 
-    /// <summary>Saves a value, and loads it as another type. Plain JSON is what release 1.1.0 may read.</summary>
+    /// <summary>Saves a value, and loads it as another type. Plain JSON has no magic.</summary>
     static TLater Changed<T, TLater>(T value, bool keepsDigest = true, bool? isPlain = null)
     {
         (Holder<Box<T>> saved, Holder<Box<TLater>> loaded) = (new() { Data = { Value = value } }, new());

@@ -86,7 +86,7 @@ static class UpgradeTests
         }
         Contains("Name, and it is required", await Refusal<List<WithInitializer>>(new Exact<List<ValueTuple>>([default])));
         Equal(null, new Exact<List<Titled>>([new("a") { Title = null }]).Into<Exact<List<Titled>>>().Data[0].Title);
-        Contains("Sparse.Limit, and release 1.1.0", await Refusal<List<Sparse>>(new Frozen<List<NameOnly>>([new("a")])));
+        Contains("Sparse.Limit, and a JsonState", await Refusal<List<Sparse>>(new Frozen<List<NameOnly>>([new("a")])));
     }
 
     [Test]

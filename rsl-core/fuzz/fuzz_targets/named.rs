@@ -9,7 +9,7 @@ use rsl_core::types::Ballot;
 use rsl_core_fuzz::sealed;
 use rsl_core_protocol::wire::{Announcement, Kind, Message, Named, lane_trailer, offered_lane};
 
-/// A message of an earlier release lacks the fields that were added since, and is sent again with them.
+/// A message may end before its optional fields, and is encoded again with them.
 const MAX_ADDED_BYTES: usize = 64;
 
 fuzz_target!(|data: &[u8]| {

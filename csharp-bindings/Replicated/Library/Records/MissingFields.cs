@@ -39,7 +39,7 @@ internal sealed class MissingFields(RecordJson json, object? initial)
         {
             if (field.MayBeLeftOut && !Equals(field.Info.GetValue(stated), field.Info.GetValue(RuntimeHelpers.GetUninitializedObject(shape.Type))))
             {
-                throw Refusal(shape, field, "release 1.1.0 may have left it out as zero or null. "
+                throw Refusal(shape, field, "a JsonState may have left it out as zero or null. "
                     + "Make that its default value. If the field is new, remove its [JsonIgnore]");
             }
             Check(shape, loaded, field);

@@ -1,4 +1,4 @@
-//! A secondary's subscription to its primary. A legacy primary, or a primary of an earlier release, does not
+//! A secondary's subscription to its primary. A legacy primary does not
 //! answer `Subscribe`.
 //!
 //! A subscriber gets [heartbeats](super::heartbeats) that need no disk write, is told at once which votes are

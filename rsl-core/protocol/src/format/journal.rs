@@ -42,8 +42,8 @@ pub const fn journal_id(number: u64) -> u64 {
 }
 
 /// Metadata about a journal file and its neighbours, which recovery uses to detect a missing or truncated
-/// file. The metadata is stored as a journal entry with empty `bytes`. Earlier releases interpret such an
-/// entry as the clean shutdown of an unknown replica.
+/// file. The metadata is stored as a journal entry with empty `bytes`. That is also the form of a clean
+/// shutdown, of a replica that does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileNote {
     /// This file has at least this many bytes.

@@ -15,8 +15,8 @@ use crate::types::{Decree, DirectoryId, ProtocolVersion, SetClaim, SetId, SetPro
 /// The first bytes of the trailer.
 const MAGIC: &[u8; 8] = b"RSLHELLO";
 /// The magic bytes before the `Statement`, which describes the sender's configuration and history. The
-/// `Statement` is placed after the trailer's checksum, because earlier releases would mistake extra bytes
-/// inside the trailer for a `LaneAddress`.
+/// `Statement` is placed after the trailer's checksum, because extra bytes inside the trailer would be read
+/// as a `LaneAddress`.
 const STATEMENT_MAGIC: &[u8; 8] = b"RSLSTATE";
 /// The size of the fields that every announcement has.
 const MIN_SIZE: u16 = 161;
@@ -26,8 +26,8 @@ const PASSED_SIZE: u16 = 8;
 const NOT_PASSED: Decree = Decree(u64::MAX);
 /// The size of the address of a lane (an additional, faster connection).
 const LANE: u16 = 32;
-/// The encoded size of the voting status, which is the last field. It is shorter than a `LaneAddress`, so
-/// earlier releases cannot confuse the two.
+/// The encoded size of the voting status, which is the last field. It is shorter than a `LaneAddress`, so the
+/// size tells the two apart.
 const VOTING_STATUS_SIZE: u16 = 16;
 /// Encodes `VotingStatus::InDoubt`, which means that the member may not vote. The value takes the place of
 /// the field `generation`.
@@ -47,7 +47,7 @@ pub struct Announcement {
     /// The sender's features, one bit each, up to bit 31.
     pub features: u64,
     /// The maximum length of a vote that the sender accepts. It is encoded in the upper 32 bits of the
-    /// features. Earlier releases do not send it.
+    /// features. Zero there means `None`.
     pub max_vote_len: Option<NonZeroU32>,
     /// A random number that identifies the process.
     pub incarnation: u64,
@@ -61,20 +61,17 @@ pub struct Announcement {
     pub rsl_port: u16,
     /// The port on which the sender serves its log.
     pub learn_port: u16,
-    /// In a StatusResponse: the vote that the sender proposed for this decree is chosen. Only earlier
-    /// releases read this field.
+    /// In a StatusResponse: the vote that the sender proposed for this decree is chosen. Receivers ignore it,
+    /// and it keeps its place in the format.
     pub passed: Option<Decree>,
     /// The sender's end of a lane (an additional, faster connection) that the sender offers or accepts on
     /// this connection.
     pub lane: Option<LaneAddress>,
-    /// Whether the sender may vote. Earlier releases do not send this field, and do not understand
-    /// [`Summary`](super::Named::Summary) messages either.
+    /// Whether the sender may vote.
     pub voting_status: Option<VotingStatus>,
-    /// The sender's configuration, and hashes of its committed history. Earlier releases do not send this
-    /// field.
+    /// The sender's configuration, and hashes of its committed history.
     pub statement: Option<Statement>,
-    /// Further facts about the sender, which are sent only if `statement` is present. Releases before 1.2.0
-    /// do not send them.
+    /// Further facts about the sender, which are sent only if `statement` is present.
     pub supplement: Option<Supplement>,
 }
 

@@ -146,7 +146,8 @@ macro_rules! bodies {
 pub(super) use bodies;
 
 /// A struct that is embedded in the middle of a message. Fields that were added to the struct later must be
-/// encoded elsewhere, because earlier releases expect the rest of the message directly after the old fields.
+/// encoded elsewhere, because the previous release expects the rest of the message directly after the old
+/// fields.
 pub(super) trait Body: Sized {
     fn put_without(&self, left_out: &[&str], out: &mut BytesMut);
     fn read_without(left_out: &[&str], from: &mut Reader<'_>) -> Result<Self, DecodeError>;
@@ -263,8 +264,8 @@ impl<A: Field, B: Field> Field for (A, B) {
 }
 
 /// An `Option` is encoded as a flag byte, followed by the value if there is one. If the message ends before
-/// the flag, as messages from earlier releases do, the field decodes as `None`. An `Option` must therefore be
-/// at the end of a body, and never in a list.
+/// the flag, as that of a release without the field does, the field decodes as `None`. An `Option` must
+/// therefore be at the end of a body, and never in a list.
 impl<T: Field> Field for Option<T> {
     fn size(&self) -> usize {
         1 + self.as_ref().map_or(0, T::size)

@@ -305,7 +305,7 @@ impl Workstation {
                     return Ok(());
                 }
 
-                // A replica of an earlier release ignores the mark of an incomplete directory.
+                // Even without its mark, an incomplete directory must not start as a set.
                 let has_identity = read_lineage(&**disk, member_dir).is_ok_and(|lineage| lineage.is_some());
                 let lacks_checkpoint =
                     Listing::read(&**disk, member_dir).is_ok_and(|found| found.checkpoints.is_empty());

@@ -151,8 +151,9 @@ impl Replay<'_> {
         let mut known = checkpoints.iter().copied().chain(self.listing.copy_marks());
         let adjacent = known.find(|checkpoint| (previous_decree..=vote.decree()).contains(checkpoint));
 
-        // Earlier releases wrote no marker file. So a copied checkpoint may have existed at any decree before
-        // the oldest remaining checkpoint, which matters if the replay has begun before that one.
+        // In an old directory, a copy has no marker file. So a copied checkpoint may have existed at any
+        // decree before the oldest remaining checkpoint, which matters if the replay has begun before that
+        // one.
         let has_skipped_checkpoints = self.ignores_checkpoints || !self.unusable_checkpoints.is_empty();
         let oldest_later = match checkpoints.first() {
             Some(&oldest) if has_skipped_checkpoints && oldest > previous_decree => Some(oldest),

@@ -25,8 +25,7 @@ impl Directory {
     }
 
     /// Reads the progress file, which records how far the logs have reached. If the file is missing or
-    /// damaged, the result names no decree. After a restart the result is passed to
-    /// [`Engine::restore_progress`](crate::engine::Engine::restore_progress).
+    /// damaged, the result names no decree.
     ///
     /// # Errors
     /// When the disk fails.
@@ -99,7 +98,7 @@ fn overwrite(
         opened => opened?,
     };
     let bytes = progress.encode();
-    // The two extra copies of the checksum identify this release; see `last_writer`.
+    // The two extra copies of the checksum say which other files are up to date; see `last_writer`.
     file.write_at(0, &[&bytes, checksum_in(&bytes), checksum_in(&bytes)].concat()).map(|()| file)
 }
 
@@ -107,21 +106,21 @@ fn checksum_in(file: &[u8]) -> &[u8] {
     &file[Progress::SIZE - 8..Progress::SIZE]
 }
 
-/// Which release has written the progress file last.
+/// What the last writer of the progress file has kept up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastWriter {
-    /// An early release of this library that does not track generations. A generation is a counter that rises
-    /// whenever a member regains its right to vote [V7-46].
+    /// The first copy of the checksum is stale: the writer has not tracked generations. A generation is a
+    /// counter that rises whenever a member regains its right to vote [V7-46].
     Early,
-    /// A release that, like this one, records the replica's highest ballot in the identity file [V7-48].
+    /// Both copies are right: the writer has also recorded the replica's highest ballot in the identity
+    /// file [V7-48].
     This,
-    /// The release is between `Early` and `This`, or cannot be determined from the file.
+    /// The file is missing, lacks a copy, or has only the first one right.
     Unknown,
 }
 
-/// Determines which release last wrote the progress file, from the two copies of the checksum at the end of
-/// the file. An `Early` release updates neither copy. Later releases update the first copy, and only `This`
-/// also updates the second.
+/// Reads that from the two copies of the checksum at the end of the file. A writer that does not know a copy
+/// leaves it unchanged.
 pub(crate) fn last_writer(disk: &dyn Disk, directory: &Path) -> io::Result<LastWriter> {
     let file = match read_file(disk, &directory.join(PROGRESS_FILE), MAX_PROGRESS_FILE) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {

@@ -86,7 +86,7 @@ fn the_guard_stays_until_the_last_reason_ends() {
     assert!(!is_guarded(&disk));
 }
 
-/// Earlier releases wrote no guard, and left the mark of a repair in the file when it was finished.
+/// An old directory has no guard, and still has the mark of a finished repair in the file.
 #[test]
 fn a_start_corrects_the_guard() {
     for (missing, is_unfinished) in [(3, false), (4, true)] {

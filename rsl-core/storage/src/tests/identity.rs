@@ -73,8 +73,7 @@ fn set(byte: u8) -> SetId {
     SetId::from_bytes([byte; 16]).unwrap()
 }
 
-/// The longest record stays below the size that earlier releases read, and they find their part in
-/// it [V7-46].
+/// The longest record stays below the limit of the file, and begins with the first layout [V7-46].
 #[test]
 fn a_record_contains_the_identity_of_earlier_releases() {
     let disk = disk();

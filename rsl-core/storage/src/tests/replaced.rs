@@ -47,8 +47,8 @@ fn assert_whole(restored: &Restored, app: &App, case: &str) {
     assert!(before.eq(1..accepted.0), "{case}");
 }
 
-/// Every record lands on every vote of another decree. Earlier releases wrote the first replacing vote once:
-/// their logs are safe as long as that record is there.
+/// Every record lands on every vote of another decree. Old logs have the first replacing vote only once: they
+/// are safe as long as that record is there.
 #[test]
 fn no_misplaced_page_brings_replaced_votes_back() {
     for (window, copies) in [(1, 2), (3, 2), (1, 1), (3, 1)] {

@@ -181,8 +181,8 @@ fn only_chosen_votes_are_taken() {
     assert_eq!(state(&source(&records, &records[4], "3"), Until::End).as_deref(), Ok("3 other"));
 }
 
-/// The member has copied the checkpoint of decree 6 over the votes of a deposed primary. An earlier release
-/// has left no mark, and has deleted that checkpoint since [V7-21].
+/// The member has copied the checkpoint of decree 6 over the votes of a deposed primary. The directory has no
+/// mark of the copy, and that checkpoint is deleted [V7-21].
 #[test]
 fn votes_below_a_copied_checkpoint_are_not_taken() {
     for witness in ["6.copied", "8.codex"] {
@@ -272,7 +272,7 @@ fn a_power_failure_leaves_no_other_history_under_the_identity() {
         for disk in [lost, kept] {
             let has_identity = matches!(read_lineage(&disk, &path("new")), Ok(Some(_)));
             let lacks_checkpoint = disk.get(&path("new/2.codex")).is_none();
-            // A replica of an earlier release ignores the mark.
+            // The directory must be safe even without the mark.
             assert!(!(lacks_checkpoint && has_identity) || start_new(&disk.fork()).is_err(), "{calls} calls");
             if lacks_checkpoint || is_being_restored(&disk, &path("new")).unwrap() {
                 assert_eq!(restore_until(&disk, until), Ok(set), "{calls} calls");

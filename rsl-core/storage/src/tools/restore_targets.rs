@@ -182,7 +182,7 @@ fn may_overwrite(
     }
 }
 
-/// The mark alone does not prove this, because replicas before release 1.5.0 start despite it.
+/// The mark alone does not prove this, because a program that does not know the mark may have run here.
 fn has_only_files_of_a_restore(disk: &dyn Disk, directory: &Path, listing: &Listing) -> io::Result<bool> {
     let is_written_by_restore = |name: &str| match FileName::parse(name) {
         // Only a replica that starts without a checkpoint writes `0.log`.
@@ -205,8 +205,8 @@ fn has_only_files_of_a_restore(disk: &dyn Disk, directory: &Path, listing: &List
     })
 }
 
-/// A restore before release 1.5.0 sets no mark. It begins either with the set's identity or with the
-/// temporary checkpoint, and ends when the checkpoint gets its name.
+/// An interrupted restore in an old directory has no mark. It begins either with the set's identity or with
+/// the temporary checkpoint, and ends when the checkpoint gets its name.
 fn is_left_over_without_mark(disk: &dyn Disk, directory: &Path, listing: &Listing, decree: Decree) -> bool {
     let unfinished = format!("{}.tmp", FileName::Checkpoint(decree));
     if listing.has(&unfinished) {

@@ -124,7 +124,7 @@ internal sealed class CollectionShape : Shape
             saver.Json?.WriteEndObject();
             return;
         }
-        // Release 1.1.0 reads no list of pairs, and would reverse a stack.
+        // Plain JSON has no list of pairs, and holds a stack in the reverse order.
         if (saved.isMap || (isStack && ItemsOf(value).Skip(1).Any()))
         {
             saver.Extend();

@@ -10,7 +10,7 @@ namespace Rsl.Saving;
 
 internal sealed class Digester : Walk
 {
-    /// <summary>Release 1.1.0 had scheme 0.</summary>
+    /// <summary>A log may also hold digests of scheme 0, which are not comparable with these.</summary>
     internal const uint Scheme = 2;
 
     /// <summary>Stands for an object from which a cycle can be reached, in the hash of each object that refers to it.</summary>

@@ -14,7 +14,7 @@ namespace Rsl.Saving;
 
 internal sealed class LeafShape : Shape
 {
-    /// <summary>A converter of the service may use them for the parts of its value, as it has with release 1.1.0.</summary>
+    /// <summary>A converter of the service may use them for the parts of its value, so they are part of the stored format.</summary>
     private static readonly JsonSerializerOptions Options = ReadOnly(new()
     {
         TypeInfoResolver = new DefaultJsonTypeInfoResolver().WithAddedModifier(KeepAllFields),

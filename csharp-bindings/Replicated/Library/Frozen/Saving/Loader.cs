@@ -1,4 +1,4 @@
-// Reads what Saver has written, and the checkpoints of release 1.1.0 [V7-60].
+// Reads what Saver has written, and the plain JSON of System.Text.Json, which old checkpoints hold [V7-60].
 
 using System.Globalization;
 using System.Text;
@@ -73,7 +73,7 @@ internal sealed class Loader : Walk
     internal object? Checked(object? value, Type declared, string place)
     {
         bool losesNull = value is null && declared.IsValueType && Nullable.GetUnderlyingType(declared) is null;
-        // JsonState keeps its behaviour for the structs that earlier releases could load.
+        // A JsonState takes null for such a struct, because its checkpoints may hold that.
         return losesNull && (FillMissing is not null || ValueList.ItemOf(declared) is not null)
             ? throw new JsonException($"The checkpoint has null for {place}. Make that {Records.TypeCheck.NameOf(declared)} nullable.")
             : value;

@@ -19,7 +19,7 @@ internal sealed class Field(string name, FieldInfo info, MemberInfo owner)
 
     internal ulong NameHash { get; } = Digester.HashText(name);
 
-    /// <summary>Release 1.1.0 has not written it when it was null or zero.</summary>
+    /// <summary>Plain JSON may lack it when it is null or zero.</summary>
     internal bool MayBeLeftOut { get; } =
         owner.GetCustomAttribute<JsonIgnoreAttribute>()?.Condition is JsonIgnoreCondition.WhenWritingDefault or JsonIgnoreCondition.WhenWritingNull;
 
@@ -29,7 +29,7 @@ internal sealed class Field(string name, FieldInfo info, MemberInfo owner)
         ? new LeafShape(info.FieldType, attribute.CreateConverter(info.FieldType) ?? (JsonConverter)Activator.CreateInstance(attribute.ConverterType!)!)
         : Shape.Of(info.FieldType);
 
-    /// <summary>The serializer of release 1.1.0 has seen the converters only of such members.</summary>
+    /// <summary>The stored format uses the converters only of such members, as System.Text.Json does.</summary>
     private bool IsVisible => owner is FieldInfo { IsPublic: true } or PropertyInfo { GetMethod.IsPublic: true } || owner.IsDefined(typeof(JsonIncludeAttribute));
 }
 
@@ -244,7 +244,8 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         {
             loader.WhenComplete(mark, listener.OnDeserialized);
         }
-        // Release 1.1.0 saves a static instance and an equal object alike. Mutable objects must stay apart, or they would share later changes.
+        // Plain JSON without the mark holds a static instance and an equal object alike. Mutable objects must stay apart, or they would share later
+        // changes.
         bool isOwn = Instances.Length == 0 || place.Instance == "" || (HasMutablePart && !loader.TellsInstances);
         return isOwn ? value : InstanceLike(value, place.Instance);
     }
@@ -256,7 +257,7 @@ internal sealed class ObjectShape(Type type, Type platform) : Shape(type)
         {
             return new(IsRead: true, new Unsorted(sorted, sorted.ReadItems(loader)), IsWrapped: true, IsComplete: false);
         }
-        // Release 1.1.0 has saved no comparers. The comparer of a sample object may drop or refuse items, so they wait for the one from the
+        // Plain JSON holds no comparers. The comparer of a sample object may drop or refuse items, so they wait for the one from the
         // constructor.
         if (!isMade && Constructor.TakesOnlyFields && !loader.IsExtended && loader.Tokens.Current != JsonTokenType.Null
             && template is { Comparer: object sample, Shape: CollectionShape { CanRefill: true } shape }

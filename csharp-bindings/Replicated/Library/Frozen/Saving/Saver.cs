@@ -11,7 +11,7 @@ namespace Rsl.Saving;
 
 internal sealed class Saver : Walk
 {
-    /// <summary>Release 1.1.0 reads no deeper JSON.</summary>
+    /// <summary>Deeper JSON needs the magic.</summary>
     private const int PlainDepth = 255;
 
     /// <summary>
@@ -33,10 +33,11 @@ internal sealed class Saver : Walk
     private int copies;
     private int lastId;
 
-    /// <summary>Precedes JSON that release 1.1.0 would misread.</summary>
+    /// <summary>Precedes JSON that is not plain, which System.Text.Json would misread.</summary>
     internal static ReadOnlySpan<byte> Magic => "RSLJSON2"u8;
 
-    /// <summary>Precedes plain JSON that has a static instance, whose class may be mutable in the build that loads it. Release 1.1.0 skips it.</summary>
+    /// <summary>Precedes plain JSON that has a static instance, whose class may be mutable in the build that loads it. It is white space in
+    /// JSON.</summary>
     internal static ReadOnlySpan<byte> InstanceMark => " "u8;
 
     /// <summary>Null during the first pass, which only looks for shared objects and for what needs the extended form.</summary>

@@ -1,6 +1,6 @@
 // How the values of one type are saved, loaded and hashed [V7-60].
 //
-// The JSON is what System.Text.Json writes for the fields of an object, so release 1.1.0 reads it. Its serializer cannot run a constructor
+// The JSON is what System.Text.Json writes for the fields of an object. That serializer cannot run a constructor
 // without the right arguments, and cannot keep shared objects beside constructors. So only simple values go through it.
 
 using System.Collections;

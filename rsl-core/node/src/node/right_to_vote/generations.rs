@@ -215,7 +215,7 @@ impl Generations {
     /// remembers for that member.
     pub(crate) fn is_old(&self, caller: &Caller) -> bool {
         let Some(VotingStatus::Sound { generation, began_with }) = caller.voting_status else { return false };
-        // For a member of an earlier release, only the length of its log is known.
+        // Without the supplement, only the length of the log is known.
         let by_length = Reach { committed: began_with, newest: began_with, ballot: 0 };
         let reach = caller.supplement.map_or(by_length, |supplement| supplement.began_with);
         // If the remembered report comes from this very process, it is newer than the position at startup,
@@ -442,7 +442,7 @@ mod tests {
             .map(|(at, linked)| witness.has_shrunk(&caller, &prepare(at, linked)));
         assert_eq!(has_shrunk, [true, true, false]);
         let reminder = reminder_for(&witness, &caller);
-        assert_eq!(reminder.held, Decree::ZERO, "an earlier release would compare that with its start");
+        assert_eq!(reminder.held, Decree::ZERO, "a length alone would prove no loss");
         assert!(!generations(false).detect_loss(&reminder, reach(200, 201, 4)));
         assert!(generations(false).detect_loss(&reminder, reach(150, 151, 4)));
     }

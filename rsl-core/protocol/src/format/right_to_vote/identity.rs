@@ -23,14 +23,14 @@ const LAYOUT_AFTER_PAST: u16 = 4;
 const IDENTITY_SIZE: usize = 215;
 /// The byte range of the directory id in the file.
 const DIRECTORY_FIELD: std::ops::Range<usize> = 10..26;
-/// The largest size of the file. Earlier releases treat a longer file as damaged.
+/// The largest size of the file. A longer file counts as damaged.
 pub(super) const MAX_SIZE: usize = 4096;
 /// The maximum numbers of forks and of members that the identity file stores.
 const MAX_FORKS: usize = 16;
 pub(super) const MAX_MEMBERS: usize = 32;
 
-/// The set, member and addresses that a directory belongs to: the part of the file that every release
-/// reads [V7-25].
+/// The set, member and addresses that a directory belongs to: the part of the file that every layout
+/// has [V7-25].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Identity {
@@ -380,8 +380,8 @@ impl DirectoryRecord {
         self.met = (reader.u64("list").unwrap_or(0), reader.u64("founders").unwrap_or(0));
         self.is_provisional = match reader.u8("provisional") {
             Ok(flag) => flag != 0,
-            // A file from an earlier release lacks this flag. Derive it from whether any member was last seen
-            // running the legacy library.
+            // A file in an older layout ends before this flag. Derive it from whether any member was last
+            // seen running the legacy library.
             Err(_) => self.past.has_legacy_member(),
         };
         self.checkpoint = reader.u64("checkpoint").unwrap_or(0);
@@ -391,7 +391,7 @@ impl DirectoryRecord {
 
 /// The identity of a set, together with the identities of the earlier sets from which its history has forked.
 /// Tools write a `Lineage` in place of the regular identity file. Such a file has no directory id, so any
-/// member may start on a copy of the directory. Earlier releases treat the file as damaged and replace it.
+/// member may start on a copy of the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lineage {
     /// The identity of the set.

@@ -102,7 +102,7 @@ impl Past {
 
     /// Builds `releases` from the members' features. An entry holds one byte of features, so a member with
     /// higher bits gets a second entry. No second entry is zero, because a zero marks a legacy member. The
-    /// second entries come last, because release 1.2.0 reads a member's first entry, and a full file drops
+    /// second entries come last, because a member's first entry holds its low bits, and a full file drops
     /// the end of the list.
     #[must_use]
     pub fn releases_of(members: impl IntoIterator<Item = (MemberId, u64)>) -> Vec<u32> {
@@ -360,7 +360,7 @@ mod tests {
         assert!(error.to_string().contains("more entries than any release writes"), "{error}");
     }
 
-    /// Earlier releases take a longer file for damaged [V7-25].
+    /// A longer file counts as damaged [V7-25].
     #[test]
     fn the_fullest_record_fits_and_keeps_its_first_and_its_newest_hashes() {
         let mut record = unused();

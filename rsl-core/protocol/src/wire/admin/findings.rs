@@ -29,13 +29,13 @@ pub struct Findings {
     pub knows_position: bool,
     /// True if the timestamp of the last applied entry is well ahead of the clocks of a majority.
     pub is_time_ahead: bool,
-    /// The version and commit of the replica's library. Empty if the replica runs release 1.0.0.
+    /// The version and commit of the replica's library. Empty if the answer ends before it.
     pub release: String,
 }
 
-/// The fields that were added to `ServiceReport` after release 1.1.0. That release expects other fields
-/// directly after the report, so the report is encoded without these. They follow at the end of the answer,
-/// except `digest_took` and `has_way_back`, which tools do not get.
+/// The fields of `ServiceReport` that are not encoded with the report, because other fields have their fixed
+/// places directly after it. They follow at the end of the answer, except `digest_took` and `has_way_back`,
+/// which tools do not get.
 const LATER_FIELDS: &[&str] =
     &["state", "digest_took", "checked", "failed_digest", "max_set_version", "has_way_back"];
 
@@ -56,7 +56,7 @@ impl Findings {
         }
         put_text(&self.release, out);
 
-        // The `LATER_FIELDS`. A report without `state` has the form of release 1.1.0, which ends here.
+        // The `LATER_FIELDS`. The answer ends here if the report has no `state`.
         if let Some(report) = &self.service
             && report.state.is_some()
         {
@@ -75,7 +75,7 @@ impl Findings {
             has_stopped: Field::read(reader)?,
             is_under_repair: Field::read(reader)?,
             service: read_report(reader)?,
-            // An answer from release 1.0.0 ends here, so the following fields are optional.
+            // The following fields are optional, so the tool can still tell that a member is too old.
             knows_position: Field::read(reader).unwrap_or_default(),
             is_time_ahead: Field::read(reader).unwrap_or_default(),
             release: read_text(reader).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! Every message has its own name, and keeps the bytes that earlier releases expect.
+//! Every message has its own name, and keeps its bytes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -191,7 +191,7 @@ fn every_kind_has_its_name_and_keeps_its_bytes() {
         );
         assert_eq!(&Named::from(envelope.clone()), named);
         assert_eq!(envelope.kind(), named.kind());
-        // Earlier releases judge a connection by the envelope. They get no reminders.
+        // A replica that knows only the envelope judges a connection by it, and gets no reminders.
         let is_judged_alike = named.traits().is_answer == envelope.traits().is_answer;
         assert!(is_judged_alike || matches!(named.kind(), Kind::Reminder | Kind::ServiceAnswer), "{named:?}");
     }
@@ -218,7 +218,7 @@ fn a_parcel_arrives_whole_or_not_at_all() {
     for (named, whole) in parcels() {
         assert!(parcel::is_carrier(&whole));
         assert_eq!(Named::from(Message::Prepare(whole.clone())), named);
-        // The answer to a heartbeat ends with two fields that earlier releases do not send.
+        // The answer to a heartbeat ends with two optional fields.
         let least = whole.cookie.len() - if matches!(named, Named::HeartbeatResponse(..)) { 2 } else { 0 };
         assert_eq!(
             Named::from(Message::Prepare(Prepare { cookie: whole.cookie.slice(..least), ..whole })),
@@ -267,7 +267,7 @@ fn an_added_message_reaches_only_those_that_know_its_id() {
         let sent = parcel::pack(&header(version), number, &later());
         assert!(!sent.has_legacy_id());
         let bytes = sent.encode_announcing(None).unwrap();
-        // This decoder knows the ids of legacy replicas and earlier releases.
+        // This decoder knows only the ids of legacy replicas.
         assert_eq!(Message::decode(&bytes), Err(DecodeError::UnknownId(256)));
         let received = Message::decode_packet_payload(&extended(&bytes, b"surplus")).unwrap();
         assert_eq!((&received, read_as_later(&received)), (&sent, later()));

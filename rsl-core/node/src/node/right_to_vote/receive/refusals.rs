@@ -131,8 +131,7 @@ impl Member {
             Refusal::OldDirectory if arrival.caller.is_some_and(has_lost_identity) => {
                 answer_if_status_query(cx, from, message)
             }
-            // Do not reply. A sender that runs an earlier release would act on the reply despite its stale
-            // directory.
+            // Do not reply, so that the sender has nothing to act on with its stale directory.
             Refusal::OldDirectory => {}
             Refusal::OtherHistory => answer_if_status_query(cx, from, message),
             // The remaining refusals are those of `refuse_stranger`, which handles anonymous senders itself.

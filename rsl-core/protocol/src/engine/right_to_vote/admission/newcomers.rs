@@ -5,8 +5,8 @@
 //! Before it proposes the change, the primary gets an answer from each added member, commits a vote, and
 //! sends each added member an *introduction*. That message says that the receiver's process started before
 //! the next configuration. The committed vote proves that the next configuration has not begun. The receiver
-//! stores the introduction on disk, so that a restart does not lose it. Members of earlier releases get the
-//! same information from the primary's invitations after the change.
+//! stores the introduction on disk, so that a restart does not lose it. The primary's invitations after the
+//! change carry the same information.
 
 use std::collections::BTreeMap;
 use std::mem;

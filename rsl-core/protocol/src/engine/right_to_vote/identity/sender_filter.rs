@@ -136,15 +136,15 @@ pub struct Caller {
     /// The identity of the process's directory.
     pub directory: DirectoryId,
     /// Whether the member may vote, and the generation of its data directory (a counter that exposes stale
-    /// copies). Early releases do not announce this.
+    /// copies).
     pub voting_status: Option<VotingStatus>,
-    /// The part of the announcement that releases before 1.2.0 do not send.
+    /// The last part of the announcement, which is optional.
     pub supplement: Option<Supplement>,
     pub(super) features: u64,
     /// The port on which the process says that it listens.
     pub(super) port: u16,
     ip: Ipv4Addr,
-    /// This field and the next three come from the `Statement`, which earlier releases do not send.
+    /// This field and the next three come from the `Statement`, which is optional.
     pub(super) list: Option<MemberList>,
     /// The last configuration in which the member has accepted a log entry, or 0.
     pub(super) voted_in: u32,
