@@ -5,7 +5,7 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::learn::{LearnCanceller, LearnTimeouts, open_stream};
+use crate::learn::{LearnCanceller, LearnTimeouts, open_stream, refuse_tls_alert};
 use crate::tls::Tls;
 use crate::wire::admin::{Answer, Request};
 
@@ -37,7 +37,8 @@ pub enum Way<'a> {
 pub enum Caller {
     /// A user who has permission to open the local socket.
     Local,
-    /// The holder of an accepted certificate that has the alternative name `URI:rsl:admin`.
+    /// The holder of the set's secret, or of an accepted certificate that has the alternative name
+    /// `URI:rsl:admin`.
     Certified,
     /// A client of the learn port that has no administrator certificate.
     Other,
@@ -82,7 +83,11 @@ pub fn ask_member(
 ) -> io::Result<(Answer, Box<dyn Read>)> {
     let bytes = request.encode().map_err(io::Error::other)?;
     let timeouts = LearnTimeouts { connect: send, send, receive };
-    answer_of(open_stream(server, bytes, timeouts, canceller, tls, None)?)
+    let mut stream = open_stream(server, bytes, timeouts, canceller, tls, None)?;
+    let mut start = Vec::new();
+    stream.by_ref().take(2).read_to_end(&mut start)?;
+    refuse_tls_alert(&start)?;
+    answer_of(io::Cursor::new(start).chain(stream))
 }
 
 /// Sends a request for a copy of the replica's data, and returns a reader for the whole reply. Reads have a

@@ -16,6 +16,7 @@ use super::lane::{Attached, ReceiveError};
 use super::queue::{Packet, SendQueue};
 use super::socket::{self, Quiet};
 use super::tls::{Mode, Session, Tls};
+use super::tls_peers::NOT_ACCEPTED;
 use super::trunk::{self, NoLane};
 use crate::descriptors::NotInherited;
 use crate::engine::{ConnectionId, Direction, Origin};
@@ -295,11 +296,11 @@ impl Connection {
         self.tls.as_ref().is_some_and(|tls| !tls.is_ready())
     }
 
-    /// Returns whether this connection is still allowed under the TLS settings in `mode`.
-    pub(super) fn is_accepted(&self, mode: &Mode) -> bool {
+    /// Why this connection must end now that `tls` has the settings in `mode`, if it must.
+    pub(super) fn reason_to_end(&self, tls: &Tls, mode: &Mode) -> Option<String> {
         match &self.tls {
-            Some(tls) => tls.is_accepted(mode),
-            None => matches!(mode, Mode::Plain),
+            Some(session) => session.reason_to_end(mode),
+            None => (tls.ends_refused() && !matches!(mode, Mode::Plain)).then(|| NOT_ACCEPTED.to_owned()),
         }
     }
 
@@ -487,7 +488,8 @@ pub(super) fn refuse_client_hello(bytes: &[u8]) -> io::Result<()> {
         && u16::from_be_bytes([record_high, record_low]).checked_sub(4)
             == Some(u16::from_be_bytes([hello_high, hello_low]))
     {
-        let reason = "the peer begins a TLS handshake, but TLS is off here";
+        let reason =
+            "the peer begins a TLS handshake, but TLS is off here: it has secret_file or tls_ settings";
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
     Ok(())

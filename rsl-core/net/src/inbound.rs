@@ -80,7 +80,7 @@ impl Inbounds {
         self.open.binary_search_by_key(&token, |(known, _)| *known).ok()
     }
 
-    fn iter(&self) -> impl Iterator<Item = (&usize, &Inbound)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&usize, &Inbound)> {
         self.open.iter().map(|(token, inbound)| (token, &**inbound))
     }
 
@@ -97,7 +97,7 @@ impl Inbounds {
     }
 
     /// The tokens and addresses of the connections that meet a condition.
-    pub(super) fn select(&self, condition: impl Fn(&Inbound) -> bool) -> Vec<(usize, SocketAddrV4)> {
+    fn select(&self, condition: impl Fn(&Inbound) -> bool) -> Vec<(usize, SocketAddrV4)> {
         let selected = self.iter().filter(|(_, inbound)| condition(inbound));
         selected.map(|(token, inbound)| (*token, inbound.connection.remote)).collect()
     }

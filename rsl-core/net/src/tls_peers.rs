@@ -11,6 +11,9 @@ use super::service::PacketService;
 use super::tls::{Mode, Tls};
 use crate::types::{Instant, LogLimit};
 
+/// Why `Tls::set_end_refused` ends a connection.
+pub(super) const NOT_ACCEPTED: &str = "the changed settings do not accept the peer";
+
 /// The TLS settings of the packet service.
 #[derive(Debug)]
 pub(super) struct TlsState {
@@ -38,24 +41,27 @@ impl TlsState {
 }
 
 impl PacketService {
-    /// After the TLS settings change, closes the connections whose peers are no longer accepted. It does
-    /// nothing unless `Tls::set_end_refused` is enabled [TLS-24].
+    /// After the TLS settings change, closes the connections that must end for that, also idle ones and those
+    /// whose packets take a lane [TLS-24] [TLS-40].
     pub(super) fn close_refused_by_tls(&mut self, now: Instant, events: &mut Vec<NetEvent>) {
-        if !self.tls_state.tls.ends_refused() {
+        if self.tls_state.tls.has_mode(&self.tls_state.checked_mode) {
             return;
         }
-        let mode = self.tls_state.tls.mode();
-        if Arc::ptr_eq(&mode, &self.tls_state.checked_mode) {
-            return;
+        let tls = &self.tls_state.tls;
+        let mode = tls.mode();
+        let reason = |connection: &Connection| connection.reason_to_end(tls, &mode).map(io::Error::other);
+        let inbound: Vec<_> = (self.inbound.iter())
+            .filter_map(|(token, open)| Some((*token, open.connection.remote, reason(&open.connection)?)))
+            .collect();
+        let outbound: Vec<_> = (self.outbound.iter())
+            .filter_map(|(address, open)| Some((*address, reason(open.connection.as_ref()?)?)))
+            .collect();
+        for (token, remote, reason) in inbound {
+            self.tls_state.report(now, remote, &reason);
+            self.close_inbound(token, &Closed::Tls(reason));
         }
-        let reason = || io::Error::other("the changed settings do not accept the peer");
-        let is_refused = |connection: &Connection| !connection.is_accepted(&mode);
-        for (token, remote) in self.inbound.select(|inbound| is_refused(&inbound.connection)) {
-            self.tls_state.report(now, remote, &reason());
-            self.close_inbound(token, &Closed::Tls(reason()));
-        }
-        for address in self.outbound.addresses(|_, out| out.connection.as_ref().is_some_and(is_refused)) {
-            self.close_outbound(now, address, &Closed::Tls(reason()), events);
+        for (address, reason) in outbound {
+            self.close_outbound(now, address, &Closed::Tls(reason), events);
         }
         self.tls_state.checked_mode = mode;
         self.pending_work.has_events = true;

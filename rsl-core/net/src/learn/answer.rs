@@ -74,7 +74,12 @@ impl ReplyChannel<'_> {
 
     fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.lane {
-            Some(lane) => lane.send(bytes, &|| require_open(self.stream)),
+            Some(lane) => {
+                if let Some(tls) = &mut self.tls {
+                    tls.check_peer()?;
+                }
+                lane.send(bytes, &|| require_open(self.stream))
+            }
             None => send(self.stream, self.tls.as_deref_mut(), bytes),
         }
     }

@@ -433,10 +433,7 @@ pub fn status_with(
     };
     let mut prefix = [0; PREFIX_SIZE];
     stream.read_exact(&mut prefix).map_err(failed)?;
-    if prefix.starts_with(TLS_ALERT) {
-        let reason = "it uses TLS, and TLS is off here: give the thumbprints of the set (--tls-thumbprints), or its subjects (--tls-subjects)";
-        return Err(failed(io::Error::new(io::ErrorKind::InvalidData, reason)));
-    }
+    refuse_tls_alert(&prefix).map_err(failed)?;
     let decode = |error| LearnError::Decode { server, error };
     let length = learn::message_length(prefix, learn::MAX_RESPONSE).map_err(decode)?;
     let mut message = BytesMut::from(&prefix[..]);
@@ -449,6 +446,15 @@ pub fn status_with(
         Message::StatusResponse(response) => Ok((response, announcement)),
         _ => Err(LearnError::UnexpectedAnswer(server)),
     }
+}
+
+/// Fails if the first bytes of an answer are those of a server with TLS, which rejects a plain request.
+pub(crate) fn refuse_tls_alert(start: &[u8]) -> io::Result<()> {
+    if start.starts_with(TLS_ALERT) {
+        let reason = "it uses TLS, and TLS is off here: give the secret of the set (--secret-file), its thumbprints (--tls-thumbprints), or its subjects (--tls-subjects)";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    }
+    Ok(())
 }
 
 /// Whether a call on a blocking socket has timed out. The error for a timeout differs between operating

@@ -20,12 +20,12 @@ mod server;
 mod transfer_limit;
 
 pub(crate) use answer::is_query;
-pub(crate) use client::open_stream;
 pub use client::open_through;
 pub use client::{
     LearnCanceller, LearnError, LearnStream, LearnTimeouts, open, open_with, status, status_announced,
     status_with,
 };
+pub(crate) use client::{open_stream, refuse_tls_alert};
 pub(crate) use server::spawn;
 pub use server::{LearnServer, LearnSettings, LearnSource, Segment};
 

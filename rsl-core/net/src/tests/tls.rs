@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::tls::Tls;
-use crate::tls::fixture::{Adjust, Authority, Place, pinned};
+use crate::tls::fixture::{Adjust, Authority, OTHER_SECRET, Place, SECRET, pinned, with_secrets};
 
 /// Two hosts that know each other, each with its settings.
 fn pair(last: u8, settings: [Tls; 2]) -> [Host; 2] {
@@ -173,6 +173,42 @@ fn a_change_can_end_connections() {
             assert_eq!(other.net.stats().inbound == 1, stays, "ends: {ends}");
         }
     }
+}
+
+/// No packet passes between a holder of the secret and anybody else, whoever connects [TLS-38].
+#[test]
+fn a_wrong_secret_exchanges_no_packet() {
+    let ((member_tls, _a), (wrong, _b)) = (with_secrets(SECRET), with_secrets(OTHER_SECRET));
+    let (presents_wrong, _c) = with_secrets(format!("{OTHER_SECRET}\n{SECRET}"));
+    for (last, stranger) in [(95, wrong), (96, presents_wrong), (97, Tls::plain())] {
+        let [mut host, mut other] = pair(last, [member_tls.clone(), stranger]);
+        host.until("attempts in both directions", |host| {
+            host.send(Destination::Peer(member(2)), &query(1));
+            other.send(Destination::Peer(member(1)), &query(1));
+            other.turn();
+            host.net.stats().accepted >= 2 && other.net.stats().accepted >= 2
+        });
+        assert!(host.messages.is_empty() && other.messages.is_empty(), "case {last}");
+    }
+}
+
+/// Idle connections end in both directions, without a setting [TLS-40].
+#[test]
+fn a_removed_secret_loses_its_connections() {
+    let (first, _kept) = with_secrets(format!("{SECRET}\n{OTHER_SECRET}"));
+    let (second, place) = with_secrets(format!("{OTHER_SECRET}\n{SECRET}"));
+    let [mut host, mut other] = pair(98, [first, second.clone()]);
+    host.send(Destination::Peer(member(2)), &query(1));
+    other.send(Destination::Peer(member(1)), &query(1));
+    host.until("both messages", |host| {
+        other.turn();
+        !host.messages.is_empty() && !other.messages.is_empty()
+    });
+    place.write("secret", OTHER_SECRET);
+    second.refresh(rustls::pki_types::UnixTime::now());
+    other.turn();
+    assert_eq!(other.net.stats().inbound, 0);
+    host.until("the end of the other connection", |host| host.net.stats().inbound == 0);
 }
 
 /// Handshakes of many strangers take several turns, and a member's does not wait for them.

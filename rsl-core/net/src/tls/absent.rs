@@ -23,12 +23,14 @@ impl Tls {
     pub fn plain() -> Tls { Tls::default() }
     pub fn process() -> Tls { Tls::default() }
     pub const fn is_enabled(&self) -> bool { false }
+    pub const fn has_secret(&self) -> bool { false }
     pub const fn is_refusing(&self) -> bool { false }
     pub const fn certificate_expires(&self) -> Option<SystemTime> { None }
     pub const fn is_flawed(&self) -> bool { false }
     pub fn register(&self, member: MemberId) -> Arc<MemberId> { Arc::new(member) }
     pub const fn checks_members(&self) -> bool { false }
     pub(crate) const fn ends_refused(&self) -> bool { false }
+    pub(crate) const fn has_mode(&self, _: &Arc<Mode>) -> bool { true }
     pub(crate) fn mode(&self) -> Arc<Mode> { Arc::clone(&self.0) }
 }
 
@@ -43,7 +45,8 @@ impl Session {
     pub(crate) const fn names(&self, _: MemberId) -> bool { match *self {} }
     pub(crate) const fn names_administrator(&self) -> bool { match *self {} }
     pub(crate) const fn peer_certificate(&self) -> Option<String> { match *self {} }
-    pub(crate) const fn is_accepted(&self, _: &Mode) -> bool { match *self {} }
+    pub(crate) const fn check_peer(&mut self) -> io::Result<()> { match *self {} }
+    pub(crate) const fn reason_to_end(&self, _: &Mode) -> Option<String> { match *self {} }
     pub(crate) const fn is_ready(&self) -> bool { match *self {} }
     pub(crate) const fn has_unsent(&self) -> bool { match *self {} }
     pub(crate) fn handshake(&mut self, _: &mut impl Read) -> io::Result<bool> { match *self {} }

@@ -16,7 +16,7 @@ use rustls::pki_types::UnixTime;
 
 use super::files::{CertificateSource, Certificates, Content};
 use super::own::{Choice, SelfCheck, candidates, no_certificate};
-use super::policy::{Policy, Rules};
+use super::policy::{Peers, Policy, Rules};
 use super::revocation::Lists;
 use super::switch::Mode;
 use super::verifier::configurations;
@@ -125,14 +125,9 @@ impl Active {
     pub(super) fn mode(&self) -> Result<Mode, TlsError> {
         let Choice { own, policy, .. } = &self.choice;
         let expires = expiry(&own.cert[0]).and_then(|end| UNIX_EPOCH.checked_add(Duration::from_secs(end)));
-        let (client, server) = configurations(Arc::clone(own), Arc::clone(policy))?;
-        Ok(Mode::Tls {
-            client,
-            server,
-            policy: Some(Arc::clone(policy)),
-            expires,
-            is_flawed: self.is_flawed(),
-        })
+        let peers = Peers::Certified(Arc::clone(policy));
+        let (client, server) = configurations(Arc::clone(own), peers.clone())?;
+        Ok(Mode::Tls { client, server, peers: Some(peers), expires, is_flawed: self.is_flawed() })
     }
 
     /// Reloads the certificates if they have changed, and selects this process's certificate again. Returns

@@ -64,8 +64,19 @@ struct Search<'a> {
     sent: &'a [CertificateDer<'a>],
     role: PeerRole,
     now: UnixTime,
-    check_revocation: bool,
+    goal: Goal,
     attempts: usize,
+    /// Whether a chain has reached a root, but has a revoked certificate. Only [`Goal::Unrevoked`] sets it.
+    has_met_revocation: bool,
+}
+
+/// The kind of chain that a search looks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    /// One that is valid now.
+    Valid { check_revocation: bool },
+    /// One in which no authority has revoked a certificate, whatever the dates and the damaged lists.
+    Unrevoked,
 }
 
 impl Trust {
@@ -101,6 +112,23 @@ impl Trust {
         issuers.filter_map(parse).any(|issuer| self.lists.revoking(&parsed, &issuer).is_some())
     }
 
+    /// Whether the certificate has chains to a root, and a signed list revokes a link of each [TLS-40].
+    pub(super) fn is_chain_revoked(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> bool {
+        if self.lists.usable.is_empty() {
+            return false;
+        }
+        let goal = Goal::Unrevoked;
+        let mut search =
+            Search { trust: self, sent, role, now, goal, attempts: 0, has_met_revocation: false };
+        search.extend_to_root(&[certificate]).is_err() && search.has_met_revocation
+    }
+
     /// Checks trust, time, purpose and revocation. An issuer without a revocation list is not an
     /// error [TLS-19].
     pub(super) fn validate(
@@ -111,7 +139,9 @@ impl Trust {
         now: UnixTime,
         check_revocation: bool,
     ) -> Result<(), String> {
-        let mut search = Search { trust: self, sent, role, now, check_revocation, attempts: 0 };
+        let goal = Goal::Valid { check_revocation };
+        let mut search =
+            Search { trust: self, sent, role, now, goal, attempts: 0, has_met_revocation: false };
         let parsed = parse_or_error(certificate)?;
         search.check_validity_and_purpose(&parsed)?;
         check_critical_extensions(&parsed)?;
@@ -168,7 +198,7 @@ impl<'a> Search<'a> {
     /// Checks the validity period and the purpose. Both checks apply to every certificate of a chain.
     fn check_validity_and_purpose(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         let subject = certificate.subject().to_string();
-        if !is_valid_at(certificate, self.now) {
+        if self.goal != Goal::Unrevoked && !is_valid_at(certificate, self.now) {
             let validity = certificate.validity();
             return Err(format!(
                 "{subject:?} is valid from {} to {}",
@@ -232,11 +262,21 @@ impl<'a> Search<'a> {
     }
 
     /// Checks revocation and name constraints for a complete chain. `path` ends with a root.
-    fn check_complete_chain(&self, path: &[&CertificateDer<'_>]) -> Result<(), String> {
+    fn check_complete_chain(&mut self, path: &[&CertificateDer<'_>]) -> Result<(), String> {
         let chain = path.iter().map(|der| parse_or_error(der)).collect::<Result<Vec<_>, _>>()?;
-        if self.check_revocation {
-            for (child, issuer) in chain.iter().zip(&chain[1..]) {
-                self.trust.lists.check(child, issuer, self.trust.issuers_of(child))?;
+        let trust = self.trust;
+        let mut links = chain.iter().zip(&chain[1..]);
+        let Goal::Valid { check_revocation } = self.goal else {
+            if links.any(|(child, issuer)| trust.lists.proves_revoked(child, issuer, trust.issuers_of(child)))
+            {
+                self.has_met_revocation = true;
+                return Err("a certificate is revoked".to_owned());
+            }
+            return Ok(());
+        };
+        if check_revocation {
+            for (child, issuer) in links {
+                trust.lists.check(child, issuer, trust.issuers_of(child))?;
             }
         }
         let is_unconstrained = chain[1..].iter().all(|issuer| matches!(issuer.name_constraints(), Ok(None)));

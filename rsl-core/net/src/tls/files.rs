@@ -132,7 +132,7 @@ fn read_directory(directory: &Path) -> io::Result<Content> {
     Ok(Content::Files { files, skipped })
 }
 
-fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+pub(super) fn read_file(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let metadata = fs::metadata(path)?;
     // Read only regular files, because reading a pipe could block forever.
     if !metadata.is_file() {
@@ -308,7 +308,7 @@ impl DecodedItems {
                 Item::Certificate(der) if self.certificates.contains(&der) => {}
                 Item::Certificate(der) => self.certificates.push(der),
                 Item::Key(key) => {
-                    warn_if_readable_by_all(path);
+                    warn_if_readable_by_all(path, "private key");
                     self.keys.push(key);
                 }
             }
@@ -367,16 +367,16 @@ fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec
     chain
 }
 
-/// Logs a warning if every user can read the private key file. This is not an error, because container
+/// Logs a warning if every user can read the file, which holds `what`. This is not an error, because container
 /// platforms mount volumes with such permissions by default.
-fn warn_if_readable_by_all(path: &Path) {
+pub(super) fn warn_if_readable_by_all(path: &Path, what: &str) {
     #[cfg(unix)]
     if let Ok(metadata) = fs::metadata(path) {
         use std::os::unix::fs::PermissionsExt as _;
         if metadata.permissions().mode() & 0o004 != 0 {
-            tracing::warn!(path = %path.display(), "every user of this machine can read the private key");
+            tracing::warn!(path = %path.display(), "every user of this machine can read the {what}");
         }
     }
     #[cfg(not(unix))]
-    let _ = path;
+    let _ = (path, what);
 }

@@ -184,3 +184,17 @@ pub fn pinned(own: &Identity, other: &Identity) -> (Tls, Place) {
     tls.set_thumbprints(Some(&own.thumbprint()), Some(&other.thumbprint()), false, false).unwrap();
     (tls, place)
 }
+
+/// A secret as from `openssl rand -base64 32`.
+pub const SECRET: &str = "q83vEjRWeJCrze8SNFZ4kKvN7xI0VniQq83v+/0WeJA=";
+/// A secret as from `openssl rand -hex 20`.
+pub const OTHER_SECRET: &str = "5f0c2e9ab7d3418866f1c0de72a94b35e8d10c47";
+
+/// Returns TLS settings whose file `secret` has this content.
+pub fn with_secrets(content: impl AsRef<[u8]>) -> (Tls, Place) {
+    let place = Place::new();
+    place.write("secret", content);
+    let tls = Tls::plain();
+    tls.set_secret_file(&place.0.join("secret")).unwrap();
+    (tls, place)
+}

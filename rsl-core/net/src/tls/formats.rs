@@ -13,11 +13,10 @@ use x509_parser::asn1_rs::{Any, Class, FromBer as _, Tag};
 use x509_parser::oid_registry::OID_PKCS7_ID_SIGNED_DATA;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
+use super::der::{self, INTEGER, OCTET_STRING, SEQUENCE};
 use super::pkcs12;
 use super::revocation::List;
 
-/// The first byte of every DER object that this module reads.
-const SEQUENCE: u8 = 0x30;
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
 
@@ -158,7 +157,35 @@ fn decode_der_object(path: &Path, der: &[u8], kind: Kind) -> Vec<Item> {
 fn key(key: &PrivateKeyDer<'_>) -> Item {
     let reason =
         "the private key is none of RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, and Ed25519";
-    any_supported_type(key).map_or_else(|_| Item::Unusable(Kind::Other, reason.to_owned()), Item::Key)
+    let resized = with_number_of_full_size(key);
+    any_supported_type(resized.as_ref().unwrap_or(key))
+        .map_or_else(|_| Item::Unusable(Kind::Other, reason.to_owned()), Item::Key)
+}
+
+/// Rewrites an EC key whose number does not have the size of its curve. GnuTLS writes the number like a
+/// signed integer: with a zero in front if its first bit is set, and without other leading zeroes. `ring`
+/// takes neither [TLS-41].
+fn with_number_of_full_size(key: &PrivateKeyDer<'_>) -> Option<PrivateKeyDer<'static>> {
+    let fields = |der| parts(Any::from_ber(der).ok()?.1.data);
+    let sec1 = match key {
+        PrivateKeyDer::Sec1(key) => key.secret_sec1_der(),
+        PrivateKeyDer::Pkcs8(key) => fields(key.secret_pkcs8_der())?.get(2)?.1.data,
+        _ => return None,
+    };
+    let fields = fields(sec1)?;
+    let [_version, (_, number), optional @ ..] = &fields[..] else { return None };
+    // The last field is the public key: a byte each for the unused bits and the form, and two coordinates.
+    let (_, public_key) = Any::from_ber(optional.last()?.1.data).ok()?;
+    let size = public_key.data.len().checked_sub(2)? / 2;
+    if number.tag() != Tag::OctetString || number.data.len() == size {
+        return None;
+    }
+
+    let digits: Vec<u8> = number.data.iter().copied().skip_while(|byte| *byte == 0).collect();
+    let number = der::value(OCTET_STRING, &[&vec![0; size.checked_sub(digits.len())?], &digits]);
+    let optional: Vec<&[u8]> = optional.iter().map(|(der, _)| *der).collect();
+    let resized = der::value(SEQUENCE, &[&der::value(INTEGER, &[&[1]]), &number, &optional.concat()]);
+    Some(PrivateKeyDer::Sec1(resized.into()))
 }
 
 /// Extracts the certificates and revocation lists from a PKCS#7 file, the format in which Windows exports

@@ -5,9 +5,11 @@
 //! | `switch.rs` | [`Tls`]: the settings, and what new connections use |
 //! | `thumbprint.rs` | thumbprints and lists of them |
 //! | `active.rs` | the certificates in use, which follow their source and the clock |
+//! | `secret.rs` | a shared secret in place of certificates |
+//! | `watcher.rs` | the thread that reads the certificates or the secret again |
 //! | `own.rs` | which certificate is shown |
 //! | `files.rs` | the sources of certificates, keys and revocation lists |
-//! | `formats.rs`, `pkcs12.rs` | the formats of files |
+//! | `formats.rs`, `pkcs12.rs`, `der.rs` | the formats of files |
 //! | `x509.rs` | names, dates and signatures of certificates |
 //! | `policy.rs` | which peers are accepted |
 //! | `chain.rs`, `revocation.rs` | validate chains with files as the source |
@@ -17,10 +19,12 @@
 //! | `session.rs` | one connection: handshake, reading, writing |
 //!
 //! TLS carries the same bytes as a plain connection. Both ends present a certificate, and each accepts its
-//! peer by the thumbprint or the subject of the peer's certificate. Host names play no role.
+//! peer by the thumbprint or the subject of the peer's certificate, or because that certificate comes from
+//! the same secret. Host names play no role.
 
 mod active;
 mod chain;
+mod der;
 mod files;
 #[cfg(feature = "fixture")]
 pub mod fixture;
@@ -29,10 +33,12 @@ mod own;
 mod pkcs12;
 mod policy;
 mod revocation;
+mod secret;
 mod session;
 mod switch;
 mod thumbprint;
 mod verifier;
+mod watcher;
 #[cfg(windows)]
 mod windows_store;
 mod x509;

@@ -1,13 +1,15 @@
-//! Decides whether to accept a peer, based on its certificate's thumbprint, or on the certificate's subject
-//! and issuer [TLS-17].
+//! Decides whether to accept a peer: by its certificate's thumbprint, by the certificate's subject and
+//! issuer, or by a shared secret [TLS-17].
 
 use std::iter::repeat;
+use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::Thumbprint;
 use super::chain::Trust;
 use super::files::Certificates;
+use super::secret;
 #[cfg(windows)]
 use super::windows_store::SystemTrust;
 use super::x509::{display_name, is_signed_by, parse};
@@ -17,6 +19,49 @@ use super::x509::{display_name, is_signed_by, parse};
 pub(super) enum PeerRole {
     Client,
     Server,
+}
+
+/// The peers that are accepted.
+#[derive(Clone, Debug)]
+pub(crate) enum Peers {
+    Certified(Arc<Policy>),
+    /// The holders of a secret, by the certificates that the secrets give.
+    Secret(Arc<[CertificateDer<'static>]>),
+}
+
+impl Peers {
+    /// As [`Policy::judge`].
+    pub(super) fn judge(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Result<&'static str, String> {
+        match self {
+            Peers::Certified(policy) => policy.judge(certificate, sent, role, now),
+            Peers::Secret(accepted) if accepted.contains(certificate) => Ok("secret"),
+            Peers::Secret(_) => Err(secret::refusal(certificate).to_owned()),
+        }
+    }
+
+    /// Says how the peer with this chain was shut out on purpose, if it was. An expiry or a damaged list
+    /// refuses all members at once, so neither counts [TLS-40].
+    pub(super) fn withdrawal(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Option<String> {
+        match self {
+            Peers::Certified(policy) => policy
+                .is_peer_revoked(certificate, sent, role, now)
+                .then(|| format!("certificate {} is revoked", Thumbprint::sha1(certificate))),
+            Peers::Secret(accepted) => (!accepted.contains(certificate))
+                .then(|| "the peer's secret was removed from secret_file".to_owned()),
+        }
+    }
 }
 
 /// An accepted subject, and the issuers from which a certificate with that subject is accepted.
@@ -131,7 +176,25 @@ impl Policy {
         match &self.validator {
             Validator::Files(trust) => chain.iter().any(|link| trust.is_revoked(link)),
             #[cfg(windows)]
-            Validator::Windows(trust) => trust.is_revoked(chain, now),
+            Validator::Windows(trust) => trust.is_revoked(&chain[0], &chain[1..], PeerRole::Server, now),
+        }
+    }
+
+    /// Whether the rules check revocation, and an authority has revoked a certificate of a peer's chain.
+    fn is_peer_revoked(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> bool {
+        if !self.rules.validate_chain || !self.rules.check_revocation {
+            return false;
+        }
+        match &self.validator {
+            Validator::Files(trust) => trust.is_chain_revoked(certificate, sent, role, now),
+            #[cfg(windows)]
+            Validator::Windows(trust) => trust.is_revoked(certificate, sent, role, now),
         }
     }
 

@@ -75,6 +75,12 @@ impl List {
         self.signer.get().is_some_and(|signer| signer == key.raw)
     }
 
+    /// Whether `issuer` has signed the list, with its present key or with one of `same_subject`.
+    fn is_authentic(&self, issuer: &X509Certificate<'_>, same_subject: &[CertificateDer<'_>]) -> bool {
+        self.is_signed_by(issuer)
+            || same_subject.iter().filter_map(parse).any(|other| self.is_signed_by(&other))
+    }
+
     /// Returns whether this revocation list lifts the temporary revocation (hold) that the list `earlier` has
     /// placed on the certificate with this `serial` number.
     fn lifts_hold(&self, earlier: &List, serial: &BigUint) -> bool {
@@ -109,25 +115,45 @@ impl Lists {
         }
     }
 
+    /// The lists that revoke the certificate. Their signatures are not checked.
+    fn all_revoking(
+        &self,
+        certificate: &X509Certificate<'_>,
+        issuer: &X509Certificate<'_>,
+    ) -> Vec<&Arc<List>> {
+        let name = Name::new(certificate.issuer());
+        let serial = &certificate.serial;
+        let lists = || self.usable.iter().filter(|list| list.issuer == name);
+        let revokes = |list: &&Arc<List>| match list.reasons.get(serial) {
+            None | Some(&ReasonCode::RemoveFromCRL) => false,
+            // A hold applies until a later list of the issuer lifts it.
+            Some(&ReasonCode::CertificateHold) => {
+                !lists().any(|later| later.lifts_hold(list, serial) && later.is_signed_by(issuer))
+            }
+            // Any other revocation is final.
+            Some(_) => true,
+        };
+        lists().filter(revokes).collect()
+    }
+
     /// The file of a list that revokes the certificate.
     pub(super) fn revoking(
         &self,
         certificate: &X509Certificate<'_>,
         issuer: &X509Certificate<'_>,
     ) -> Option<&Path> {
-        let name = Name::new(certificate.issuer());
-        let serial = &certificate.serial;
-        let lists = || self.usable.iter().filter(|list| list.issuer == name);
-        let list = lists().find(|list| match list.reasons.get(serial) {
-            None | Some(&ReasonCode::RemoveFromCRL) => false,
-            // A hold applies until a later list of the issuer lifts it.
-            Some(&ReasonCode::CertificateHold) => {
-                !lists().any(|later| later.lifts_hold(list, serial) && later.is_signed_by(issuer))
-            }
-            // Any other revocation is final. `check` verifies the list's signature separately.
-            Some(_) => true,
-        })?;
-        Some(&list.path)
+        self.all_revoking(certificate, issuer).first().map(|list| list.path.as_path())
+    }
+
+    /// Whether a list that the issuer has signed revokes the certificate. `same_subject` is as in
+    /// [`check`](Self::check).
+    pub(super) fn proves_revoked(
+        &self,
+        certificate: &X509Certificate<'_>,
+        issuer: &X509Certificate<'_>,
+        same_subject: &[CertificateDer<'_>],
+    ) -> bool {
+        self.all_revoking(certificate, issuer).iter().any(|list| list.is_authentic(issuer, same_subject))
     }
 
     /// Fails if the certificate is revoked, or if a relevant revocation list is unusable. `same_subject`
@@ -148,9 +174,7 @@ impl Lists {
         let name = Name::new(certificate.issuer());
         for list in self.usable.iter().filter(|list| list.issuer == name) {
             let path = list.path.display();
-            let is_signed = list.is_signed_by(issuer)
-                || same_subject.iter().filter_map(parse).any(|other| list.is_signed_by(&other));
-            if !is_signed {
+            if !list.is_authentic(issuer, same_subject) {
                 return Err(format!(
                     "a revocation list cannot be used: {path}: its issuer has not signed it, or lacks cRLSign"
                 ));

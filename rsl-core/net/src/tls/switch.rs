@@ -5,12 +5,10 @@
 //! working settings, or an explicit request to turn TLS off, end `Refused`.
 
 use std::io;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, Weak};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, SystemTime};
+use std::time::{Instant, SystemTime};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -18,15 +16,13 @@ use rustls::pki_types::UnixTime;
 use rustls::{ClientConfig, ServerConfig};
 
 use super::active::Active;
-use super::files::CertificateSource;
+use super::files::{CertificateSource, warn_if_readable_by_all};
 use super::own::SelfCheck;
-use super::policy::{Policy, Rules, SubjectRule};
+use super::policy::{Peers, Rules, SubjectRule};
+use super::secret::Secrets;
+use super::watcher::{NO_PROCESS, Watcher};
 use super::{Thumbprint, ThumbprintError};
 use crate::types::MemberId;
-
-/// How often the certificates are reloaded and this process's own certificate is selected again.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-const WATCHER_THREAD_NAME: &str = "rsl-certificates";
 
 /// Why TLS settings are refused. The previous settings stay in force [TLS-7].
 #[derive(Debug, thiserror::Error)]
@@ -61,6 +57,12 @@ pub enum TlsError {
     /// The certificate or its key cannot be used.
     #[error("the TLS certificate cannot be used: {0}")]
     Unusable(#[from] rustls::Error),
+    /// The secret file cannot be read, or has a line that is no secret.
+    #[error("secret_file: {0}")]
+    Secret(String),
+    /// Both a secret and certificates were asked for.
+    #[error("secret_file is set beside settings for TLS certificates; use one or the other")]
+    SecretBesideCertificates,
 }
 
 /// All rules for accepting peers, as passed to [`Tls::set_accepted`].
@@ -90,10 +92,10 @@ pub(crate) enum Mode {
     Tls {
         client: Arc<ClientConfig>,
         server: Arc<ServerConfig>,
-        /// The policy that decides which peers are accepted. It is `None` if the caller supplied its own
-        /// rustls configurations, which then make that decision.
-        policy: Option<Arc<Policy>>,
-        /// When this process's certificate expires. `None` if the caller supplied the rustls configurations.
+        /// Which peers are accepted. It is `None` if the caller supplied its own rustls configurations, which
+        /// then make that decision.
+        peers: Option<Peers>,
+        /// See [`Tls::certificate_expires`].
         expires: Option<SystemTime>,
         /// See [`Tls::is_flawed`].
         is_flawed: bool,
@@ -103,44 +105,46 @@ pub(crate) enum Mode {
 /// Whether connections use TLS, with which certificate, and which peers are accepted. Clones share the
 /// settings.
 ///
-/// A change affects the connections that are opened after it [TLS-22]. By default all replicas of a process
-/// use [`Tls::process`], as in the legacy library [TLS-1].
+/// A change affects the connections that are opened after it, but a revoked certificate also loses its open
+/// ones [TLS-22] [TLS-40]. By default all replicas of a process use [`Tls::process`], as in the legacy
+/// library [TLS-1].
 #[derive(Clone, Debug)]
-pub struct Tls(Arc<Switch>);
+pub struct Tls(pub(super) Arc<Switch>);
 
 /// The state that all clones of a [`Tls`] share.
 #[derive(Debug)]
-struct Switch {
+pub(super) struct Switch {
     /// Derived from `settings`. Connections read it without the lock.
     mode: ArcSwap<Mode>,
-    settings: Mutex<Settings>,
+    pub(super) settings: Mutex<Settings>,
     /// See [`Tls::set_member_names`].
     checks_members: AtomicBool,
     /// See [`Tls::set_end_refused`].
     ends_refused: AtomicBool,
-    /// Whether the thread that watches the certificates was stopped. If so, the next connection restarts that
-    /// thread.
-    is_watcher_stopped: AtomicBool,
+    /// The id of the process in which [`Settings::watcher`] runs.
+    pub(super) watching_process: AtomicU32,
 }
 
 #[derive(Debug, Default)]
-struct Settings {
+pub(super) struct Settings {
     rules: Rules,
     /// Where certificates and keys are read from. `None` means that the environment determines the source.
     source: Option<CertificateSource>,
     /// The loaded certificates and the policy in use, or `None` without TLS.
     active: Option<Active>,
+    /// The secrets in use, which exclude `active`.
+    secrets: Option<Secrets>,
+    /// When the files were last read. `None` if they must be read before the next connection.
+    pub(super) read_at: Option<Instant>,
     /// The members that use these settings.
     members: Vec<Weak<MemberId>>,
-    watcher: Option<Watcher>,
+    pub(super) watcher: Option<Watcher>,
 }
 
-/// The thread that refreshes the certificates in [`Settings::active`].
-#[derive(Debug)]
-struct Watcher {
-    /// The thread ends when this sender is dropped.
-    keep_running: mpsc::Sender<()>,
-    thread: JoinHandle<()>,
+impl Settings {
+    pub(super) const fn has_files(&self) -> bool {
+        self.active.is_some() || self.secrets.is_some()
+    }
 }
 
 /// What the caller of a setter asks for.
@@ -175,7 +179,7 @@ impl Tls {
     /// which peers are accepted. The client uses the server's address as the server name.
     #[must_use]
     pub fn custom(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Tls {
-        Tls::with_mode(Mode::Tls { client, server, policy: None, expires: None, is_flawed: false })
+        Tls::with_mode(Mode::Tls { client, server, peers: None, expires: None, is_flawed: false })
     }
 
     fn with_mode(mode: Mode) -> Tls {
@@ -184,7 +188,7 @@ impl Tls {
             settings: Mutex::default(),
             checks_members: AtomicBool::new(false),
             ends_refused: AtomicBool::new(false),
-            is_watcher_stopped: AtomicBool::new(false),
+            watching_process: AtomicU32::new(NO_PROCESS),
         }))
     }
 
@@ -192,26 +196,39 @@ impl Tls {
         self.0.mode.load_full()
     }
 
-    /// Whether new connections use TLS.
+    /// Whether `mode` is still the present one.
+    pub(crate) fn has_mode(&self, mode: &Arc<Mode>) -> bool {
+        Arc::ptr_eq(&self.0.mode.load(), mode)
+    }
+
+    /// Whether new connections use TLS, with certificates or with a secret.
     #[must_use]
     pub fn is_enabled(&self) -> bool {
         matches!(*self.mode(), Mode::Tls { .. })
     }
 
-    /// The expiry time of the certificate that this process presents. `None` without TLS, or if the caller
-    /// supplied the rustls configurations.
+    /// Whether a shared secret takes the place of certificates. Every accepted peer then holds the secret.
+    #[must_use]
+    pub fn has_secret(&self) -> bool {
+        matches!(*self.mode(), Mode::Tls { peers: Some(Peers::Secret(_)), .. })
+    }
+
+    /// The expiry time of the certificate that this process presents. `None` without TLS, with a secret, or
+    /// if the caller supplied the rustls configurations.
     #[must_use]
     pub fn certificate_expires(&self) -> Option<SystemTime> {
+        self.watch();
         match &*self.mode() {
             Mode::Tls { expires, .. } => *expires,
             Mode::Plain | Mode::Refused => None,
         }
     }
 
-    /// Whether the source lacks a valid certificate that peers with the same settings accept. Earlier
-    /// certificates may still be in use, until a restart.
+    /// Whether the source lacks a valid certificate that peers with the same settings accept, or the secret
+    /// file is damaged. Earlier certificates or secrets may still be in use, until a restart.
     #[must_use]
     pub fn is_flawed(&self) -> bool {
+        self.watch();
         matches!(*self.mode(), Mode::Tls { is_flawed: true, .. })
     }
 
@@ -224,10 +241,10 @@ impl Tls {
         let mut settings = self.0.settings.lock();
         settings.members.retain(|other| other.strong_count() > 0);
         settings.members.push(Arc::downgrade(&member));
-        drop(settings);
+        self.start_watcher(&mut settings);
         // Select the certificate again, because the present one may not name the new member.
         if self.checks_members() {
-            self.refresh(UnixTime::now());
+            self.refresh_locked(&mut settings, UnixTime::now());
         }
         member
     }
@@ -244,6 +261,7 @@ impl Tls {
     /// `None` without TLS.
     #[must_use]
     pub fn configurations(&self) -> Option<(Arc<ClientConfig>, Arc<ServerConfig>)> {
+        self.watch();
         match &*self.mode() {
             Mode::Tls { client, server, .. } => Some((Arc::clone(client), Arc::clone(server))),
             Mode::Plain | Mode::Refused => None,
@@ -265,7 +283,7 @@ impl Tls {
     }
 
     /// Sets whether a change of the TLS settings also closes open connections to peers that are no longer
-    /// accepted [TLS-24]. By default such connections stay open, as in the legacy library.
+    /// accepted [TLS-24]. By default such connections stay open, unless the peer's certificate is revoked.
     pub fn set_end_refused(&self, yes: bool) {
         self.0.ends_refused.store(yes, Ordering::Relaxed);
     }
@@ -300,6 +318,26 @@ impl Tls {
         }
         settings.source = Some(source);
         Ok(())
+    }
+
+    /// Presents the first secret of this file, and accepts the holders of any of its secrets [TLS-38].
+    ///
+    /// # Errors
+    /// When the file is not valid, or certificates are in use. The rest is as with
+    /// [`set_thumbprints`](Self::set_thumbprints).
+    #[doc(hidden)]
+    pub fn set_secret_file(&self, path: &Path) -> Result<(), TlsError> {
+        self.update(|settings| {
+            if !settings.rules.is_empty() {
+                return Err(TlsError::SecretBesideCertificates);
+            }
+            let secrets = Secrets::read(path)?;
+            warn_if_readable_by_all(path, "secret");
+            let mode = secrets.mode()?;
+            settings.secrets = Some(secrets);
+            self.publish(settings, mode);
+            Ok(())
+        })
     }
 
     /// Accepts peers whose certificate has one of two thumbprints, and presents the first of these
@@ -384,15 +422,26 @@ impl Tls {
         changed.map_err(|error| blame_malformed_thumbprint(error, thumbprints.iter().map(String::as_str)))
     }
 
-    /// Applies the rules that `derive_rules` makes from the present ones. On failure, working TLS settings
-    /// stay in force. If there are none, all connections are refused.
+    /// Applies the rules that `derive_rules` makes from the present ones.
     fn update_rules(
         &self,
         intent: Intent,
         derive_rules: impl FnOnce(&Rules) -> Result<Rules, TlsError>,
     ) -> Result<(), TlsError> {
+        self.update(|settings| {
+            if settings.secrets.is_some() {
+                return Err(TlsError::SecretBesideCertificates);
+            }
+            let rules = derive_rules(&settings.rules)?;
+            self.apply(settings, rules, intent)
+        })
+    }
+
+    /// Runs `change`. If it fails, working TLS settings stay in force. If there are none, all connections are
+    /// refused.
+    fn update(&self, change: impl FnOnce(&mut Settings) -> Result<(), TlsError>) -> Result<(), TlsError> {
         let mut settings = self.0.settings.lock();
-        let result = derive_rules(&settings.rules).and_then(|rules| self.apply(&mut settings, rules, intent));
+        let result = change(&mut settings);
         if let Err(error) = &result {
             let in_force = self.is_enabled();
             tracing::error!(%error, in_force, "TLS settings refused");
@@ -439,69 +488,38 @@ impl Tls {
     }
 
     fn activate(&self, settings: &mut Settings, active: Active) -> Result<(), TlsError> {
-        self.0.mode.store(Arc::new(active.mode()?));
+        let mode = active.mode()?;
         settings.active = Some(active);
-        self.start_watcher(settings);
+        self.publish(settings, mode);
         Ok(())
     }
 
-    /// Updates the certificates if their `CertificateSource` has changed, or if a certificate has become
-    /// valid or has expired [TLS-37].
-    pub(super) fn refresh(&self, now: UnixTime) {
-        let mut settings = self.0.settings.lock();
-        let check = SelfCheck { now, members: &self.members_to_name(&settings) };
-        let Some(active) = &mut settings.active else { return };
-        if active.refresh(check) {
-            match active.mode() {
-                Ok(mode) => self.0.mode.store(Arc::new(mode)),
-                Err(error) => tracing::error!(%error, "changed TLS certificates are not used"),
-            }
+    /// Gives new connections `mode`, whose files were just read.
+    fn publish(&self, settings: &mut Settings, mode: Mode) {
+        self.0.mode.store(Arc::new(mode));
+        settings.read_at = Some(Instant::now());
+        if settings.members.iter().any(|member| member.strong_count() > 0) {
+            self.start_watcher(settings);
         }
     }
 
-    /// Starts the watcher thread, unless it runs already or TLS is off.
-    fn start_watcher(&self, settings: &mut Settings) {
-        if settings.watcher.is_some() || settings.active.is_none() {
-            return;
-        }
-        let switch = Arc::downgrade(&self.0);
-        let (keep_running, stop) = mpsc::channel();
-        let body = move || {
-            while stop.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let Some(switch) = switch.upgrade() else { return };
-                Tls(switch).refresh(UnixTime::now());
-            }
+    /// Follows a change of the files, and a certificate that has become valid or has expired [TLS-37].
+    pub(crate) fn refresh(&self, now: UnixTime) {
+        self.refresh_locked(&mut self.0.settings.lock(), now);
+    }
+
+    pub(super) fn refresh_locked(&self, settings: &mut Settings, now: UnixTime) {
+        settings.read_at = Some(Instant::now());
+        let check = SelfCheck { now, members: &self.members_to_name(settings) };
+        let changed = match (&mut settings.active, &mut settings.secrets) {
+            (Some(active), _) => active.refresh(check).then(|| active.mode()),
+            (None, Some(secrets)) => secrets.refresh().then(|| secrets.mode()),
+            (None, None) => None,
         };
-        match thread::Builder::new().name(WATCHER_THREAD_NAME.to_owned()).spawn(body) {
-            Ok(thread) => settings.watcher = Some(Watcher { keep_running, thread }),
-            Err(error) => tracing::warn!(%error, "changed and expired certificates are not noticed"),
-        }
-    }
-
-    /// Stops the thread that watches the certificates, and waits for it to end. Call this before unloading
-    /// the library. The settings are kept, and the next connection or settings change starts the thread
-    /// again.
-    pub fn stop_watching(&self) {
-        // A log callback may call this function on the watcher thread. That thread holds the settings lock,
-        // so continuing would deadlock.
-        if thread::current().name() == Some(WATCHER_THREAD_NAME) {
-            return;
-        }
-        let Some(watcher) = self.0.settings.lock().watcher.take() else { return };
-        self.0.is_watcher_stopped.store(true, Ordering::Relaxed);
-        drop(watcher.keep_running);
-        if watcher.thread.join().is_err() {
-            tracing::error!("the thread that watches the TLS certificates has panicked");
-        }
-    }
-
-    /// Reloads the certificates and restarts the watcher thread, if [`stop_watching`](Self::stop_watching)
-    /// has stopped it.
-    pub(super) fn resume_watching(&self) {
-        if self.0.is_watcher_stopped.load(Ordering::Relaxed) {
-            self.refresh(UnixTime::now());
-            self.0.is_watcher_stopped.store(false, Ordering::Relaxed);
-            self.start_watcher(&mut self.0.settings.lock());
+        match changed {
+            Some(Ok(mode)) => self.0.mode.store(Arc::new(mode)),
+            Some(Err(error)) => tracing::error!(%error, "changed TLS certificates are not used"),
+            None => {}
         }
     }
 }

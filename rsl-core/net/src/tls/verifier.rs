@@ -13,14 +13,14 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::Thumbprint;
-use super::policy::{PeerRole, Policy};
+use super::policy::{PeerRole, Peers};
 use super::x509::parse;
 use crate::types::{Instant, LogLimit};
 
-/// A certificate verifier that checks both clients and servers against the `Policy`.
+/// A certificate verifier that checks both clients and servers against the same rules.
 #[derive(Debug)]
 struct Verifier {
-    policy: Arc<Policy>,
+    peers: Peers,
     provider: Arc<CryptoProvider>,
     started: std::time::Instant,
     /// Limits how often the acceptance of each certificate is logged.
@@ -35,7 +35,11 @@ impl Verifier {
         role: PeerRole,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let rule = self.policy.judge(certificate, chain, role, now).map_err(Error::General)?;
+        let rule = self.peers.judge(certificate, chain, role, now).map_err(Error::General)?;
+        // A thumbprint would let the readers of the log test their guesses of the secret.
+        if matches!(self.peers, Peers::Secret(_)) {
+            return Ok(());
+        }
         let thumbprint = Thumbprint::sha1(certificate);
         let now = Instant(0) + self.started.elapsed();
         if self.accepted.lock().allows(now, thumbprint).is_some() {
@@ -141,11 +145,11 @@ fn provider() -> CryptoProvider {
 /// Session resumption is off, so that every connection verifies the peer's certificate [TLS-12] [TLS-15].
 pub(super) fn configurations(
     own: Arc<CertifiedKey>,
-    policy: Arc<Policy>,
+    peers: Peers,
 ) -> Result<(Arc<ClientConfig>, Arc<ServerConfig>), Error> {
     let provider = Arc::new(provider());
     let verifier = Arc::new(Verifier {
-        policy,
+        peers,
         provider: Arc::clone(&provider),
         started: std::time::Instant::now(),
         accepted: Mutex::default(),

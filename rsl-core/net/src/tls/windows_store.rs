@@ -110,8 +110,14 @@ impl SystemTrust {
         self.chain(certificate, sent, role, now, false).ok()?.issuer()
     }
 
-    pub(super) fn is_revoked(&self, own: &[CertificateDer<'_>], now: UnixTime) -> bool {
-        self.chain(&own[0], &own[1..], PeerRole::Server, now, true).is_ok_and(|chain| chain.is_revoked())
+    pub(super) fn is_revoked(
+        &self,
+        certificate: &CertificateDer<'_>,
+        sent: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> bool {
+        self.chain(certificate, sent, role, now, true).is_ok_and(|chain| chain.is_revoked())
     }
 
     /// Checks the chain's trust, validity period, purpose and revocation. If a revocation list cannot be

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::tls::Tls;
-use crate::tls::fixture::{Authority, pinned};
+use crate::tls::fixture::{Authority, OTHER_SECRET, SECRET, pinned, with_secrets};
 
 /// A source that is served with TLS.
 struct Protected(Source, Tls);
@@ -52,6 +52,62 @@ fn answers_arrive_encrypted() {
     let (stranger, _place) = pinned(&stranger, &b);
     status_with(address, &query, timeouts(), &stranger).unwrap_err();
     status_with(address, &query, timeouts(), &client).unwrap();
+}
+
+/// A server with a secret, and a checkpoint of decree 5 with `size` bytes.
+fn serve_with(tls: Tls, last: u8, size: usize) -> LearnServer {
+    let source = Source { checkpoint: Some((5, vec![0xAB; size])), ..Source::default() };
+    LearnServer::start(settings(last), Arc::new(Protected(source, tls)), &AtomicBool::new(false)).unwrap()
+}
+
+fn open_checkpoint(server: &LearnServer, tls: &Tls) -> Result<LearnStream, LearnError> {
+    let request = Message::FetchCheckpoint(header(5));
+    open_with(server.local_address(), &request, timeouts(), &LearnCanceller::default(), tls)
+}
+
+/// [TLS-38]
+#[test]
+fn a_wrong_secret_gets_no_data_but_the_cause() {
+    let ((right, _a), (wrong, _b)) = (with_secrets(SECRET), with_secrets(OTHER_SECRET));
+    let (presents_wrong, _c) = with_secrets(format!("{OTHER_SECRET}\n{SECRET}"));
+    let server = serve_with(right.clone(), 75, 1000);
+    let received = |tls: &Tls| {
+        let mut bytes = Vec::new();
+        drop(open_checkpoint(&server, tls).map(|mut stream| stream.read_to_end(&mut bytes)));
+        bytes.iter().filter(|byte| **byte == 0xAB).count()
+    };
+    assert_eq!(received(&right), 1000);
+    let query = Message::StatusQuery(header(1));
+    for (tls, cause) in
+        [(wrong, "another secret"), (presents_wrong, "refused the secret"), (Tls::plain(), "--secret-file")]
+    {
+        assert_eq!(received(&tls), 0, "{cause}");
+        let way = crate::admin::Way::Port(server.local_address(), &tls);
+        let of_tool = crate::admin::ask(way, &crate::wire::admin::Request::Describe, TEST_TIMEOUT);
+        let of_member = status_with(server.local_address(), &query, timeouts(), &tls);
+        for error in [of_tool.err().unwrap().to_string(), of_member.unwrap_err().to_string()] {
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+    let (plain, _) = serve(settings(75), Source::default());
+    let error = status_with(plain.local_address(), &query, timeouts(), &right).unwrap_err().to_string();
+    assert!(error.contains("may have no secret_file"), "{error}");
+}
+
+/// [TLS-40]
+#[test]
+fn a_removed_secret_ends_a_transfer() {
+    // More than the buffers of both sockets hold.
+    const SIZE: usize = 48 << 20;
+    let (client, _kept) = with_secrets(SECRET);
+    let (tls, place) = with_secrets(SECRET);
+    let server = serve_with(tls.clone(), 76, SIZE);
+    let mut stream = open_checkpoint(&server, &client).unwrap();
+    stream.read_exact(&mut [0]).unwrap();
+    place.write("secret", OTHER_SECRET);
+    tls.refresh(rustls::pki_types::UnixTime::now());
+    let rest = io::copy(&mut stream, &mut io::sink()).unwrap();
+    assert!(rest < SIZE as u64 - 1, "{rest} bytes arrived");
 }
 
 /// A silent peer of either side costs its own time and nobody else's [TLS-28] [TLS-30] [HARD-716].

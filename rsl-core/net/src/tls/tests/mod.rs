@@ -5,6 +5,7 @@ mod openssl;
 mod policy;
 mod renewal;
 mod revocation;
+mod secret;
 #[cfg(windows)]
 mod windows;
 
@@ -57,6 +58,52 @@ fn connect(client: &Tls, server: &Tls) -> io::Result<()> {
     }
     assert!(client.is_ready() && server.is_ready());
     Ok(())
+}
+
+/// A connection in memory: the client and the server, each with its end of the pipe.
+struct Link([(Session, Pipe); 2]);
+
+impl Link {
+    /// Both ends have taken their settings, and sent nothing yet.
+    fn new(client: &Tls, server: &Tls) -> Link {
+        let client = Session::client(client, SocketAddrV4::new(Ipv4Addr::LOCALHOST, 1));
+        Link([client, Session::server(server)].map(|session| (session.unwrap().unwrap(), Pipe::default())))
+    }
+
+    #[track_caller]
+    fn open(client: &Tls, server: &Tls) -> Link {
+        let mut link = Link::new(client, server);
+        assert_eq!(link.errors(), ["", ""]);
+        link
+    }
+
+    /// Completes the handshake, and has each end send a byte. Returns the first error of each end, or an empty
+    /// text. Without an error both bytes arrive, and an end with an error receives none.
+    fn errors(&mut self) -> [String; 2] {
+        let mut errors = [String::new(), String::new()];
+        let (mut sent, mut received) = ([0; 2], [0; 2]);
+        for end in [0, 1].repeat(10) {
+            let (session, pipe) = &mut self.0[end];
+            let mut step = || {
+                if session.handshake(pipe)? && sent[end] == 0 {
+                    sent[end] = session.write(&[io::IoSlice::new(b"x")])?;
+                    session.flush(pipe)?;
+                }
+                received[end] += session.read(pipe, &mut [0])?;
+                io::Result::Ok(())
+            };
+            if errors[end].is_empty()
+                && let Err(error) = step()
+                && error.kind() != io::ErrorKind::WouldBlock
+            {
+                errors[end] = error.to_string();
+            }
+            let bytes = std::mem::take(&mut pipe.left);
+            self.0[1 - end].1.arrived.extend(bytes);
+        }
+        assert_eq!(received, if errors == ["", ""] { [1, 1] } else { [0, 0] }, "{errors:?}");
+        errors
+    }
 }
 
 /// Settings with these thumbprints. `validate`: with chain and revocation.

@@ -161,3 +161,34 @@ fn only_self_signed_certificates_are_roots() {
         assert!(found.intermediates.contains(&certificate(&place, name)), "{name}");
     }
 }
+
+/// GnuTLS writes the number of an EC key with a zero in front if its first bit is set, and drops its other
+/// leading zeroes [TLS-41].
+#[test]
+fn ec_keys_of_gnutls_connect() {
+    // The number stands as it is in the key that `asn1parse` builds.
+    let script = r#"
+        config() { printf 'asn1=SEQUENCE:%s\n' $1; cat fields; }
+        printf '[key]\nv=INT:1\nd=FORMAT:HEX,OCT:%s\nc=EXP:0,OID:%s\n' $number $curve >fields
+        config key >key.cnf
+        openssl asn1parse -genconf key.cnf -noout -out bare
+        openssl req -x509 -key bare -keyform DER -subj /CN=own -out own.pem
+        point=$(openssl ec -in bare -inform DER -pubout -outform DER | tail -c $point_size | od -An -v -tx1 | tr -d ' \n')
+        printf 'p=EXP:1,FORMAT:HEX,BITSTR:%s\n[pkcs8]\nv=INT:0\na=SEQUENCE:a\nk=OCTWRAP,SEQUENCE:key\n' $point >>fields
+        printf '[a]\nk=OID:id-ecPublicKey\nc=OID:%s\n' $curve >>fields
+        config $form >key.cnf
+        openssl asn1parse -genconf key.cnf -noout -out own.key"#;
+    for (curve, size) in [("prime256v1", 32), ("secp384r1", 48)] {
+        for number in [format!("00{}", "9a".repeat(size)), "5b".repeat(size - 1)] {
+            for form in ["key", "pkcs8"] {
+                let place = Place::new();
+                let point_size = 2 * size + 1;
+                run(
+                    &place,
+                    &format!("curve={curve} number={number} point_size={point_size} form={form}{script}"),
+                );
+                connect_with(&place, "own", false).unwrap();
+            }
+        }
+    }
+}

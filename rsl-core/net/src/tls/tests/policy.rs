@@ -118,7 +118,11 @@ fn a_copied_certificate_is_useless() {
     let key = PrivateKeyDer::from_pem_slice(thief.key.as_bytes()).unwrap();
     let stolen = CertifiedKey::new(vec![der(&member.der)], any_supported_type(&key).unwrap());
     let lenient = Rules { validate_chain: false, ..pinned([Some(&own), None]) };
-    let (client, server) = configurations(Arc::new(stolen), Arc::new(policy(lenient, &[]))).unwrap();
+    let (client, server) = configurations(
+        Arc::new(stolen),
+        crate::tls::policy::Peers::Certified(Arc::new(policy(lenient, &[]))),
+    )
+    .unwrap();
     let theirs = Tls::custom(client, server);
     let member_key = PrivateKeyDer::from_pem_slice(member.key.as_bytes()).unwrap();
     let certificate = member.der.clone();

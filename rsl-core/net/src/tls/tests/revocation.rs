@@ -30,11 +30,15 @@ impl Fixture {
         (settings(&place, [&self.own.thumbprint(), &self.peer.thumbprint()], true), place)
     }
 
-    /// Empty if the peer is accepted.
-    fn refusal_by(&self, server: &Tls) -> String {
+    fn client(&self) -> (Tls, Place) {
         let place = Place::new();
         place.write("peer.pem", self.peer.both() + &self.middle.pem);
-        let client = settings(&place, [&self.peer.thumbprint(), &self.own.thumbprint()], false);
+        (settings(&place, [&self.peer.thumbprint(), &self.own.thumbprint()], false), place)
+    }
+
+    /// Empty if the peer is accepted.
+    fn refusal_by(&self, server: &Tls) -> String {
+        let (client, _kept) = self.client();
         connect(&client, server).err().map(|error| error.to_string()).unwrap_or_default()
     }
 
@@ -178,4 +182,63 @@ fn watching_resumes_with_a_connection() {
     server.stop_watching();
     place.write("ca.crl", set.middle.revoke(&set.peer));
     assert!(set.refusal_by(&server).contains("is revoked"));
+}
+
+/// Only a revocation that the issuer has signed ends an open connection, in either direction [TLS-40].
+#[test]
+fn a_revoked_certificate_loses_its_connections_and_a_damaged_list_cuts_none() {
+    let set = Fixture::new();
+    let (peer, _kept) = set.client();
+    let revoked = set.middle.revoke(&set.peer);
+    let mut bad_signature = revoked.clone();
+    *bad_signature.last_mut().unwrap() ^= 1;
+    let of_middle = set.root.list(1, &[(&set.middle.der, KeyCompromise)]);
+    let of_other = set.middle.revoke(&set.middle.issue("other"));
+    let cases: [(&[&[u8]], bool); 9] = [
+        (&[&revoked], true),
+        (&[&of_middle], true),
+        (&[&set.middle.list(1, &[(&set.peer.der, CertificateHold)])], true),
+        (&[b"", &bad_signature, &revoked], true),
+        (&[&of_other], false),
+        (&[b""], false),
+        (&[&revoked[..revoked.len() / 2]], false),
+        (&[&bad_signature], false),
+        (&[&Authority::new("middle").revoke(&set.peer)], false),
+    ];
+    for (case, (lists, ends)) in cases.into_iter().enumerate() {
+        let (member, place) = set.server(&[]);
+        let (mut inbound, mut outbound) = (Link::open(&peer, &member), Link::open(&member, &peer));
+        let mut handshaking = Link::new(&peer, &member);
+        for (number, list) in lists.iter().enumerate() {
+            place.write(&format!("{number}.crl"), list);
+        }
+        member.refresh(UnixTime::now());
+        let expected =
+            if ends { format!("certificate {} is revoked", set.peer.thumbprint()) } else { String::new() };
+        for error in [&inbound.errors()[1], &outbound.errors()[0], &handshaking.errors()[1]] {
+            assert_eq!(*error, expected, "case {case}");
+        }
+    }
+}
+
+/// An expired certificate keeps its connections until it is revoked [TLS-40].
+#[test]
+fn an_expiry_ends_no_connection() {
+    let mut set = Fixture::new();
+    let expired: Adjust = |with| with.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    set.middle = set.root.delegate("middle", expired);
+    set.peer = set.middle.issue_with("peer", expired);
+    let ((member, place), (peer, _kept)) = (set.server(&[]), set.client());
+    let validate = |yes| {
+        member.set_thumbprints(Some(&set.own.thumbprint()), Some(&set.peer.thumbprint()), yes, yes).unwrap();
+    };
+    validate(false);
+    let mut link = Link::open(&peer, &member);
+    place.write("ca.crl", set.middle.list(1, &[]));
+    validate(true);
+    assert!(set.refusal_by(&member).contains("is valid from"));
+    assert_eq!(link.errors(), ["", ""]);
+    place.write("ca.crl", set.middle.revoke(&set.peer));
+    member.refresh(UnixTime::now());
+    assert!(link.errors()[1].contains("is revoked"));
 }
