@@ -166,9 +166,15 @@ settings! {
         /// `URI:rsl:member:ID`. An attacker who steals one member's certificate then cannot impersonate
         /// another member.
         tls_member_names: bool = "off", also "ssl-member-names", under Tls;
-        /// The replica closes its open connections to a peer as soon as it stops accepting that peer's
-        /// certificate, for example after a revocation.
+        /// The replica closes its open connections to a peer as soon as it refuses that peer's certificate
+        /// for any reason, which includes an expiry and a damaged revocation list. A revoked certificate
+        /// loses its connections also without this setting.
         tls_end_refused: bool = "off", also "ssl-end-refused", under Tls;
+        /// The path of a file with a secret that all members share, as from `openssl rand -base64 32`. The
+        /// members then encrypt their traffic, and accept only holders of the secret. Each line has at least
+        /// 32 base64 or hexadecimal characters. The replica presents the first line, accepts all lines, and
+        /// reads the file again every five seconds. Use either this setting or the `tls_` settings.
+        secret_file: Option<PathBuf> = "", under Tls;
         /// The replica identifies a member by its TLS certificate, and does not check which address the
         /// connection comes from. You need this setting behind source NAT or a sidecar proxy. **If a copy of
         /// a member runs on another machine with the same certificate, the replica accepts that copy too**.

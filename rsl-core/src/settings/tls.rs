@@ -1,4 +1,4 @@
-//! The settings for TLS: their types, and how they become a [`Tls`].
+//! The settings for TLS and for a secret: their types, and how they become a [`Tls`].
 
 use std::ffi::OsStr;
 
@@ -6,6 +6,8 @@ use super::value::{Value, ValueError};
 use super::{ALL, Config, ConfigError, Setting, Setup};
 use crate::net::tls::Tls;
 
+const SECRET_FILE: &str = "secret_file";
+const BOTH: &str = "secret_file is set beside settings for TLS certificates; use one or the other";
 /// The number of digits of the shortest thumbprint.
 const SHA1_DIGITS: usize = 40;
 
@@ -77,11 +79,11 @@ fn items(text: &str, separators: &[char]) -> Result<Vec<String>, ValueError> {
 }
 
 impl Setting {
-    /// Whether this is one of the `tls_` settings, which the `rsl` tool needs just as a replica does.
+    /// Whether this is `secret_file` or a `tls_` setting, which the `rsl` tool needs just as a replica does.
     #[doc(hidden)]
     #[must_use]
     pub fn is_for_tls(&self) -> bool {
-        self.name.starts_with("tls_")
+        self.name.starts_with("tls_") || self.name == SECRET_FILE
     }
 }
 
@@ -102,9 +104,12 @@ pub fn configure_tls<'a>(
 }
 
 impl Setup {
-    /// Gives the replica its own TLS configuration, if its settings ask for TLS.
+    /// Gives the replica its own TLS configuration, if its settings ask for TLS or name a secret.
     pub(crate) fn with_named_tls(mut self) -> Result<Setup, ConfigError> {
         self.apply_tls_variables()?;
+        if self.has_secret() && self.has_certificates() {
+            return Err(ConfigError::Tls(BOTH.to_owned()));
+        }
         if self.config.asks_for_tls()? {
             self.tls = Tls::plain();
             self.config.enable_tls(&self.tls)?;
@@ -112,19 +117,33 @@ impl Setup {
         Ok(self)
     }
 
-    /// Applies the TLS environment variables, unless the program has its own TLS settings. A stale variable,
-    /// or one meant for the `rsl` tool, must not weaken those settings.
+    fn has_secret(&self) -> bool {
+        self.tls.has_secret() || self.config.secret_file.is_some()
+    }
+
+    fn has_certificates(&self) -> bool {
+        let is_on_by_call = self.tls.is_enabled() && !self.tls.has_secret();
+        is_on_by_call || self.tls.is_refusing() || self.config.names_accepted_peers()
+    }
+
+    /// Applies the environment variables for TLS and for the secret, unless the program has settings of the
+    /// same kind. A stale variable, or one meant for the `rsl` tool, must not weaken those settings.
     fn apply_tls_variables(&mut self) -> Result<(), ConfigError> {
-        let has_program_tls =
-            self.tls.is_enabled() || self.tls.is_refusing() || self.config.names_accepted_peers();
+        let has_program_secret = self.has_secret();
+        let has_program_certificates = self.has_certificates();
         for (row, text) in std::mem::take(&mut self.tls_variables) {
             let variable = ALL[row].variable();
-            if has_program_tls || self.named.contains(&row) {
-                tracing::warn!("{variable} is ignored, because the program has its own settings for TLS");
-            } else {
-                self.config.set(ALL[row].name, &variable, &text)?;
-                tracing::info!(new = %text.to_string_lossy().trim(), "{variable} overrides the default");
+            let is_secret = ALL[row].name == SECRET_FILE;
+            let is_taken = if is_secret { has_program_secret } else { has_program_certificates };
+            if is_taken || self.named.contains(&row) {
+                let own = if is_secret { SECRET_FILE } else { "settings for TLS" };
+                tracing::warn!("{variable} is ignored, because the program has its own {own}");
+                continue;
             }
+            self.config.set(ALL[row].name, &variable, &text)?;
+            // By mistake, the variable may hold the secret itself.
+            let new = (!is_secret).then(|| tracing::field::display(text.to_string_lossy().trim().to_owned()));
+            tracing::info!(new, "{variable} overrides the default");
         }
         Ok(())
     }
@@ -136,14 +155,21 @@ impl Config {
         self.tls_thumbprints.is_some() || self.tls_subjects.is_some()
     }
 
-    /// Returns whether the settings enable TLS. Incomplete TLS settings are an error, so that the replica
-    /// never falls back to plain text silently.
+    /// Returns whether the settings enable TLS, with certificates or with a secret. Incomplete TLS settings
+    /// are an error, so that the replica never falls back to plain text silently.
     fn asks_for_tls(&self) -> Result<bool, ConfigError> {
         let names_accepted_peers = self.names_accepted_peers();
         let has_dependent_settings = self.tls_certificates.is_some()
             || self.tls_validate_chain.is_some()
             || self.tls_member_names
             || self.tls_end_refused;
+        if self.secret_file.is_some() {
+            let has_other = self.tls_issuers.is_some() || !self.tls_check_revocation;
+            if names_accepted_peers || has_dependent_settings || has_other {
+                return Err(ConfigError::Tls(BOTH.to_owned()));
+            }
+            return Ok(true);
+        }
         let why = match (&self.tls_subjects, &self.tls_issuers) {
             (Some(_), None) => "tls_issuers is not set, and tls_subjects needs it",
             (None, Some(_)) => "tls_subjects is not set, and tls_issuers needs it",
@@ -158,6 +184,9 @@ impl Config {
     #[cfg(feature = "tls")]
     fn enable_tls(&self, tls: &Tls) -> Result<(), ConfigError> {
         let refused = |error: crate::net::tls::TlsError| ConfigError::Tls(error.to_string());
+        if let Some(path) = &self.secret_file {
+            return tls.set_secret_file(path).map_err(refused);
+        }
         tls.set_member_names(self.tls_member_names);
         tls.set_end_refused(self.tls_end_refused);
         if let Some(Source(source)) = &self.tls_certificates {
@@ -186,7 +215,7 @@ impl Config {
 mod tests {
     use super::super::tests::setup;
     use super::*;
-    use crate::net::tls::fixture::{Authority, Place, pinned};
+    use crate::net::tls::fixture::{Authority, OTHER_SECRET, Place, SECRET, pinned, with_secrets};
 
     fn is_on(settings: &[(&str, &str)]) -> Result<bool, String> {
         let setup = settings.iter().try_fold(setup(), |setup, (name, value)| setup.set(name, value));
@@ -267,6 +296,43 @@ mod tests {
                 }
             }
         }
+    }
+
+    /// [TLS-38]
+    #[test]
+    fn a_secret_beside_tls_fails_whoever_sets_which() {
+        let own = Authority::new("root").issue("own");
+        let ((certified, _kept), (secret, place)) = (pinned(&own, &own), with_secrets(SECRET));
+        let (file, thumbprint) = (place.0.join("secret"), own.thumbprint());
+        let path = file.to_str().unwrap();
+        let named = || setup().set("secret_file", path).unwrap();
+        for both in [
+            named().set("tls_thumbprints", &thumbprint).unwrap(),
+            named().set("tls_member_names", "on").unwrap(),
+            named().set("tls_issuers", &thumbprint).unwrap(),
+            named().tls(certified.clone()),
+            with_variable(named(), "RSL_TLS_THUMBPRINTS", &thumbprint),
+            with_variable(setup().tls(secret), "RSL_TLS_THUMBPRINTS", &thumbprint),
+            with_variable(setup().tls(certified), "RSL_SECRET_FILE", path),
+        ] {
+            assert!(both.with_named_tls().unwrap_err().to_string().ends_with(BOTH));
+        }
+    }
+
+    /// [TLS-38]
+    #[test]
+    fn a_variable_names_a_secret_but_replaces_none() {
+        let place = Place::new();
+        place.write("own", SECRET);
+        place.write("other", OTHER_SECRET);
+        let [own, other] = ["own", "other"].map(|name| place.0.join(name).to_str().unwrap().to_owned());
+        assert!(with_variable(setup(), "RSL_SECRET_FILE", &own).with_named_tls().unwrap().tls.has_secret());
+        let by_name = setup().set("secret_file", &own).unwrap();
+        for value in [&other, "off", "missing"] {
+            let started = with_variable(by_name.clone(), "RSL_SECRET_FILE", value).with_named_tls().unwrap();
+            assert!(started.tls.has_secret() && started.config == by_name.config, "{value}");
+        }
+        assert!(is_on(&[("secret_file", "missing")]).unwrap_err().contains("secret_file: "));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A set whose members have TLS settings of their own.
 
 use super::*;
-use crate::net::tls::fixture::{Authority, Place, pinned};
+use crate::net::tls::fixture::{Authority, Place, SECRET, pinned};
 
 /// The leader asks a new member with the settings of its replica, and not with those of the process [TLS-3].
 #[tokio::test(flavor = "multi_thread")]
@@ -44,6 +44,43 @@ async fn a_member_is_added_with_tls_by_name() {
     added.await.expect("the leader sees the new member catch up").unwrap();
     for member in &set {
         assert!(member.inner.replica.shared().tls.is_enabled());
+        member.shutdown().await;
+    }
+}
+
+/// Each step of the manual leaves a majority that takes writes, and no write is lost [TLS-32] [TLS-38].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_set_changes_to_a_secret_and_back_one_member_at_a_time() {
+    let (directory, secrets, all) = (Place::new(), Place::new(), members(3));
+    secrets.write("secret", SECRET);
+    let start = |index: usize, has_secret: bool| {
+        let file = if has_secret { secrets.0.join("secret") } else { "off".into() };
+        let settings = Settings::new(&directory.0, &(index + 1).to_string(), &all).unwrap();
+        let settings = settings.setup(move |setup| setup.set("secret_file", &file).unwrap());
+        Replicated::start(settings, Texts::default)
+    };
+    let mut set = Vec::new();
+    for index in 0..3 {
+        set.push(start(index, false).await.unwrap());
+    }
+    write(&set, "first=1").await;
+    let mut written = 1;
+    for has_secret in [true, false] {
+        for member in &set {
+            assert_eq!(member.read(|texts| texts.0.len()).await.unwrap(), written);
+        }
+        for (index, majority) in [1..3, 0..2, 0..3].into_iter().enumerate() {
+            set[index].shutdown().await;
+            set[index] = start(index, has_secret).await.unwrap();
+            assert_eq!(set[index].inner.replica.shared().tls.has_secret(), has_secret);
+            write(&set[majority], &format!("{has_secret}{index}=1")).await;
+            written += 1;
+        }
+    }
+    for member in &set {
+        assert_eq!(member.read(|texts| texts.0.len()).await.unwrap(), written);
+    }
+    for member in &set {
         member.shutdown().await;
     }
 }

@@ -126,7 +126,8 @@ impl Contact {
     /// The replica at `HOST:PORT`.
     pub(super) fn at(address: &str) -> Result<Contact, String> {
         let (port, answer) = ask::find(address, QUERY_TIMEOUT).map_err(|why| {
-            let may_refuse_certificate = Tls::process().is_enabled() && why.contains("TLS");
+            let tls = Tls::process();
+            let may_refuse_certificate = tls.is_enabled() && !tls.has_secret() && why.contains("TLS");
             if may_refuse_certificate { format!("{why}; it must accept this certificate") } else { why }
         })?;
         if answer.is_legacy() {
