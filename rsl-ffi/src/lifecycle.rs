@@ -228,6 +228,7 @@ fn start(
         tracing::error!("{reason}");
         return Err(Fail::new(RSL_E_TLS, reason));
     }
+    crate::metrics::restart_after_fork()?;
     machine.handle.store((&raw const *handle).addr(), Ordering::Relaxed);
     let application: Arc<dyn StateMachine> = Arc::clone(machine) as _;
     let started = cancellable(|| {

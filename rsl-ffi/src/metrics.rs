@@ -1,7 +1,9 @@
 //! Metrics of all machines of the process.
 
 use std::ffi::c_char;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rsl_core::metrics::{self, Server};
@@ -10,11 +12,42 @@ use crate::codes::{RSL_E_IO, rsl_status};
 use crate::guard::Fail;
 use crate::process::copy_text;
 
+/// How long the child of a `fork` waits for its parent to end and so free the address, and how often it tries.
+const PARENT_TIMEOUT: Duration = Duration::from_secs(3);
+const BIND_INTERVAL: Duration = Duration::from_millis(20);
+
 static SERVER: Mutex<Option<Server>> = Mutex::new(None);
 
 /// Stops the metrics server, if there is one, and joins its thread [API-55].
 pub(crate) fn stop() {
     drop(SERVER.lock().take());
+}
+
+/// Starts the server again at its address, if the process has forked since, as a daemon does [CABI-23].
+pub(crate) fn restart_after_fork() -> Result<(), Fail> {
+    let mut server = SERVER.lock();
+    let Some(address) = server.as_ref().filter(|server| server.is_inherited()).map(Server::address) else {
+        return Ok(());
+    };
+    let deadline = Instant::now() + PARENT_TIMEOUT;
+    loop {
+        match Server::start(address) {
+            Ok(started) => {
+                *server = Some(started);
+                return Ok(());
+            }
+            Err(error) if error.kind() == ErrorKind::AddrInUse && Instant::now() < deadline => {
+                std::thread::sleep(BIND_INTERVAL);
+            }
+            Err(error) => {
+                let reason = format!(
+                    "the metrics server was started before a fork, and the child cannot take over {address}: {error}; start it after the fork"
+                );
+                tracing::error!("{reason}");
+                return Err(Fail::new(RSL_E_IO, reason));
+            }
+        }
+    }
 }
 
 /// Copies the metrics of all machines into buffer, in the text format of Prometheus. The text is truncated to
@@ -53,6 +86,7 @@ pub unsafe extern "C" fn rsl_metrics_listen(
         let parsed: SocketAddr = address.trim().parse().map_err(|_| {
             Fail::argument(format!("address: {address:?} is not an address with a port, such as 127.0.0.1:9464"))
         })?;
+        crate::system::keep_descriptors_from_children();
         let started =
             Server::start(parsed).map_err(|error| Fail::new(RSL_E_IO, format!("{parsed}: {error}")))?;
         if let Some(port) = port {

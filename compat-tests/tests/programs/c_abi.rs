@@ -306,6 +306,28 @@ fn a_daemon_without_a_log_gets_no_lines_in_its_own_file() {
     assert!(done.status.success() && done.stdout == b"done\n", "{done:?}");
 }
 
+/// If the parent keeps the address of the metrics, the start names the fork [CABI-23].
+#[cfg(target_os = "linux")]
+#[test]
+fn tls_and_metrics_follow_a_daemon_into_its_child() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=own -keyout own.key -out own.pem
+        openssl x509 -in own.pem -noout -fingerprint -sha256";
+    let printed = Command::new("sh").args(["-ec", script]).current_dir(&dir).output().unwrap();
+    assert!(printed.status.success(), "{printed:?}");
+    let thumbprint = String::from_utf8(printed.stdout).unwrap();
+    let early = program("early");
+    let start = |parent: &[&str]| {
+        let mut command = test_program(&early);
+        command.env("RSL_TLS_CERTS", dir.path()).arg(dir.path().join("data")).arg(free_port());
+        command.arg(thumbprint.trim()).args(parent).output().unwrap()
+    };
+    let done = start(&[]);
+    assert!(done.stdout == b"done\n", "{done:?}");
+    let refused = start(&["stay"]);
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("started before a fork"), "{refused:?}");
+}
+
 /// [CABI-44] A thousand times.
 #[cfg(target_os = "linux")]
 #[test]

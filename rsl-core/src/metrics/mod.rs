@@ -16,6 +16,8 @@ use prometheus_client::registry::Registry;
 
 pub use health::{Health, health};
 #[cfg(feature = "metrics-server")]
+pub(crate) use server::has_inherited_server;
+#[cfg(feature = "metrics-server")]
 pub use server::{Page, Server};
 
 use crate::runtime::Runtime;

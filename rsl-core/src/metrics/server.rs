@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -35,18 +35,33 @@ const MAX_CONNECTION_AGE: Duration = Duration::from_secs(60);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
+/// For each server, the id of the process that runs its threads.
+static PROCESSES: Mutex<Vec<u32>> = Mutex::new(Vec::new());
+
+fn processes() -> MutexGuard<'static, Vec<u32>> {
+    PROCESSES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether this process is the child of a `fork`, and has a server whose threads stayed in the parent.
+pub(crate) fn has_inherited_server() -> bool {
+    processes().iter().any(|process| *process != std::process::id())
+}
+
 /// Serves `GET /metrics`, `/healthz` and `/readyz` until it is dropped. It starts its two threads at once,
 /// so it still answers when the process can create no more.
 ///
 /// `/healthz` answers 503 if a replica has ended by itself or is stuck; `/readyz` also answers 503 while a
 /// replica is not ready (see [`Health`]). The response body gives the reason. There is no authentication: use
 /// a loopback address or a protected network.
+///
+/// The child of a `fork` lacks those threads, so it starts no replica until it has dropped this server.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
     stop: Option<oneshot::Sender<()>>,
     /// The thread of the connections, and then that of the slow pages.
     threads: Vec<JoinHandle<()>>,
+    process: u32,
 }
 
 /// The content that a server provides: the metrics and health of a runtime's replicas, or custom pages.
@@ -156,7 +171,9 @@ impl Server {
             drop(not_inherited);
         };
         let thread = std::thread::Builder::new().name("rsl metrics".to_owned()).spawn(serve)?;
-        Ok(Server { address, stop: Some(stop), threads: vec![thread] })
+        let process = std::process::id();
+        processes().push(process);
+        Ok(Server { address, stop: Some(stop), threads: vec![thread], process })
     }
 
     /// The address that the server listens on.
@@ -164,10 +181,28 @@ impl Server {
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
+
+    /// Whether the server was started before a `fork`, and this process is the child.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_inherited(&self) -> bool {
+        self.process != std::process::id()
+    }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
+        let mut processes = processes();
+        if let Some(index) = processes.iter().position(|process| *process == self.process) {
+            processes.swap_remove(index);
+        }
+        drop(processes);
+        if self.is_inherited() {
+            // The threads cannot be joined, and waking them would write to a descriptor that a daemon may
+            // have closed and reused.
+            std::mem::forget((self.stop.take(), std::mem::take(&mut self.threads)));
+            return;
+        }
         drop(self.stop.take());
         for thread in self.threads.drain(..) {
             // If the thread has panicked, it has already reported the panic.

@@ -43,11 +43,12 @@ mod unix {
         }
     }
 
-    /// Calls `give_up` with each descriptor that a forked child process must not keep. Call this in the
-    /// child.
+    /// Calls `give_up` with each descriptor that a forked child process must not keep, and forgets them,
+    /// because the child may reuse their numbers and fork again. Call this in the child.
     pub fn for_each_not_inherited(mut give_up: impl FnMut(RawFd)) {
         for (first, bits) in (0..).step_by(64).zip(&NOT_INHERITED) {
-            let mut bits = bits.load(Ordering::SeqCst);
+            // Reading first spares the child a copy of the pages without a mark.
+            let mut bits = if bits.load(Ordering::SeqCst) == 0 { 0 } else { bits.swap(0, Ordering::SeqCst) };
             while bits != 0 {
                 give_up(first + bits.trailing_zeros().cast_signed());
                 bits &= bits - 1;
@@ -96,16 +97,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_descriptor_is_named_while_it_is_noted() {
+    fn a_descriptor_is_named_once_while_it_is_noted() {
         let files: Vec<_> = (0..70).map(|_| placeholder().unwrap()).collect();
         let named = || {
             let mut named = Vec::new();
             for_each_not_inherited(|number| named.push(number));
             named
         };
-        let noted = [NotInherited::new(&files[0]), NotInherited::new(&files[69])];
+        drop(NotInherited::new(&files[1]));
+        let _noted = [NotInherited::new(&files[0]), NotInherited::new(&files[69])];
         assert_eq!(named(), [files[0].as_raw_fd(), files[69].as_raw_fd()]);
-        drop(noted);
         assert_eq!(named(), []);
     }
 }

@@ -78,6 +78,7 @@ pub(super) fn starting<T>(
 ) -> Result<T, Fail> {
     let table = Table::new(application)?;
     check_process()?;
+    crate::metrics::restart_after_fork()?;
     system::notice_forks();
     system::keep_descriptors_from_children();
     bindings::set_service_stack(system::stack_size().max(MIN_CALLBACK_STACK_SIZE));

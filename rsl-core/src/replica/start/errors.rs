@@ -18,6 +18,10 @@ impl Setup {
             let function = "rsl_persistent_memory::apply";
             return Err(ConfigError::NotApplied { setting: "memory_journal", function }.into());
         }
+        #[cfg(feature = "metrics-server")]
+        if crate::metrics::has_inherited_server() {
+            return Err(StartError::Forked);
+        }
         if self.node.id.is_empty() {
             return Err(StartError::Members(MemberSetError::EmptyId));
         }
@@ -110,6 +114,11 @@ pub enum StartError {
     /// The runtime was closed.
     #[error("the runtime is closed")]
     Closed,
+    /// A metrics server has lost its threads to a `fork`, so it would answer no health check [CABI-23].
+    #[error(
+        "the metrics server was started before a fork, and its threads are gone: start it after the fork"
+    )]
+    Forked,
 }
 
 impl StartError {
@@ -133,7 +142,7 @@ impl StartError {
             StartError::Listen(_) => "Failed to start netlib Server",
             StartError::ListenLearn(_) => "Failed to bind on learn port",
             StartError::AdminSocket(_) => "Failed to open the socket for administration",
-            StartError::Thread(_) | StartError::Closed => "Could not initialize Netlib",
+            StartError::Thread(_) | StartError::Closed | StartError::Forked => "Could not initialize Netlib",
         }
     }
 }
