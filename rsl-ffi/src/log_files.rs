@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use chrono::Local;
+use rsl_core_storage::OsDisk;
 
 use crate::log::{
     Entry, LEVEL_ALERT, LEVEL_ASSERT, LEVEL_ERROR, LEVEL_STATUS, LEVEL_WARNING, LOG_COMMON, LOG_NETLIB,
@@ -43,12 +44,16 @@ pub(crate) struct LogFiles {
     retry_at: Option<Instant>,
 }
 
+fn create_directories(path: &Path) -> io::Result<()> {
+    OsDisk::directory_builder().recursive(true).create(path)
+}
+
 impl LogFiles {
     /// Opens the newest log file for appending, or starts a new file if that one is full. A full disk is not
     /// an error: the file is created once there is space again.
     pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<LogFiles> {
         let directory = path.as_ref().join("Logs");
-        unless_full(fs::create_dir_all(&directory))?;
+        unless_full(create_directories(&directory))?;
         let program = std::env::current_exe().ok();
         let program = program.as_ref().and_then(|path| path.file_name()).map(|name| name.to_string_lossy());
         let prefix = format!("rsl_{}_", program.as_deref().unwrap_or("program"));
@@ -135,7 +140,7 @@ impl LogFiles {
             file.flush()?;
         }
         // Somebody may have removed the directory to free disk space.
-        fs::create_dir_all(&self.directory)?;
+        create_directories(&self.directory)?;
         let (file, size) = append_to(&file_path(&self.directory, &self.prefix, self.number + 1))?;
         self.file = Some(file);
         self.size = size;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags};
 
 use super::disk::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode};
-use super::os::{OsDisk, examine};
+use super::os::{DIRECTORY_MODE, OsDisk, examine};
 use super::sys;
 use crate::limits;
 
@@ -102,7 +102,9 @@ impl Disk for Held {
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
         let (from, relative) = self.resolve(directory);
-        let Err(error) = fs::mkdirat(from, relative, Mode::from_raw_mode(0o777)) else { return Ok(()) };
+        let Err(error) = fs::mkdirat(from, relative, Mode::from_raw_mode(DIRECTORY_MODE)) else {
+            return Ok(());
+        };
         match fs::statat(from, relative, AtFlags::empty()) {
             Ok(found) if FileType::from_raw_mode(found.st_mode).is_dir() => Ok(()),
             // The path cannot be examined, so it may exist. Report this error instead of treating the path as

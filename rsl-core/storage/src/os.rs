@@ -26,6 +26,11 @@ const TO_THE_END: Option<NonZeroU64> = None;
 /// The pause between two attempts to take the lock.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
+/// The permissions of a new directory, less the umask. Other users get none, so they reach no file in it. The
+/// system adds setgid if the parent has it [STOR-84].
+#[cfg(unix)]
+pub(super) const DIRECTORY_MODE: u32 = 0o770;
+
 /// The file system of the operating system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsDisk;
@@ -312,7 +317,7 @@ impl Disk for OsDisk {
     }
 
     fn create_dir(&self, directory: &Path) -> io::Result<()> {
-        match fs::create_dir(directory) {
+        match OsDisk::directory_builder().create(directory) {
             // Check whether the directory exists anyway. Some systems report an existing directory with an
             // error other than "already exists", for instance at the root of a volume or in a parent without
             // write permission.
@@ -373,6 +378,16 @@ impl OsDisk {
             resized: AtomicBool::new(false),
             needs_cache: AtomicBool::new(false),
         })
+    }
+
+    /// Returns a builder of directories that other users cannot enter.
+    #[must_use]
+    pub fn directory_builder() -> fs::DirBuilder {
+        #[cfg_attr(not(unix), expect(unused_mut, reason = "a directory inherits its rights there"))]
+        let mut builder = fs::DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, DIRECTORY_MODE);
+        builder
     }
 
     /// Returns `OpenOptions` that fail if the last component of the path is a symbolic link.

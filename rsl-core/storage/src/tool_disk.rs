@@ -169,10 +169,10 @@ pub(crate) mod guarded {
 
     pub(super) fn create_dir(disk: ToolDisk, path: &Path) -> io::Result<()> {
         if let Ok(entry) = Entry::of(path)
-            && fs::mkdirat(&entry.parent, entry.name, Mode::from_raw_mode(0o777)).is_ok()
+            && fs::mkdirat(&entry.parent, entry.name, Mode::RWXU | Mode::RWXG).is_ok()
         {
             let created = entry.open(OFlags::RDONLY | OFlags::DIRECTORY)?;
-            return inherit_owner(disk, &created, &entry.parent, 0o2775);
+            return inherit_owner(disk, &created, &entry.parent, 0o2770);
         }
         if path.ends_with(TEMP_DIRECTORY) && path.symlink_metadata().is_ok() {
             // `Temp` exists already. Opening it fails if it is a link.

@@ -13,6 +13,5 @@ pub use backup::{
     restore_with_token, write_backup, write_state_backup, write_unchecked_backup,
 };
 pub use copying::Copying;
-pub(crate) use private::warn_if_public;
 pub use private::{PrivateDisk, make_private};
 pub(crate) use timer::SystemTimer;

@@ -1,5 +1,5 @@
-//! Protects copies of a state from the other users of the machine. On Windows, a new file has the permissions
-//! of its directory.
+//! Protects a member's files and copies of its state from the other users of the machine. On Windows, a new
+//! file has the permissions of its directory.
 //!
 //! As in [`ToolDisk`], owners and permissions are changed through open file handles and not by path, because
 //! another user could replace the file at that path with a link.
@@ -8,9 +8,10 @@ use std::fs;
 use std::io;
 #[cfg(unix)]
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use crate::settings::Setup;
 use crate::storage::{DirEntry, DirLock, Disk, DiskFile, LockError, OpenMode, OsDisk, ToolDisk};
 
 /// A disk that creates files which only their owner can open. A file is private from the moment of its
@@ -91,18 +92,60 @@ fn open_directory(path: &Path) -> io::Result<fs::File> {
     if directory.metadata()?.is_dir() { Ok(directory) } else { Err(io::ErrorKind::NotADirectory.into()) }
 }
 
-/// Logs a warning if all users of the machine can change the files of a member.
-pub(crate) fn warn_if_public(directory: &Path) {
-    #[cfg(unix)]
-    if directory.metadata().is_ok_and(|found| found.mode() & 0o002 != 0) {
+impl Setup {
+    /// A new service closes its member directory to the other users. Any service logs a warning if all users
+    /// can change its files.
+    pub(crate) fn protect(&self, member_directory: &Path) {
+        let config = &self.config;
+        if config.is_new_service {
+            let journals = [&config.journal, &config.memory_journal].into_iter().flatten();
+            close_to_others(member_directory, config.working_dir(), journals.map(PathBuf::as_path));
+        }
+        #[cfg(unix)]
+        if member_directory.metadata().is_ok_and(|found| found.mode() & 0o002 != 0) {
+            tracing::warn!(
+                directory = %member_directory.display(),
+                "every user of this machine can write to this directory, and so change the state of the set: run `chmod o-w` on it"
+            );
+        }
+    }
+}
+
+/// Takes the rights of others from a directory whose name the library has chosen within `working`. A link or
+/// an odd member id may lead to `working` or to another directory that a setting has `named`. Those belong to
+/// the operator, and stay as they are [STOR-84].
+#[cfg(unix)]
+pub(crate) fn close_to_others<'a>(
+    directory: &Path,
+    working: &Path,
+    mut named: impl Iterator<Item = &'a Path>,
+) {
+    let Ok(real) = directory.canonicalize() else { return };
+    let is_operators = working.canonicalize().is_ok_and(|working| working.starts_with(&real))
+        || named.any(|path| path.canonicalize().is_ok_and(|path| path == real));
+    if is_operators {
+        return;
+    }
+    let closed = open_directory(&real).and_then(|open| {
+        let mode = open.metadata()?.mode() & 0o7777;
+        if mode & 0o007 == 0 {
+            Ok(())
+        } else {
+            open.set_permissions(fs::Permissions::from_mode(mode & !0o007))
+        }
+    });
+    if let Err(error) = closed {
         tracing::warn!(
+            %error,
             directory = %directory.display(),
-            "every user of this machine can write to this directory, and so change the state of the set: run `chmod o-w` on it"
+            "other users of this machine keep their rights to this directory: run `chmod o-rwx` on it"
         );
     }
-    #[cfg(not(unix))]
-    let _ = directory;
 }
+
+/// Does nothing, because a directory of Windows inherits its rights.
+#[cfg(not(unix))]
+pub(crate) fn close_to_others<'a>(_: &Path, _: &Path, _: impl Iterator<Item = &'a Path>) {}
 
 /// Makes a member directory inaccessible to other users, so that the files which its replica writes later are
 /// private too.
@@ -151,6 +194,30 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         path.metadata().unwrap().mode() & 0o777
+    }
+
+    /// [STOR-84]
+    #[test]
+    fn only_a_new_service_closes_an_existing_directory_and_none_that_a_setting_names() {
+        let place = tempfile::tempdir().unwrap();
+        let [working, own, link] = ["data", "data/1", "data/link"].map(|name| place.path().join(name));
+        fs::create_dir_all(&own).unwrap();
+        symlink(&working, &link).unwrap();
+        let directories = [place.path(), &working, &own];
+        directories.iter().for_each(|path| set_mode(path, 0o2775));
+        let modes = || directories.map(|path| path.metadata().unwrap().mode() & 0o7777);
+        let config = crate::settings::Config::builder(&working).build().unwrap();
+        let node = "127.0.0.1:4000".parse::<Address>().unwrap().node(MemberId::from_number(1));
+        let ported = Setup::new(config, crate::types::ProtocolVersion::V6, node);
+        let new = ported.clone().with_new_service_defaults();
+
+        ported.protect(&own);
+        new.clone().set("journal", &own).unwrap().protect(&own);
+        new.protect(&link);
+        new.protect(&working.join(".."));
+        assert_eq!(modes(), [0o2775; 3]);
+        new.protect(&own);
+        assert_eq!(modes(), [0o2775, 0o2775, 0o2770]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::replica::apply::Reload;
 use crate::replica::catch_up::{ServerFailure, Servers};
 use crate::replica::commit::{Device, FileDevice, JournalDevice, Log};
 use crate::replica::driver::DriverSetup;
-use crate::replica::files::{FileSettings, SystemTimer, reserve_for, warn_if_public};
+use crate::replica::files::{FileSettings, SystemTimer, reserve_for};
 use crate::replica::peers::KeptResolutions;
 use crate::replica::shared::{Refused, Shared};
 use crate::runtime::{OpenJournal, random};
@@ -303,7 +303,7 @@ fn restore_state(launcher: &Launcher, shared: &Shared) -> Result<Started<OpenJou
     let started = start.run(open_journal, &mut Restoring::for_start(executor, &path), &mut random)?;
     shared.stable_dir.get_or_init(|| started.files.directory().disk().real_path(&path));
     if !shared.is_reload {
-        warn_if_public(&path);
+        setup.protect(&path);
     }
     shared.restored(&started, setup.version);
     shared.counters.start(shared.clock.now(), started.recovered.executed);

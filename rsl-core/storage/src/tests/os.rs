@@ -306,3 +306,27 @@ fn uncached_writes_are_read_back() {
     file.leave_cache();
     assert!(std::fs::read(&path).unwrap() == expected, "from the device");
 }
+
+/// [STOR-84]
+#[cfg(target_os = "linux")]
+#[test]
+fn a_new_directory_is_closed_to_others_and_keeps_setgid() {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
+    let scratch = tempfile::tempdir().unwrap();
+    let mode = |name: &str| scratch.path().join(name).metadata().unwrap().mode() & 0o7777;
+    std::fs::set_permissions(scratch.path(), std::fs::Permissions::from_mode(0o2755)).unwrap();
+    std::fs::create_dir(scratch.path().join("usual")).unwrap();
+    let less_umask = mode("usual") & 0o2770;
+    let held = OsDisk.hold(scratch.path()).unwrap();
+    let disks: [(&str, &dyn Disk, u32); 4] = [
+        ("os", &OsDisk, less_umask),
+        ("held", &*held, less_umask),
+        ("private", &crate::ToolDisk::Private, less_umask),
+        ("in place", &crate::ToolDisk::InPlace, 0o2750),
+    ];
+    for (name, disk, expected) in disks {
+        disk.create_dir(&scratch.path().join(name)).unwrap();
+        assert_eq!(mode(name), expected, "{name}");
+    }
+}
