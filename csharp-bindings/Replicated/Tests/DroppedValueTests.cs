@@ -42,7 +42,7 @@ static class DroppedValueTests
         using Place place = new();
         ReplicatedSettings settings = place.Alone();
         settings["DigestSinceVersion"] = "2";
-        Contains("IChangedDigestState", (await Fails(Failure.Invalid, () => Replicated.StartAsync<First>(settings))).Message);
+        Contains("IChangedDigestState", (await Fails(Failure.WrongSetting, () => Replicated.StartAsync<First>(settings))).Message);
     }
 
     [Test]
