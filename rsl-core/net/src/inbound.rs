@@ -133,6 +133,14 @@ impl PacketService {
             match self.reception.read(now, connection, tls, &mut self.peers, &mut self.stats, events) {
                 Ok(arrived) => {
                     inbound.has_sent_packet |= arrived.has_packet;
+                    // A member that connects with TLS has corrected any wrong settings [TLS-29].
+                    if !inbound.is_member
+                        && connection.has_tls()
+                        && let Some(index) = arrived.member.and_then(|member| self.peers.index_of(member))
+                        && let Some(address) = self.peers[index].address()
+                    {
+                        self.outbound.end_tls_pause(now, address);
+                    }
                     inbound.is_member |= arrived.member.is_some();
                     // Restart the timeout between packets. For the first packet, it runs from the accept.
                     let begins_later_packet = was_between_packets && inbound.has_sent_packet;

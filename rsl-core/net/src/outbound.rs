@@ -93,6 +93,13 @@ impl Outbounds {
         self.get_mut(*self.tokens.get(&token)?)
     }
 
+    /// Ends the pause after a failed TLS handshake with `address`.
+    pub(super) fn end_tls_pause(&mut self, now: Instant, address: SocketAddrV4) {
+        if let Some(outbound) = self.get_mut(address).filter(|outbound| !outbound.tls_pause.is_zero()) {
+            outbound.next_attempt = outbound.next_attempt.min(now + RECONNECT_PAUSE);
+        }
+    }
+
     /// The send queue for an address. If packets are queued, the next write opens a connection to that
     /// address.
     pub(super) fn queue(&mut self, address: SocketAddrV4) -> &mut SendQueue {

@@ -192,6 +192,33 @@ fn a_wrong_secret_exchanges_no_packet() {
     }
 }
 
+/// The pause after failed handshakes would prolong the outage of a set that changes to a secret [TLS-29].
+#[test]
+fn a_member_that_has_got_the_secret_is_dialled_at_once() {
+    let (tls, _kept) = with_secrets(SECRET);
+    let [mut host, mut other] = pair(99, [tls.clone(), Tls::plain()]);
+    for failures in 1..=10 {
+        // The pause ends, and the earlier message expires.
+        host.skew += Duration::from_secs(60);
+        host.turn();
+        host.send(Destination::Peer(member(2)), &query(1));
+        host.until("a failed handshake", |host| {
+            other.turn();
+            host.net.stats().connect_failures >= failures
+        });
+    }
+    let failed_at = host.now();
+    other.net.set_tls(tls);
+    other
+        .send(Destination::Peer(member(1)), &Message::StatusQuery(Header { member: member(2), ..header(1) }));
+    host.until("a message to the other member", |host| {
+        host.send(Destination::Peer(member(2)), &query(1));
+        other.turn();
+        !other.messages.is_empty()
+    });
+    assert!(host.now().since(failed_at) < Duration::from_secs(4));
+}
+
 /// Idle connections end in both directions, without a setting [TLS-40].
 #[test]
 fn a_removed_secret_loses_its_connections() {
