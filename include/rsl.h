@@ -1093,6 +1093,10 @@ inline std::string GetMetrics() {
 // Serves them, and /healthz and /readyz, over HTTP at an address such as "127.0.0.1:9464"; NULL ends it.
 inline bool ServeMetrics(const char* address) { return rsl_metrics_listen(address, NULL) == RSL_OK; }
 
+// As `rsl init`: lets the member of this directory begin a new set. Call it once, and never at every start; see the comment of
+// rsl_init_directory. After false, rsl_last_error says why.
+inline bool InitDirectory(const char* directory) { return rsl_init_directory(Text(directory).Get()) == RSL_OK; }
+
 // As `rsl vouch`: lets the replica of the directory with these logs vote although it may lack something. That can lose requests; see
 // the comment of rsl_vouch. After false, rsl_last_error says why.
 inline bool Vouch(const char* directory) { return rsl_vouch(Text(directory).Get()) == RSL_OK; }
@@ -1109,6 +1113,7 @@ const RSLResponseCode RSLNotForwarded = static_cast<RSLResponseCode>(RSL_NOT_FOR
 
 namespace Extensions {
 using RslDetail_::GetMetrics;
+using RslDetail_::InitDirectory;
 using RslDetail_::LogFile;
 using RslDetail_::Options;
 using RslDetail_::RSLSetId;

@@ -58,6 +58,8 @@
 #undef Handle
 #pragma push_macro("IndependentHeartbeat")
 #undef IndependentHeartbeat
+#pragma push_macro("InitDirectory")
+#undef InitDirectory
 #pragma push_macro("Int")
 #undef Int
 #pragma push_macro("Keep")
@@ -846,6 +848,8 @@
 #undef rsl_health
 #pragma push_macro("rsl_init")
 #undef rsl_init
+#pragma push_macro("rsl_init_directory")
+#undef rsl_init_directory
 #pragma push_macro("rsl_init_params")
 #undef rsl_init_params
 #pragma push_macro("rsl_last_error")
@@ -1277,7 +1281,7 @@
 #define RSL_ABI_MAJOR 1
 #pragma push_macro("RSL_ABI_MINOR")
 #undef RSL_ABI_MINOR
-#define RSL_ABI_MINOR 21
+#define RSL_ABI_MINOR 22
 #pragma push_macro("RSL_REQ_EXCLUSIVE")
 #undef RSL_REQ_EXCLUSIVE
 #define RSL_REQ_EXCLUSIVE 1
@@ -1456,6 +1460,7 @@
 #pragma pop_macro("Guarded")
 #pragma pop_macro("Handle")
 #pragma pop_macro("IndependentHeartbeat")
+#pragma pop_macro("InitDirectory")
 #pragma pop_macro("Int")
 #pragma pop_macro("Keep")
 #pragma pop_macro("LogFile")
@@ -1850,6 +1855,7 @@
 #pragma pop_macro("rsl_fatal")
 #pragma pop_macro("rsl_health")
 #pragma pop_macro("rsl_init")
+#pragma pop_macro("rsl_init_directory")
 #pragma pop_macro("rsl_init_params")
 #pragma pop_macro("rsl_last_error")
 #pragma pop_macro("rsl_log")

@@ -50,6 +50,7 @@ static void null_pointers(rsl_machine *machine)
     SAME(rsl_machine_set(machine, "Trunks", "on"), RSL_OK);
     SAME(rsl_machine_use_new_service_defaults(NULL), RSL_E_ARGUMENT);
     SAME(rsl_machine_use_fast_defaults(NULL), RSL_E_ARGUMENT);
+    SAME(rsl_init_directory(NULL), RSL_E_ARGUMENT);
     SAME(rsl_vouch(NULL), RSL_E_ARGUMENT);
     SAME(rsl_vouch("no such directory"), RSL_E_IO);
     SAME(rsl_machine_set_state_on_disk(NULL, NULL, NULL), RSL_E_ARGUMENT);

@@ -155,6 +155,27 @@ namespace ManagedRSLib
         }
 
         /// <summary>
+        /// Like `rsl init`, lets a member begin a new set. Beyond loopback, each founder of a new service needs that. The member may
+        /// be running. Call it once, when a set is created, and never at every start: members that have lost their disks would then
+        /// begin an empty set.
+        /// </summary>
+        /// <param name="directory">
+        /// The member directory, which is created if it is missing. By default, that is the subdirectory of WorkingDir that is named
+        /// after the member id.
+        /// </param>
+        /// <exception cref="InvalidOperationException">The directory has a history, or is not a member directory.</exception>
+        /// <exception cref="IOException">The directory cannot be read or written.</exception>
+        public static void InitDirectory(string directory)
+        {
+            if (directory == null)
+            {
+                throw new ArgumentNullException("directory");
+            }
+            NativeLibrary.Load();
+            InitDirectoryLoaded(directory);
+        }
+
+        /// <summary>
         /// Like `rsl vouch`, allows a replica to vote although its directory is empty or has lost data. The replica may be running.
         /// The call is safe if the member has never voted. Otherwise acknowledged requests are lost if only absent members have
         /// them, and those members must not return with their directories. So call it on an operator's command, never at every
@@ -258,17 +279,30 @@ namespace ManagedRSLib
         }
 
         [MethodImpl(MethodImplOptions.NoInlining)]
+        private static void InitDirectoryLoaded(string directory)
+        {
+            fixed (byte* path = Utf8.Bytes(directory))
+            {
+                CheckDirectoryStatus(NativeMethods.rsl_init_directory(path));
+            }
+        }
+
+        [MethodImpl(MethodImplOptions.NoInlining)]
         private static void VouchLoaded(string directory)
         {
             fixed (byte* path = Utf8.Bytes(directory))
             {
-                var status = NativeMethods.rsl_vouch(path);
-                if (status == Abi.RSL_E_IO)
-                {
-                    throw new IOException(Status.LastError());
-                }
-                Status.Check(status);
+                CheckDirectoryStatus(NativeMethods.rsl_vouch(path));
             }
+        }
+
+        private static void CheckDirectoryStatus(int status)
+        {
+            if (status == Abi.RSL_E_IO)
+            {
+                throw new IOException(Status.LastError());
+            }
+            Status.Check(status);
         }
 
         private static MachineHandle HandleOf(ManagedRSLStateMachine machine)

@@ -83,6 +83,20 @@ namespace ManagedRSLib.Tests
             }
         }
 
+        // [NET-49] [V7-69]
+        [Test]
+        public static void OnlyADirectoryWithoutAHistoryIsMarked()
+        {
+            using (var ring = new Ring())
+            {
+                ring.Run().Do("write");
+                Expect.Throws<InvalidOperationException>(() => ManagedRSLExtensions.InitDirectory(ring.Data), "a history");
+                var fresh = Path.Combine(ring.Dir, "fresh");
+                ManagedRSLExtensions.InitDirectory(fresh);
+                Expect.True(File.Exists(Path.Combine(fresh, "founder")), "the mark");
+            }
+        }
+
         // [NET-49] [CABI-57]
         [Test]
         public static void OnlyADirectoryThatWaitsIsVouchedFor()

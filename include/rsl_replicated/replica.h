@@ -368,6 +368,18 @@ inline Result<Position> restore_backup_until(const std::filesystem::path& backup
     return detail::attempt<Position>([&] { return detail::restore(backup, &logs, until, settings, token); });
 }
 
+// As `rsl init`: lets the member of this directory, DIRECTORY/ID of its settings, begin a new set. Beyond loopback, each founder needs
+// that. Call it once, when a set is created, and never at every start. It fails with Invalid for a directory that has a history.
+inline Result<void> init_directory(const std::filesystem::path& member_directory) {
+    return detail::attempt<void>([&] {
+        detail::check_abi();
+        const rsl_status status = rsl_init_directory(detail::c_text(detail::text_of(member_directory)));
+        if (status == RSL_E_STATE) throw Error(Code::Invalid, detail::refusal(status).what(), true);
+        detail::check(status);
+        return std::monostate();
+    });
+}
+
 // Serves /metrics, /healthz and /readyz for all replicas of the process, at an address such as 127.0.0.1:9464 and in place of an earlier
 // one. Returns the port. There is no authentication.
 inline Result<std::uint16_t> serve_metrics(const std::string& address) {

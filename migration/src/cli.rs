@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use rsl_tool::common::output;
 use rsl_tool::tool::{
-    admin, archive, check_upgrade, convert, decode, inspect, monitor, recover, settings, status, verify,
-    vouch,
+    admin, archive, check_upgrade, convert, decode, init, inspect, monitor, recover, settings, status,
+    verify, vouch,
 };
 
 use crate::hosts::replica;
@@ -29,6 +29,7 @@ enum Command {
     Conformance(conformance::Args),
     Decode(decode::Args),
     Demo(demo::Args),
+    Init(init::Args),
     Status(status::Args),
     Monitor(monitor::Args),
     Member(admin::MemberArgs),
@@ -78,6 +79,7 @@ fn run(command: Command) -> ExitCode {
         Command::Conformance(args) => args.run(),
         Command::Decode(args) => args.run(),
         Command::Demo(args) => args.run(),
+        Command::Init(args) => args.run(),
         Command::Status(args) => args.run(),
         Command::Monitor(args) => args.run(),
         Command::Member(args) => args.run(),

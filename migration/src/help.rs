@@ -10,6 +10,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Run a set",
         &[
+            "init",
             "status",
             "monitor",
             "member",

@@ -20,6 +20,7 @@
 //! | `streams.rs` | checkpoint streams |
 //! | `checkpoint_tools.rs` | offline tools for checkpoint files |
 //! | `replicated/` | `Replicated` over bytes, for new services: `include/rsl_replicated_c.h`, with rules of its own |
+//! | `init.rs` | lets a member begin a new set |
 //! | `vouch.rs` | lets a member vote although its log may be incomplete |
 //! | `process.rs`, `log.rs`, `log_files.rs` | process-wide settings; log entries |
 //! | `standard.rs` | lines on standard output and standard error |
@@ -55,6 +56,7 @@ mod convert;
 mod domains;
 mod ends;
 mod fatal;
+mod init;
 mod lasting;
 mod lifecycle;
 mod log;
@@ -83,6 +85,7 @@ pub use checkpoint_tools::*;
 pub use codes::*;
 pub use domains::*;
 pub use ends::*;
+pub use init::*;
 pub use lifecycle::*;
 pub use machine::rsl_machine;
 pub use members::*;

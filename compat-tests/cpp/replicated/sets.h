@@ -184,6 +184,9 @@ inline void backups() {
     CHECK(total_in("cut") == 1235);
     FAILS(Invalid, "before every backup", rsl::restore_backup_until(file, logs, rsl::Position(), founder(1, 1, "none")));
     FAILS(Failed, "missing", rsl::restore_backup(scratch / "missing", founder(1, 1, "none")));
+    FAILS(Invalid, "it has a history", rsl::init_directory(logs));
+    rsl::init_directory(scratch / "new" / "1").value();
+    CHECK(fs::exists(scratch / "new" / "1" / "founder"));
     CHECK(rsl::serve_metrics("127.0.0.1:0").value() != 0);
     FAILS(Invalid, "", rsl::serve_metrics(std::string(1, '\0')));
 }

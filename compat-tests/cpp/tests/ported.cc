@@ -139,6 +139,8 @@ static void AnExceptionAfterAFullDiskFailsOneSave() {
     CHECK(service.ReplicateRequest(&request, 1, NULL) == RSLSuccess);
     CHECK(Eventually([&] { return service.executed == 2; }) && service.saved == 0 && service.shutDowns == 0);
     CHECK(!Extensions::Vouch(own.c_str()) && rsl_vouch(own.c_str()) == RSL_E_STATE);
+    CHECK(!Extensions::InitDirectory(own.c_str()) && rsl_init_directory(own.c_str()) == RSL_E_STATE);
+    CHECK(Extensions::InitDirectory((own + "-new").c_str()));
     service.UnloadThisOne();
 }
 

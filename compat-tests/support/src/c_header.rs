@@ -72,7 +72,7 @@ pub fn path() -> PathBuf {
 pub fn generate() -> Result<String> {
     // In the order in which the header is read best.
     let files = "codes types callbacks process lifecycle settings ends cancel domains calls queries members metrics streams \
-                 checkpoint_tools vouch machine";
+                 checkpoint_tools init vouch machine";
     header_of("rsl-ffi/src", files, "RSL_C_H", HEADER, PLATFORM)
 }
 

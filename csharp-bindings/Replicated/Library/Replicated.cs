@@ -31,6 +31,25 @@ public static class Replicated
         ReplicatedSettings settings, Func<string, TState> open, CancellationToken cancellationToken = default)
         where TState : class, IDiskState => Start<TState>(Application.Of(open, settings), settings, cancellationToken);
 
+    /// <summary>
+    /// Like `rsl init`, lets a member begin a new set. Beyond loopback, each founder needs that. Call it once, when a set is created,
+    /// and never at every start: members that have lost their disks would then begin an empty set.
+    /// </summary>
+    /// <param name="memberDirectory">The subdirectory Id of the member's Directory. It is created if it is missing.</param>
+    /// <exception cref="InvalidOperationException">The directory has a history, or is not a member directory.</exception>
+    /// <exception cref="ReplicatedException">The directory cannot be read or written.</exception>
+    public static void InitDirectory(string memberDirectory)
+    {
+        ArgumentNullException.ThrowIfNull(memberDirectory);
+        Errors.CheckLibrary();
+        int status = Native.rsl_init_directory(Marshalling.CheckNoNul(memberDirectory));
+        if (status == Native.StateError)
+        {
+            throw new InvalidOperationException(Errors.Last());
+        }
+        Errors.Check(status);
+    }
+
     /// <summary>Makes the directory of a member of a new set from a backup. Every member is made from the same one.</summary>
     /// <param name="backup">The file that BackupAsync has written.</param>
     /// <param name="settings">The settings with which the member will start.</param>

@@ -254,6 +254,9 @@ static class CallTests
             wrong = (await sum.StreamAsync(next).FirstAsync()).Position;
         }
         string logs = Path.GetDirectoryName(Directory.EnumerateFiles(old.Path, "*.log", SearchOption.AllDirectories).First())!;
+        await Throws<InvalidOperationException>(() => Task.Run(() => Replicated.InitDirectory(logs)));
+        Replicated.InitDirectory(Path.Combine(old.Path, "2"));
+        Check(File.Exists(Path.Combine(old.Path, "2", "founder")));
         Equal(null, await Replicated.RestoreAsync(backup, plain.Alone(), new() { Token = "again" }));
         Equal(wrong, await Replicated.RestoreAsync(backup, cut.Alone(), new() { Logs = logs, UntilPosition = wrong }));
         await Fails(Failure.Failed, () => Replicated.RestoreAsync(backup + ".missing", cut.Alone()));

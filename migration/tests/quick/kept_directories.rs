@@ -364,3 +364,12 @@ fn a_directory_of_an_unfinished_restore_is_recognized() {
     fs::remove_file(dir.join("restoring")).unwrap();
     inspected(&dir);
 }
+
+/// [V7-69]
+#[test]
+fn a_marked_directory_begins_a_set() {
+    let base = tempfile::tempdir().unwrap();
+    let mut plan = Plan::with_ids(base.path(), &["101"], &["--new-service"]);
+    plan.hosts[0].dir = copy("founder", base.path());
+    plan.beyond_loopback().start(&ours()).replicate_with_retries("replicate 11", 1);
+}

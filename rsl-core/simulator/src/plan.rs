@@ -113,6 +113,8 @@ pub(super) struct Plan {
     pub(super) initial: usize,
     /// The replicas start without a list of members, and a Bootstrap call supplies it.
     pub(super) bootstrap: bool,
+    /// The set is a new service, which begins only after `rsl init` at its founders.
+    pub(super) needs_marks: bool,
     /// The lowest protocol version that any node uses.
     pub(super) lowest: ProtocolVersion,
     /// A restart may change the node's protocol version.
@@ -186,7 +188,9 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(seed: u64, profile: Profile) -> Plan {
-        Plan::of_profile(seed, profile).with_decay(profile)
+        let mut plan = Plan::of_profile(seed, profile).with_decay(profile);
+        plan.needs_marks = profile != Profile::Mixed && Rng::new(seed, 91).chance(400);
+        plan
     }
 
     /// Draws a plan. Many features draw from a numbered random stream of their own, so that a change to one
@@ -316,6 +320,7 @@ impl Plan {
             versions,
             initial,
             bootstrap,
+            needs_marks: false,
             lowest,
             settings,
             defaults,

@@ -1,6 +1,7 @@
 //! Rare courses of events, written as schedules of faults. A pinned seed loses its meaning when the generator
 //! changes, so each test names its faults, and asserts that a run gets where it is meant to.
 
+mod founding;
 mod overload;
 mod successors;
 
@@ -38,6 +39,11 @@ fn sets(members: usize, faults: &[(u32, Fault)]) -> impl Iterator<Item = Plan> {
         faults: faults.iter().map(|(at, fault)| (SECOND * *at, fault.clone())).collect(),
         ..plan
     })
+}
+
+/// The plan of a seed that reaches a rare course of events in a set that needs no marks.
+fn pinned(seed: u64, profile: Profile) -> Plan {
+    Plan { needs_marks: false, ..Plan::new(seed, profile) }
 }
 
 /// Runs the plans until a run has had an event after which `is_reached` holds. None may break a rule.
@@ -164,7 +170,7 @@ fn a_restarted_member_fetches_the_vote_with_its_own_request() {
 /// A founder forwards a write before it has stored the identity of its new set [V7-39].
 #[test]
 fn a_founder_without_the_identity_learns_the_place_of_its_write() {
-    let plan = Plan::new(9_303_476, Profile::Swarm);
+    let plan = pinned(9_303_476, Profile::Swarm);
     reach(std::iter::once(plan), |world| {
         world.processes().any(|process| {
             process.state.set_identity.lock().is_none()
@@ -277,7 +283,7 @@ fn an_overloaded_set_answers_when_the_load_falls() {
 /// that has that change returns, exposes the old directory, and stops for the difference.
 #[test]
 fn an_old_directory_is_exposed_after_it_has_forked_the_set() {
-    let plan = Plan::new(8_300_219, Profile::Belonging);
+    let plan = pinned(8_300_219, Profile::Belonging);
     reach(std::iter::once(plan), |world| {
         world.checker.excuses.contains(Excuse::MisledElection) && world.is_exposed_late(0)
     });
@@ -288,7 +294,7 @@ fn an_old_directory_is_exposed_after_it_has_forked_the_set() {
 #[test]
 fn a_wiped_founder_is_exposed_after_it_has_caught_up() {
     // About one run in ten with these faults has the right timing.
-    let plan = Plan::new(14_001_136, Profile::Swarm);
+    let plan = pinned(14_001_136, Profile::Swarm);
     reach((0..60).map(|seed| Plan { seed, ..plan.clone() }), |world| {
         let has_lost_again = world.nodes[0].soundness == Soundness::Lost;
         has_lost_again && world.is_exposed_late(1) && world.checker.excuses.contains(Excuse::NoMajority)
@@ -299,7 +305,7 @@ fn a_wiped_founder_is_exposed_after_it_has_caught_up() {
 /// operator has corrected that [V7-54].
 #[test]
 fn newcomers_with_another_list_delay_the_founding() {
-    let plan = Plan::new(9_101_528, Profile::Swarm);
+    let plan = pinned(9_101_528, Profile::Swarm);
     reach(std::iter::once(plan), |world| {
         world.checker.excuses.contains(Excuse::WrongList) && world.checker.acknowledged() > 0
     });
@@ -309,7 +315,7 @@ fn newcomers_with_another_list_delay_the_founding() {
 /// a primary in spite of its invitations [XFER-53].
 #[test]
 fn a_set_serves_beside_an_inviter_that_sends_nothing() {
-    let plan = Plan::new(9_202_135, Profile::Swarm);
+    let plan = pinned(9_202_135, Profile::Swarm);
     let cut = |inbound, stop, lasts| Fault::Isolate { node: 0, inbound, outbound: true, stop, lasts };
     let mut elections = 0;
     // In about one run in twenty, the short cut loses just the news of the commit.
@@ -345,7 +351,7 @@ fn a_set_serves_beside_an_inviter_that_sends_nothing() {
 /// must not wait for that voter's build [V7-58].
 #[test]
 fn a_voter_joins_a_set_without_a_checkpoint_during_an_upgrade() {
-    let plan = Plan::new(9_501_767, Profile::Swarm);
+    let plan = pinned(9_501_767, Profile::Swarm);
     reach(std::iter::once(plan), |world| {
         let newcomer = world.process_at(5).map(|process| process.node.status());
         world.plan.service.has_versions && newcomer.is_some_and(|status| status.configuration == 2)
@@ -356,7 +362,7 @@ fn a_voter_joins_a_set_without_a_checkpoint_during_an_upgrade() {
 /// has no checkpoint from which that voter could join.
 #[test]
 fn a_member_with_an_empty_log_gets_a_first_checkpoint() {
-    let plan = Plan::new(9_700_273, Profile::Swarm);
+    let plan = pinned(9_700_273, Profile::Swarm);
     reach(std::iter::once(plan), |world| {
         world.counts.copied > 0 && world.nodes[0].soundness == Soundness::Lost && world.is_healed()
     });
@@ -369,7 +375,7 @@ fn the_first_secondary_of_a_new_set_becomes_its_primary() {
     let mut note = |line: &str| {
         leaders.extend(line.strip_suffix(" is primary: true").and_then(|start| start.chars().last()));
     };
-    let mut plan = Plan::new(7_200_887, Profile::Swarm);
+    let mut plan = pinned(7_200_887, Profile::Swarm);
     let limits = &mut plan.node.limits;
     *limits = Limits::DEFAULT;
     limits.non_members = 8;

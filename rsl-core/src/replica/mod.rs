@@ -90,7 +90,9 @@ pub use api::{
     ChangeRefused, Check, CookieSink, Execution, Replica, Snapshot, StateMachine, StateReader,
     default_resolve,
 };
-pub use files::{BackupError, restore_directory, restore_with_token, write_backup};
+pub use files::{
+    BackupError, InitError, init_directory, restore_directory, restore_with_token, write_backup,
+};
 #[doc(hidden)]
 pub use files::{
     Copying, NewDirectories, PrivateDisk, check_backup_path, find_restore_point, make_private, receive_state,

@@ -111,7 +111,7 @@ mod tests;
 mod turnstile;
 mod watchers;
 
-pub use crate::replica::{BackupError, Snapshot};
+pub use crate::replica::{BackupError, InitError, Snapshot, init_directory};
 pub use application::{Application, StateDigest, Timed};
 pub use backups::{restore_backup, restore_backup_until, restore_backup_with_token};
 pub use batch::{Applying, Batch};

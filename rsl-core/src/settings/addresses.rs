@@ -26,10 +26,12 @@ pub(crate) fn without_stand_ins(mut members: MemberSet) -> MemberSet {
     members
 }
 
-/// Whether other machines may reach the listed address of `node`. Of names, only `localhost` counts as
-/// loopback: another name may resolve to loopback here, and to a network address on other machines.
+/// Like [`Node::is_beyond_loopback`], for a node whose IP address may be the placeholder of an IPv6 address.
 pub(crate) fn is_beyond_loopback(node: &Node) -> bool {
-    !listed_ip(node).is_some_and(is_loopback)
+    match real_ip(node.ip) {
+        IpAddr::V4(_) => node.is_beyond_loopback(),
+        ip @ IpAddr::V6(_) => !is_loopback(ip),
+    }
 }
 
 /// The IP address of `node`, if it is known without a look-up.

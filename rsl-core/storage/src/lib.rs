@@ -13,7 +13,7 @@
 //! | `mem/` | [`MemDisk`]: the file system in memory, for tests and the simulator |
 //! | `directory.rs` | [`Directory`]: the data directory with its lock, small files and listing |
 //! | `place.rs`, `held.rs` | a directory that is moved, deleted or replaced while its replica runs |
-//! | `right_to_vote/` | the identity, progress and vouch files, and their correction after another program has run |
+//! | `right_to_vote/` | the identity, progress, vouch and founder files, and their correction after another program has run |
 //! | `log_writer.rs` | [`AppendLog`]: what a replica needs of its log; [`LogWriter`]: writes log files |
 //! | `preallocation.rs` | [`Preallocation`]: preallocated space after the records of a log |
 //! | `journal/` | [`Journal`]: makes the records of many replicas durable at once |
@@ -47,7 +47,7 @@
 //! | `history.rs` | the history that a replica would start with, for tools that check their result |
 //! | `conversion.rs` | [`Conversion`]: checks and changes a whole directory while no replica uses it |
 //! | `new_set.rs` | [`Survivor`]: creates a new set from the surviving files of an old set |
-//! | `tools/` | all that `rsl backup`, `restore`, `recover`, `convert` and `vouch` decide and write |
+//! | `tools/` | all that `rsl init`, `backup`, `restore`, `recover`, `convert` and `vouch` decide and write |
 //! | `tests/` | the tests |
 //!
 //! # Threads
@@ -153,6 +153,7 @@ pub use rewrite::{
     CheckpointRewrite, RewriteError, change_checkpoint, change_set, changed_header, made_header,
     make_checkpoint,
 };
+pub use right_to_vote::founder::{has_had_history, holds_history};
 pub use right_to_vote::identity::{IdentityAtStart, difference, read_identity, read_lineage, read_record};
 pub use right_to_vote::progress::vouch;
 pub use right_to_vote::takeover::{SIGN_DIRECTORY, SIGN_FILE, Takeover, checkpoint_fingerprint};

@@ -9,7 +9,7 @@ namespace Rsl.Interop;
 
 internal static unsafe partial class Native
 {
-    internal const uint AbiMajor = 1, AbiMinor = 21;
+    internal const uint AbiMajor = 1, AbiMinor = 22;
     internal const ulong StatesMayShare = 1, StatesSeparate = 2;
     internal const int Stale = 1, ArgumentError = -1, StateError = -2, ReentrantError = -3, ConfigError = -6, CallbackError = -13;
     internal const uint WriteOnce = 1, WriteAtLeader = 2, WriteKey = 4, WriteRequest = 8;
@@ -28,6 +28,9 @@ internal static unsafe partial class Native
 
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_callback_failed(string why);
+
+    [LibraryImport(Library, StringMarshalling = Utf8)]
+    internal static partial int rsl_init_directory(string directory);
 
     [LibraryImport(Library, StringMarshalling = Utf8)]
     internal static partial int rsl_note_unknown_value(string name);

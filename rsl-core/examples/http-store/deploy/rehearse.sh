@@ -67,9 +67,13 @@ for pod in 0 1 2; do
     ! probe $pod readyz || fail "store-$pod is ready while no name resolves"
 done
 publish
+sleep 3
+for pod in 0 1 2; do ! probe $pod readyz || fail "store-$pod is ready before rsl init"; done
+# The last founder may have joined the other two before the command reaches it.
+for pod in 0 1; do "$rsl" init "volume-$pod/data/store-$pod"; done
 SECONDS=0
 for pod in 0 1 2; do until_true probe $pod readyz; done
-echo "all are ready $SECONDS s after their names resolve"
+echo "all are ready $SECONDS s after rsl init"
 curl --silent "http://${address[0]}:9464/metrics" | grep '^rsl_tls{.* 1$' >/dev/null || fail "TLS is off"
 
 for pod in 2 1 0; do

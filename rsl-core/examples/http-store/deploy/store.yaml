@@ -5,6 +5,7 @@
 #   kubectl create secret generic store-tls --from-file=tls.key --from-file=tls.crt \
 #       --from-literal=thumbprints="$(openssl x509 -in tls.crt -noout -fingerprint -sha256 | tr -d : | cut -d= -f2)"
 #   kubectl apply -f store.yaml
+#   for pod in store-0 store-1 store-2; do kubectl exec $pod -- rsl init data/$pod; done  # Only once, for a new set
 #   kubectl exec store-0 -- sh -c 'rsl member list data/store-0 --tls-thumbprints "$STORE_THUMBPRINTS"'
 #
 # To update the pods, change this file, apply it, and run rollout.sh. Applying it alone restarts no pod.

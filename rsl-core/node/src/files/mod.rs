@@ -7,6 +7,7 @@
 
 mod copies;
 mod damage;
+mod founding;
 mod identity;
 mod journal;
 mod pacing;
@@ -82,9 +83,7 @@ pub struct Files {
     /// The caller's list of members differs from the list that the directory has recorded for its first
     /// configuration [V7-54].
     pub(crate) has_other_list: bool,
-    /// A neighbouring directory that may hold this replica's logs and checkpoints. Set only if the replica's
-    /// own directory was empty at startup.
-    pub(crate) history_beside: Option<PathBuf>,
+    surroundings: founding::Surroundings,
     /// How far the logs can be replayed if the current checkpoint is deleted.
     chain: Mutex<presence::Chain>,
     copies: copies::Copies,
@@ -216,7 +215,7 @@ impl Files {
             checkpoints,
             given_members: None,
             has_other_list: false,
-            history_beside: None,
+            surroundings: founding::Surroundings::default(),
             chain: Mutex::default(),
             way_back: Mutex::default(),
             is_version_held: AtomicBool::new(false),

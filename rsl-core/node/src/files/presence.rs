@@ -3,6 +3,7 @@
 
 use std::io;
 
+use rsl_core_protocol::engine::FoundingSigns;
 use rsl_core_protocol::format::{FileName, IDENTITY_FILE};
 use rsl_core_protocol::types::Decree;
 use rsl_core_storage::tools::read_chosen;
@@ -24,6 +25,7 @@ pub struct DirectoryCheck {
     pub(crate) lacks_identity: bool,
     /// The marker file of `rsl vouch` exists.
     pub(crate) is_vouched: bool,
+    pub(crate) founding_signs: FoundingSigns,
     pub(crate) free_space: Option<u64>,
 }
 
@@ -45,12 +47,15 @@ pub fn check_directory(files: &Files, state: &NodeState) -> Box<DirectoryCheck> 
     files.alert_about_missing_way_back(state);
     let directory = files.directory();
     let checkpoint = files.current_checkpoint();
+    // An entry that is only accepted may still be lost in a power failure, and the founder be empty again.
+    let has_begun = state.progress.passed() > Decree::ZERO;
     Box::new(DirectoryCheck {
         place: directory.place(),
         lost: files.lost(checkpoint),
         checkpoint,
         lacks_identity: directory.has_lost(IDENTITY_FILE, 0),
         is_vouched: directory.is_vouched(),
+        founding_signs: files.founding_signs(has_begun),
         free_space: directory.free_space().ok(),
     })
 }

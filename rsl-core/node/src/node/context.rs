@@ -6,7 +6,7 @@ use super::readiness::{Absences, Lag};
 use super::reports::Reports;
 use super::right_to_vote::DirectoryMetadata;
 use super::{Environment, NodeSettings};
-use crate::engine::{Engine, Event};
+use crate::engine::{Engine, Event, FoundingSigns};
 use crate::files::Files;
 use crate::shared::NodeState;
 use crate::start::Started;
@@ -37,6 +37,8 @@ pub(crate) struct Context {
     /// The replica does not try to become primary before this time [HARD-321].
     pub(super) abstains_until: Instant,
     pub(super) metadata: DirectoryMetadata,
+    /// The result of the start, or of the last check of the directory.
+    pub(super) founding_signs: FoundingSigns,
     pub(super) absences: Absences,
     pub(super) lag: Lag,
     pub(super) reports: Reports,
@@ -59,6 +61,7 @@ impl Context {
             wants_links: false,
             abstains_until: settings.abstains_until(now),
             metadata: DirectoryMetadata::new(&started.recovered, settings.engine.limits),
+            founding_signs: FoundingSigns::default(),
             absences: Absences::new(&settings.engine),
             lag: Lag::new(settings.engine.limits),
             reports: Reports::default(),

@@ -7,13 +7,14 @@
 //! - If a file is damaged, it stops offering that file to other members.
 //! - If the whole directory is deleted, it neither serves nor votes.
 //! - If `rsl vouch` has left its marker file, it votes although the directory may lack data.
+//! - If `rsl init` has left its mark, it may begin a new set.
 
 use std::time::Duration;
 
 use super::context::{Context, Turn};
 use super::right_to_vote::IdentityState;
 use super::{Action, MetadataWrite};
-use crate::engine::{Event, Role, StopReason};
+use crate::engine::{Event, FoundingSigns, Role, StopReason};
 use crate::files::DirectoryCheck;
 use crate::format::FileName;
 use crate::storage::Whereabouts;
@@ -21,7 +22,7 @@ use crate::types::{Decree, Instant, RareBranch};
 
 /// The normal interval between checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1500);
-/// The interval between checks while the replica may be waiting for `rsl vouch`.
+/// The interval between checks while the replica may be waiting for `rsl vouch` or `rsl init`.
 const VOUCH_INTERVAL: Duration = Duration::from_millis(500);
 /// A check of the files can also persist the application's progress. This is the minimum interval between
 /// such checks.
@@ -126,6 +127,12 @@ impl FileWatch {
         cx.wants_links = true;
     }
 
+    /// Passes on whether the directory is meant to begin a set [V7-69].
+    pub(super) fn take_founding_signs(cx: &mut Context, signs: FoundingSigns) {
+        cx.events.push(Event::FoundingSigns(Box::new(signs.clone())));
+        cx.founding_signs = signs;
+    }
+
     /// Handles the result of a check of the files. Returns whether the metadata files have to be written
     /// again.
     pub(super) fn take_check(
@@ -137,7 +144,15 @@ impl FileWatch {
     ) -> bool {
         self.is_checking = false;
         let Some(check) = check else { return false };
-        let DirectoryCheck { place, lost, checkpoint, lacks_identity, is_vouched, free_space } = *check;
+        let DirectoryCheck {
+            place,
+            lost,
+            checkpoint,
+            lacks_identity,
+            is_vouched,
+            founding_signs,
+            free_space,
+        } = *check;
         let path = cx.files.directory().path().display();
         match place {
             Err(error) => {
@@ -164,6 +179,9 @@ impl FileWatch {
         // The check may have seen a marker that this replica has used since.
         if is_vouched && !cx.metadata.has_used_vouch {
             FileWatch::take_vouch(cx);
+        }
+        if founding_signs != cx.founding_signs {
+            FileWatch::take_founding_signs(cx, founding_signs);
         }
         self.withdraw_damaged_files(cx);
 

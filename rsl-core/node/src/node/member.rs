@@ -115,6 +115,7 @@ impl Member {
         if started.is_vouched {
             FileWatch::take_vouch(cx);
         }
+        FileWatch::take_founding_signs(cx, started.founding_signs.clone());
         let own = cx.settings.engine.member;
         let incarnation = identity.machine.announcement().incarnation;
         Member {

@@ -7,6 +7,7 @@
 
 mod directory;
 mod errors;
+mod nearby;
 mod right_to_vote;
 
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ pub use errors::{OtherMember, StartError};
 use self::right_to_vote::GivenList;
 use crate::files::{FileSettings, Files, Timer};
 use crate::shared::NodeState;
-use rsl_core_protocol::engine::Recovered;
+use rsl_core_protocol::engine::{FoundingSigns, Recovered};
 use rsl_core_protocol::format::{DirectoryRecord, JournalKey, JournalMark, Progress, REPAIRS_FILE, Repairs};
 use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion};
 use rsl_core_protocol::wire::Vote;
@@ -127,6 +128,8 @@ pub struct Started<J> {
     pub progress: Progress,
     /// An operator has vouched for the directory.
     pub is_vouched: bool,
+    /// Whether the directory is meant to begin a set, if it is empty.
+    pub founding_signs: FoundingSigns,
     /// The repairs that operators have ordered for this directory: the commands to skip, and any pending
     /// repair.
     pub repairs: Repairs,
@@ -234,13 +237,13 @@ impl Start<'_> {
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let is_vouched = directory.is_vouched();
-        let history_beside = right_to_vote::history_beside(&self, directory.path());
+        let nearby_histories = nearby::nearby_histories(&self, directory.path());
         let mut files = Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer);
         files.given_members = self.members.cloned();
         // A checkpoint has its own members, so the given list matters only without one.
         files.has_other_list = list == GivenList::Other && checkpoint.is_none();
         files.had_pending_repair_at_startup = repairs.pending.is_some();
-        files.history_beside = history_beside;
+        let founding_signs = files.first_founding_signs(&nearby_histories);
         files.keep_way_back(rollback_version);
         files.find_way_back();
         let extra_bytes = 0;
@@ -248,6 +251,7 @@ impl Start<'_> {
         Ok(Started {
             files: Arc::new(files),
             is_vouched,
+            founding_signs,
             log,
             journal,
             identity,

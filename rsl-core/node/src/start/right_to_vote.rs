@@ -8,7 +8,6 @@
 
 use std::io;
 use std::net::SocketAddrV4;
-use std::path::{Path, PathBuf};
 
 use crate::engine::Recovered;
 use crate::format::{
@@ -21,10 +20,6 @@ use crate::storage::{
 };
 use crate::types::{Configuration, Decree, DirectoryId, MemberId, MemberSet, Node};
 use crate::wire::ListHash;
-
-/// The maximum number of neighbouring directories that a starting replica examines. A process with many sets
-/// may keep all their directories in one place.
-const MAX_NEIGHBOURS: usize = 64;
 
 /// Updates the metadata files if they are outdated because another program or an operator has changed the
 /// directory.
@@ -321,37 +316,10 @@ fn random_directory_id(random: &mut dyn FnMut() -> u64) -> DirectoryId {
     }
 }
 
-/// Detects that this replica's member id has been changed. If the directory `own` has no history, returns a
-/// sibling directory that has one. A sibling qualifies only if its owner is not in the member list, and if
-/// the port that it has recorded, if any, is this replica's port.
-pub(crate) fn history_beside(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
-    let disk = &**start.disk;
-    let has_history = |path: &Path| {
-        let files = Listing::read(disk, path).unwrap_or_default();
-        files.checkpoints.iter().any(|decree| *decree > Decree::ZERO)
-            || files.logs.iter().any(|log| files.size(FileName::Log(*log)) > 0)
-    };
-    if !start.add_member_id || has_history(own) {
-        return None;
-    }
-    let is_listed = |member: MemberId| {
-        member == start.node.id || start.members.is_some_and(|members| members.contains(member))
-    };
-    let entries = disk.list(start.working_dir).ok()?.into_iter().filter(|entry| !entry.is_file);
-    entries.take(MAX_NEIGHBOURS).find_map(|entry| {
-        let path = start.working_dir.join(&entry.name);
-        let is_of_former_id = match IdentityAtStart::read(disk, &path) {
-            IdentityAtStart::Kept(known) => !is_listed(known.member) && known.rsl_port == start.node.rsl_port,
-            // Without an identity file, the directory's name is its member id.
-            _ => entry.name.parse().is_ok_and(|member| !is_listed(member)),
-        };
-        (is_of_former_id && has_history(&path)).then_some(path)
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
+    use std::path::Path;
     use std::sync::Arc;
 
     use rsl_core_storage::{MemDisk, Retention};

@@ -159,6 +159,12 @@ impl Bootstrapping {
         }
         call.resend_at = cx.now + BOOTSTRAP_INTERVAL;
         if bootstrapped || cx.now >= call.expires_at {
+            if !bootstrapped && cx.settings.needs_mark(&call.members) {
+                tracing::warn!(
+                    "Bootstrap has timed out. A new set also needs `rsl init DIR` for the member directory of each founder \
+                     (see docs/RECOVERY.md#a-member-asks-for-rsl-init)"
+                );
+            }
             let result = if bootstrapped { BootstrapResult::Success } else { BootstrapResult::Failed };
             if let Some(call) = self.call.take() {
                 out.end_bootstrap(call.token, result);
@@ -184,7 +190,7 @@ impl Bootstrapping {
 }
 
 /// Whether the set has had a primary [PROTO-161].
-fn is_bootstrapped(cx: &Context) -> bool {
+pub(super) fn is_bootstrapped(cx: &Context) -> bool {
     cx.accepted.ballot().id > 0 || cx.accepted.decree() > Decree(1)
 }
 

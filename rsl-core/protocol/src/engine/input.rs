@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::effect::{AppendSeq, BootstrapToken, ChangeToken, FetchId, QuestionId, RequestToken, StopReason};
 use super::recovered::CheckpointInfo;
-use super::{Founding, ReadToken, Write};
+use super::{Founding, FoundingSigns, ReadToken, Write};
 use crate::format::Record;
 use crate::types::{Decree, Instant, MemberId, MemberSet};
 use crate::wire::{LogRange, Message, PrimaryCookie, StatusResponse};
@@ -190,6 +190,9 @@ pub enum Event {
     /// founding of the set. The engine handles this event before any messages that it receives in the same
     /// call.
     Founding(Founding),
+    /// What the disk says about whether an empty directory is meant to begin a set. It holds until the next
+    /// such event [V7-69].
+    FoundingSigns(Box<FoundingSigns>),
     /// This replica has diverged: the requests that it executed differ from those of a majority. It never
     /// participates again [V7-47].
     Differs,

@@ -101,6 +101,10 @@ pub struct Parameters {
     pub limits_overload: bool,
     /// A new set begins only when all its founders have answered.
     pub waits_for_all_founders: bool,
+    /// A new service begins a set from the empty state only on purpose [V7-69].
+    pub is_new_service: bool,
+    /// Whether this replica binds an address beyond loopback, or its settings list one.
+    pub is_beyond_loopback: bool,
     /// The capacities of the internal tables and queues. Only tests change them.
     pub limits: Limits,
 }
@@ -147,6 +151,8 @@ impl Parameters {
             stores_state: false,
             limits_overload: false,
             waits_for_all_founders: false,
+            is_new_service: false,
+            is_beyond_loopback: false,
             limits: Limits::DEFAULT,
         }
     }

@@ -140,6 +140,7 @@ impl Engine {
             Event::MayPipeline(yes) => self.window.permit_pipelining(yes),
             Event::Vouched => self.admission.vouch(&self.cx),
             Event::Founding(founding) => self.admission.on_founding(founding),
+            Event::FoundingSigns(signs) => self.admission.on_founding_signs(*signs),
             Event::Newcomer(answer) => {
                 // An answer to an inquiry travels in the form of a status answer.
                 if let Named::InquiryResponse(answer) = Message::StatusResponse(*answer).into() {

@@ -40,8 +40,8 @@ pub use names::{copy_mark, parse_copy_mark};
 pub use record::{PAGE, Record, RecordError, RecordId, record_head, round_to_page};
 pub use repairs::{EXECUTION_FILE, ExecutionNote, MAX_SKIPS, REPAIRS_FILE, Repair, Repairs, Unfinished};
 pub use right_to_vote::{
-    DirectoryRecord, Identity, IdentityError, Lineage, MemberRecord, PROGRESS_FILE, Past, Progress, Promise,
-    PromiseError, Subject, VOUCH_FILE,
+    DirectoryRecord, FOUNDER_FILE, Identity, IdentityError, Lineage, MemberRecord, PROGRESS_FILE, Past,
+    Progress, Promise, PromiseError, Subject, VOUCH_FILE,
 };
 pub use scan::{FaultReason, LogEnd, LogFault, LogScanner, ReadAt, Step, Tail, TailRecord, read_exact_at};
 pub use stream::{RecordStream, StreamError};

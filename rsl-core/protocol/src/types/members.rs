@@ -1,7 +1,7 @@
 //! Nodes, member sets and configurations.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -70,6 +70,18 @@ impl Node {
     #[must_use]
     pub fn host(&self) -> &[u8] {
         self.host_name.strip_suffix(NON_VOTING.as_bytes()).unwrap_or(&self.host_name)
+    }
+
+    /// Whether other machines may reach this address. Of names, only `localhost` counts as loopback: another
+    /// name may resolve to loopback here, and to a network address on other machines.
+    #[must_use]
+    pub fn is_beyond_loopback(&self) -> bool {
+        if !self.ip.is_unspecified() {
+            return !self.ip.is_loopback();
+        }
+        let host = String::from_utf8_lossy(self.host());
+        let is_loopback_ip = host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback());
+        !is_loopback_ip && !host.eq_ignore_ascii_case("localhost")
     }
 }
 

@@ -157,6 +157,8 @@ branches! {
     LoadRefuted,
     /// A primary slows the writes, so that the successor of a handover catches up.
     SlowedForSuccessor,
+    /// A replica does not start a new set, because its directory lacks the mark of `rsl init`.
+    AwaitedMark,
 }
 
 thread_local! {

@@ -104,7 +104,7 @@ impl World<'_> {
         }
         self.nodes[node].slips.forget_directory();
         self.nodes[node].disk = SimDisk::with_directory(Path::new(DIRECTORY));
-        self.nodes[node].would_found_alone = self.has_grown() && node == 0;
+        self.nodes[node].would_found_alone = self.has_grown() && node == 0 && !self.plan.needs_marks;
         self.note_loss(node, Loss::Disk);
         self.account_for_wipe(node);
         if self.is_contested(node) {
@@ -127,6 +127,7 @@ impl World<'_> {
     /// Tells all checks that a node has lost data.
     pub(crate) fn note_loss(&mut self, node: usize, loss: Loss) {
         self.nodes[node].soundness = Soundness::Lost;
+        self.nodes[node].was_marked &= loss != Loss::Disk;
         self.nodes[node].was_ever_damaged = true;
         self.nodes[node].has_lost_way_back = loss != Loss::Disk && self.release.has_reached(node);
         self.nodes[node].needs_progress =

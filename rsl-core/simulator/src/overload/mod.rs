@@ -35,6 +35,7 @@ pub(crate) fn quiet_set(seed: u64, members: usize) -> Plan {
         initial: members,
         begins_as_legacy: vec![false; members],
         versions: vec![ProtocolVersion::V6; members],
+        needs_marks: false,
         slips: None,
         preferred: None,
         journal: None,

@@ -163,6 +163,7 @@ impl Plan {
             begins_as_legacy: vec![false; nodes],
             initial,
             bootstrap,
+            needs_marks: false,
             lowest,
             upgrades: rng.chance(200),
             settings,

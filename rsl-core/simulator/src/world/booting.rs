@@ -50,6 +50,7 @@ impl World<'_> {
             return Ok(());
         }
 
+        self.note_mark(node);
         self.change_software(node);
         let gets_list = self.history_may_fork() || self.gets_founding_list(node);
         let refused_loads = self.draw_start_faults(node);

@@ -16,6 +16,8 @@ use rsl_core_protocol::types::Instant;
 #[derive(Debug)]
 pub(crate) enum Event {
     Start(usize),
+    /// The operator runs `rsl init`.
+    Init(usize),
     Turn(ProcessId),
     /// A log write reaches the disk.
     Flushed(ProcessId),

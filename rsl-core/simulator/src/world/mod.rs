@@ -9,7 +9,7 @@
 //! | `process`, `machine`, `app`, `service` | one running replica and its application |
 //! | `disk`, `network`, `addresses`, `transfer` | the disk, the network, its addresses and the learn port |
 //! | `clients` | requests, reads and alarms |
-//! | `wishes`, `operator`, `vouching` | changes of the members; `rsl vouch` |
+//! | `wishes`, `operator`, `vouching`, `founding` | changes of the members; `rsl vouch`; `rsl init` |
 //! | `tools`, `new_set` | the tools that make a new set; the run of that set |
 
 mod addresses;
@@ -20,6 +20,7 @@ pub(crate) mod clients;
 pub(crate) mod disk;
 mod endings;
 mod event;
+mod founding;
 mod handover;
 mod log;
 pub(crate) mod machine;

@@ -132,6 +132,7 @@ impl World<'_> {
 
         // Check the node's state and actions.
         self.check_tables(pid)?;
+        self.check_founding(node)?;
         // These checks assume that no mistake of an operator has forked the history.
         if !self.history_may_fork() {
             self.check_leases()?;

@@ -114,6 +114,8 @@ pub(crate) struct Node {
     /// The node is the only founder and has lost its disk, so a start with the founders' list would begin a
     /// new set.
     pub(crate) would_found_alone: bool,
+    /// The present directory has, or has had, the mark of `rsl init`.
+    pub(crate) was_marked: bool,
     /// The incarnation at the last swap between the legacy library and this one. The node must run again
     /// before the next swap.
     pub(crate) swapped_in: u64,
@@ -192,6 +194,8 @@ pub(crate) struct World<'a> {
     pub(crate) set_identity: Option<SetId>,
     /// A majority has lost that identity, or had not stored it yet when a member lost its identity file.
     pub(crate) identity_is_lost: bool,
+    /// An operator has run `rsl init` or `rsl vouch` on some directory.
+    pub(crate) has_operator_allowed_founding: bool,
     /// A member of another set. It answers transfers at the address of a node that is down.
     pub(crate) other_set: Option<super::machine::Machine>,
     pub(crate) flawed_states: FlawedStates,
@@ -242,6 +246,7 @@ impl<'a> World<'a> {
             silent_sources: BTreeMap::new(),
             set_identity: None,
             identity_is_lost: false,
+            has_operator_allowed_founding: false,
             other_set: None,
             flawed_states: FlawedStates::new(plan.seed),
             changes: Vec::new(),
@@ -272,6 +277,9 @@ impl<'a> World<'a> {
             world.after(REVIEW_INTERVAL, Event::Review);
         }
         world.plan_incident();
+        for founder in 0..plan.initial {
+            world.plan_init(founder);
+        }
         for node in 0..world.nodes.len() {
             let delay = world.rng.millis(0, 2_000);
             world.after(delay, Event::Start(node));
@@ -322,6 +330,7 @@ impl<'a> World<'a> {
             needs_progress: false,
             is_stranded: false,
             would_found_alone: false,
+            was_marked: false,
             slips: Slips::default(),
             witnesses: Witnesses::default(),
             swapped_in: 0,

@@ -210,6 +210,8 @@ impl Start<'_> {
         engine.saves_in_turn = default_switch.unwrap_or(plan.service.saves_in_turn);
         engine.spaces_checkpoints = default_switch.unwrap_or(plan.service.spaces_checkpoints);
         engine.waits_for_all_founders = plan.node.waits_for_all_founders;
+        // All simulated addresses are beyond loopback.
+        engine.is_new_service = plan.needs_marks;
         engine.limits = plan.node.limits;
         engine.read_lease = plan.service.lease;
         NodeSettings {

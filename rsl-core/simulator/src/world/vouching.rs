@@ -84,6 +84,8 @@ impl World<'_> {
 
     /// Runs `rsl vouch` on a node's directory.
     fn run_vouch(&mut self, node: usize) {
+        // Even a failed command may leave its file.
+        self.has_operator_allowed_founding = true;
         // On a failing disk the operator tries again later.
         if vouch(&self.nodes[node].disk, Path::new(DIRECTORY)).is_ok() {
             self.trace.note(self.now, &[26, node as u64], || format!("the operator vouches for node {node}"));

@@ -214,7 +214,8 @@ impl Replica {
     ///
     /// # Errors
     /// `InvalidParameter`, `AlreadyBootstrapped`, or `BootstrapFailed`. The last of these means that this
-    /// node is not in the set, another set was adopted, or the timeout expired.
+    /// node is not in the set, another set was adopted, or the timeout expired. Beyond loopback, the founders
+    /// of a new service also need [`init_directory`](crate::replica::init_directory).
     pub fn bootstrap(&self, members: MemberSet, timeout: Duration) -> Result<(), Refused> {
         if !self.shared().is_running() {
             return Err(Refused::BootstrapFailed);

@@ -3,6 +3,7 @@
 
 mod backup;
 mod copying;
+mod init;
 mod private;
 mod timer;
 
@@ -13,5 +14,6 @@ pub use backup::{
     restore_with_token, write_backup, write_state_backup, write_unchecked_backup,
 };
 pub use copying::Copying;
+pub use init::{InitError, init_directory};
 pub use private::{PrivateDisk, make_private};
 pub(crate) use timer::SystemTimer;

@@ -234,8 +234,11 @@ fn server_error(failure: ServerFailure) -> StartError {
 
 fn node_settings(setup: &Setup, shared: &Shared) -> NodeSettings {
     let config = &setup.config;
+    let mut engine = config.parameters(&setup.node, setup.version);
+    engine.is_new_service = config.is_new_service;
+    engine.is_beyond_loopback = setup.is_beyond_loopback();
     NodeSettings {
-        engine: config.parameters(&setup.node, setup.version),
+        engine,
         pipelining: config.pipelining,
         found_with_pipelining: config.found_with_pipelining,
         accept_all_messages: config.accept_all_messages,

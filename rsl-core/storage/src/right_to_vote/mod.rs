@@ -3,10 +3,12 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `founder.rs` | the mark of `rsl init` |
 //! | `identity.rs` | the identity file |
 //! | `progress.rs` | the progress file, and the file with which an operator vouches |
 //! | `takeover.rs` | corrects the identity and progress files after another program or an operator has changed the directory |
 
+pub(crate) mod founder;
 pub(crate) mod identity;
 pub(crate) mod progress;
 pub(crate) mod takeover;

@@ -19,6 +19,7 @@ mod guard;
 mod harmless;
 mod header_bits;
 mod identity;
+mod init;
 mod initial_state;
 mod journal;
 mod linked;

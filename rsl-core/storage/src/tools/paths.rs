@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::format::{FileName, IDENTITY_FILE, LOCK_FILE, PAGE, RESTORING_FILE, TEMP_DIRECTORY, VOUCH_FILE};
+use crate::format::{
+    FOUNDER_FILE, FileName, IDENTITY_FILE, LOCK_FILE, PAGE, RESTORING_FILE, TEMP_DIRECTORY, VOUCH_FILE,
+};
 use crate::types::MemberId;
 use crate::{CheckpointReader, DirEntry, DirectoryError, Disk, data_directory};
 
@@ -50,6 +52,7 @@ pub fn is_replica_file(disk: &dyn Disk, path: &Path) -> bool {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else { return false };
     let name = name.to_string_lossy().to_lowercase();
     let is_reserved = name == VOUCH_FILE
+        || name == FOUNDER_FILE
         || name == RESTORING_FILE
         || name.eq_ignore_ascii_case(TEMP_DIRECTORY)
         || name.rsplit_once('.').is_some_and(|(_, ending)| RESERVED_EXTENSIONS.contains(&ending));

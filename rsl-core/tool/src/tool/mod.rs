@@ -7,6 +7,7 @@ pub mod check_upgrade;
 pub mod convert;
 pub mod decode;
 pub(crate) mod fields;
+pub mod init;
 pub mod inspect;
 pub mod monitor;
 pub mod recover;

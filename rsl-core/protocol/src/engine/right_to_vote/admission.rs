@@ -15,6 +15,7 @@
 //! the loss. A legacy program must not vote with the directory either. So the driver marks the directory at
 //! its first start (`promise.dat`), and the replica votes only after the mark is gone.
 
+mod empty_state;
 mod inquiry;
 mod newcomers;
 mod progress;
@@ -39,6 +40,7 @@ use crate::format::{Progress, Promise};
 use crate::types::{Ballot, Decree, Instant, MemberId, Position, ProtocolVersion, RareBranch};
 use crate::wire::{Doubt, Header, Prepare, PrimaryCookie};
 
+pub use empty_state::FoundingSigns;
 pub(in crate::engine) use rule::Circumstances;
 pub use rule::Founding;
 pub use wait::Wait;
@@ -194,6 +196,7 @@ pub(in crate::engine) struct Admission {
     last_progress_write: Option<ProgressWrite>,
     /// Whether this replica's most recent right to vote came from being a founder of the set.
     has_founded: bool,
+    founding_signs: FoundingSigns,
     /// The replica's start time. It is set if the log looked complete at startup, and cleared once the
     /// replica participates. Until then, the data directory may still turn out to be a stale copy.
     unconfirmed_since: Option<Instant>,
@@ -214,6 +217,7 @@ impl Admission {
             newcomers: Newcomers::default(),
             last_progress_write: None,
             has_founded: false,
+            founding_signs: FoundingSigns::default(),
         }
     }
 
@@ -268,6 +272,10 @@ impl Admission {
         if let Some(loss) = &mut self.loss {
             loss.founding = founding;
         }
+    }
+
+    pub(in crate::engine) fn on_founding_signs(&mut self, signs: FoundingSigns) {
+        self.founding_signs = signs;
     }
 
     pub(in crate::engine) const fn has_founded(&self) -> bool {
@@ -390,6 +398,9 @@ impl Admission {
                     loss.log_given_up_decrees(cx, window);
                 }
                 self.has_founded = matches!(reason, RareBranch::BeganWithAll | RareBranch::BeganWithMajority);
+                if self.has_founded {
+                    self.founding_signs.report_founding(cx);
+                }
                 Some(reason)
             }
             Err(wait) => {
@@ -461,7 +472,7 @@ impl Admission {
             return;
         }
         match wait {
-            Wait::Founders { .. } | Wait::OtherMembers => {
+            Wait::Founders { .. } | Wait::Mark { .. } | Wait::OtherMembers => {
                 tracing::warn!("this replica does not vote: {wait}")
             }
             _ => tracing::error!(alert = true, "this replica does not vote: {wait}"),
@@ -470,6 +481,7 @@ impl Admission {
             Wait::OtherSet | Wait::OtherMembers => RareBranch::FoundingRefused.reached(),
             Wait::SoundMembers { .. } => RareBranch::TooFewSound.reached(),
             Wait::Change => RareBranch::AwaitedChange.reached(),
+            Wait::Mark { .. } => RareBranch::AwaitedMark.reached(),
             _ => {}
         }
         loss.report_at = cx.now + REPORT_INTERVAL;

@@ -30,6 +30,9 @@
 //! | new | Nobody has a history. A bare majority may say so only if no absent founder is known to have run. |
 //! | vouched | An operator says so. |
 //!
+//! To begin the first configuration from the empty state, a new service beyond loopback also needs the mark
+//! of `rsl init` (`admission/empty_state.rs`).
+//!
 //! A member never concludes that it is in the wrong set, however many peers belong to another set. A sole
 //! voter has no other voter that could detect its loss of data, so it asks its non-voting members before it
 //! leads.
@@ -41,6 +44,7 @@
 //! | `promise.dat` | the member is in doubt, or known to a primary | it logs what it learns; the marker is removed before it votes |
 //! | `progress.dat` | a lower bound of its log | nothing: an older value is still true |
 //! | `vouched` | an operator has vouched | the file is removed before the member votes, so it counts once |
+//! | `founder` | an operator has run `rsl init` | nothing: it is removed once the directory has a history |
 //! | `identity.dat` | its set, generation, list, founding and difference | the first message or record that depends on it |
 //! | `identity.dat` | the reports of the others, the founders met, the hashes of the history | nothing: if lost, a check may miss a fault |
 //!
@@ -58,5 +62,5 @@ mod admission;
 mod identity;
 
 pub(super) use self::admission::{Admission, Circumstances};
-pub use self::admission::{Founding, Wait};
+pub use self::admission::{Founding, FoundingSigns, Wait};
 pub use self::identity::{Caller, IdentityAlert, Sender, SetIdentity, Step, View};

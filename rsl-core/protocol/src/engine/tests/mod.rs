@@ -8,6 +8,7 @@ mod cluster;
 mod contract;
 mod elections;
 mod first_decree;
+mod founding;
 mod harness;
 mod leadership;
 mod learner;

@@ -13,6 +13,9 @@ pub use self::past::Past;
 pub use self::progress::{PROGRESS_FILE, Progress, VOUCH_FILE};
 pub use self::promise::{Promise, PromiseError};
 
+/// The empty file with which `rsl init` lets a member begin a set from the empty state [V7-69].
+pub const FOUNDER_FILE: &str = "founder";
+
 impl DirectoryRecord {
     /// Describes the first invariant that this record breaks, if any. No release writes a record that breaks
     /// an invariant [V7-25].

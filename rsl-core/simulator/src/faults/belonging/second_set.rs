@@ -60,6 +60,7 @@ impl World<'_> {
         });
         for entry in &list.nodes {
             let host = self.add_machine(entry.clone(), SECOND_SET, Some(Arc::clone(&list)));
+            self.plan_init(host);
             let boot_time = self.rng.millis(0, 1_500);
             self.after(boot_time, Event::Start(host));
         }

@@ -17,6 +17,10 @@ impl<'a> World<'a> {
         }
         match event {
             Event::Start(node) => self.start(node),
+            Event::Init(node) => {
+                self.run_init(node);
+                Ok(())
+            }
             Event::Turn(pid) => self.turn(pid),
             Event::Flushed(pid) => self.flushed(pid),
             Event::Deliver(delivery) => self.deliver(&delivery),

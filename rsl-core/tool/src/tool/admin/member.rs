@@ -272,7 +272,13 @@ fn change_and_warn(set: &mut Set, change: impl FnOnce(&mut Set) -> Result<(), St
     let waits_for_all_founders = false;
     let is_risk =
         |node: &Node| could_found_second_set(node.id, &before, &set.members, waits_for_all_founders);
-    if before.nodes.iter().any(is_risk) {
+    // Beyond loopback, a wiped member of a `Replicated` waits for `rsl init` instead.
+    let needs_mark = |set: &Set| {
+        let findings = || set.contact(set.named()).and_then(|named| named.findings());
+        before.nodes.iter().any(Node::is_beyond_loopback)
+            && findings().is_ok_and(|found| found.service.is_some())
+    };
+    if before.nodes.iter().any(is_risk) && !needs_mark(set) {
         set.progress(format_args!(
             "warning: a member that loses its disk and starts with the earlier list ({}) could found a second, \
              empty set. Put the present members' list and wait_for_all_founders into the settings of the \

@@ -21,7 +21,8 @@ impl IdentityState {
         let has_regained_vote = voting_status_changed && !core.must_relearn();
         let has_founded = has_regained_vote && core.has_founded();
         if has_founded {
-            self.record_founding(core);
+            let (newest, _) = core.reached();
+            self.record.past.found(newest);
         }
         // A wrong list of members is never recorded: the other members refuse a replica with such a list, so
         // it never reaches these roles.
@@ -62,22 +63,6 @@ impl IdentityState {
         // The query carries the new generation to the peers.
         if has_new_generation {
             actions.push(self.query_peers(core));
-        }
-    }
-
-    fn record_founding(&mut self, core: &Engine) {
-        let (newest, _) = core.reached();
-        self.record.past.found(newest);
-        if newest.decree == Decree::ZERO
-            && let Some(other) = self.files.history_beside.as_ref()
-        {
-            tracing::error!(
-                alert = true,
-                "an empty set begins, although {} has the history of another member id. If this replica's id has changed, as it does \
-                 with the host name of a container, stop it, and start it with its earlier id \
-                 (see docs/RECOVERY.md#an-empty-set-beside-a-history)",
-                other.display()
-            );
         }
     }
 

@@ -18,7 +18,7 @@
 use std::time::Duration;
 
 use super::wait::Wait;
-use super::{Admission, InquiryAnswer, Loss, Vouched};
+use super::{Admission, FoundingSigns, InquiryAnswer, Loss, Vouched};
 use crate::engine::context::{Context, Role};
 use crate::engine::window::LogWindow;
 use crate::types::{Ballot, Instant, MemberId, Position, RareBranch};
@@ -298,7 +298,7 @@ impl Admission {
         if loss.primary_has_committed_twice(cx) && !loss.log_is_short(cx) {
             return Ok(RareBranch::AdmittedAsServed);
         }
-        match loss.judge_answers(cx, window, circumstances) {
+        match loss.judge_answers(cx, window, circumstances, &self.founding_signs) {
             // The operator need not act if a primary is about to end the wait.
             Err(_) if loss.primary_may_commit_soon(cx) && !loss.log_is_short(cx) => Err(Wait::Learning),
             verdict => verdict,
@@ -314,6 +314,7 @@ impl Loss {
         cx: &Context,
         window: &LogWindow,
         circumstances: Circumstances,
+        signs: &FoundingSigns,
     ) -> Result<RareBranch, Wait> {
         let silent = self.unanswered_among(cx.voters());
 
@@ -358,7 +359,7 @@ impl Loss {
                 Wait::Answers { silent }
             });
         }
-        self.judge_founding(cx, circumstances)
+        self.judge_founding(cx, circumstances, signs)
     }
 
     /// Whether a member has answered with a log that is ahead. A member that has since timed out does not
@@ -391,7 +392,12 @@ impl Loss {
 
     /// Decides whether this replica may begin a new set or configuration, in which no known member has a
     /// history.
-    fn judge_founding(&self, cx: &Context, circumstances: Circumstances) -> Result<RareBranch, Wait> {
+    fn judge_founding(
+        &self,
+        cx: &Context,
+        circumstances: Circumstances,
+        signs: &FoundingSigns,
+    ) -> Result<RareBranch, Wait> {
         let knows_later_configuration = self.highest_configuration > cx.configuration.number;
         if knows_later_configuration || self.is_called_by_stranger(cx, circumstances.election_timeout) {
             return Err(Wait::OtherSet);
@@ -399,6 +405,7 @@ impl Loss {
         if !self.has_listened() {
             return Err(Wait::Learning);
         }
+        signs.judge(cx)?;
 
         // A non-voting member may be the only one that still has the set's history, so include non-voting
         // members among those whose reply is missing.

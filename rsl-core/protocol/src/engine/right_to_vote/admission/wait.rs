@@ -18,6 +18,16 @@ pub enum Wait {
         /// The founders that have not answered.
         silent: Vec<MemberId>,
     },
+    /// The set seems to be new, and no operator has confirmed that with `rsl init`.
+    Mark {
+        /// The command line that marks this replica's directory.
+        command: String,
+    },
+    /// The set seems to be new, but another directory probably has this member's history.
+    NearbyHistory {
+        /// That directory.
+        path: String,
+    },
     /// The replica was about to found a new set, but a member of an existing set has contacted it.
     OtherSet,
     /// One of the listed members has a different list of members than this replica.
@@ -55,6 +65,8 @@ impl Wait {
             Wait::Membership => "docs/RECOVERY.md#a-replica-is-not-a-member",
             Wait::Learning => "docs/RECOVERY.md#a-member-falls-behind",
             Wait::Founders { .. } => "docs/RECOVERY.md#a-new-set-does-not-begin",
+            Wait::Mark { .. } => "docs/RECOVERY.md#a-member-asks-for-rsl-init",
+            Wait::NearbyHistory { .. } => "docs/RECOVERY.md#an-empty-set-beside-a-history",
             Wait::OtherSet => "docs/RECOVERY.md#a-replica-would-begin-a-second-set",
             Wait::OtherMembers => "docs/RECOVERY.md#the-lists-of-members-differ",
             Wait::Answers { .. } => "docs/RECOVERY.md#a-replica-waits-for-other-members",
@@ -76,6 +88,16 @@ impl fmt::Display for Wait {
                 f,
                 "it waits for the other founders of its set: {}. The set seems to be new, so start these members",
                 list(silent)
+            ),
+            Wait::Mark { command } => write!(
+                f,
+                "its directory is empty. If the set is new, run `{command}` here, and the same at the other founders. Never do \
+                 that if the set has existed: check this member's volume, path and id, and start the members that have the data"
+            ),
+            Wait::NearbyHistory { path } => write!(
+                f,
+                "its directory is empty, but {path} has a history. If this member's id has changed, start it with its earlier id. \
+                 If those files lie one level too deep, stop it and move them up. For a new set, move that directory elsewhere"
             ),
             Wait::OtherSet => f.write_str(
                 "it was started to begin a new set, but a member of an existing set has contacted it; start it without a list of \
@@ -113,6 +135,8 @@ impl fmt::Display for Wait {
             Wait::Membership
             | Wait::Learning
             | Wait::Founders { .. }
+            | Wait::Mark { .. }
+            | Wait::NearbyHistory { .. }
             | Wait::OtherSet
             | Wait::OtherMembers => "",
             Wait::Answers { .. } | Wait::SoundMembers { .. } | Wait::History { .. } | Wait::Change => {

@@ -43,7 +43,7 @@ impl World<'_> {
         let Some(own) = self.nodes[host].observed.configuration.as_ref() else {
             return false;
         };
-        if !is_unaware(&self.nodes[host]) {
+        if !is_unaware(&self.nodes[host]) || !self.may_found(host) {
             return false;
         }
         if self.plan.node.waits_for_all_founders {

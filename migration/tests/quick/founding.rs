@@ -1,0 +1,136 @@
+//! A new service begins a set from the empty state only on purpose [V7-69].
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use migration::host::Member;
+use test_support::until;
+
+use crate::fixture::{Plan, RSL, Set, ours};
+
+/// Runs `rsl init`, and returns its error.
+fn init(directory: &Path) -> Result<(), String> {
+    let output = Command::new(RSL).arg("init").arg(directory).output().unwrap();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+}
+
+fn until_it_asks_for_init(set: &mut Set, place: usize) {
+    let directory = set.dir(place);
+    set.until_said(
+        place,
+        &["If the set is new, run `rsl init", directory.to_str().unwrap(), "Never do that"],
+    );
+    assert_eq!(set.cluster.primary(), None);
+}
+
+#[test]
+fn a_set_begins_after_init_and_not_again_after_the_loss_of_its_disks() {
+    let plan = Plan::new(3, &["--new-service"]).beyond_loopback();
+    init(&plan.hosts[0].dir).unwrap();
+    let mut set = plan.start(&ours());
+    until_it_asks_for_init(&mut set, 1);
+    init(&set.dir(1)).unwrap();
+    set.replicate_with_retries("replicate 11", 1);
+    set.agreed(1);
+    until(|| set.dirs().iter().all(|directory| !directory.join("founder").exists()));
+    assert!(init(&set.dir(2)).unwrap_err().contains("it has a history"));
+
+    // Neither a restart nor the return of one member needs a mark.
+    set.kill_all();
+    fs::remove_dir_all(set.dir(0)).unwrap();
+    set.restart_all();
+    set.replicate_with_retries("replicate 22", 1);
+    set.agreed(2);
+
+    set.kill_all();
+    for directory in set.dirs() {
+        fs::remove_dir_all(directory).unwrap();
+    }
+    set.restart_all();
+    until_it_asks_for_init(&mut set, 2);
+}
+
+#[test]
+fn a_start_deletes_a_mark_beside_a_history() {
+    let mut set = Plan::new(2, &["--new-service"]).start(&ours());
+    set.replicate_with_retries("replicate 11", 1);
+    set.kill_all();
+    let mark = set.dir(0).join("founder");
+    fs::write(&mark, "").unwrap();
+    set.restart(0);
+    assert!(!mark.exists());
+}
+
+#[test]
+fn a_ported_service_needs_no_mark() {
+    Plan::new(1, &[]).beyond_loopback().start(&ours()).replicate_with_retries("replicate 11", 1);
+}
+
+#[test]
+fn a_bootstrap_is_no_mark() {
+    let mut set = Plan::new(1, &["--new-service", "--new-api"]).beyond_loopback().start(&ours());
+    let bootstrap = format!("bootstrap {} 1", Member::list(&set.members));
+    assert_eq!(set.ask(0, &bootstrap)["rc"], "RSLBootstrapFailed");
+    set.until_said(0, &["Bootstrap has timed out", "rsl init"]);
+    until_it_asks_for_init(&mut set, 0);
+    init(&set.dir(0)).unwrap();
+    set.replicate_with_retries("replicate 11", 1);
+}
+
+/// A set of one on loopback has served from `volume/101`, and is stopped.
+fn stopped_with_history() -> Set {
+    let mut plan = Plan::new(1, &["--new-service", "--member-id-in-working-dir=on"]);
+    plan.hosts[0].dir = plan.hosts[0].log_dir.join("volume");
+    let mut set = plan.start(&ours());
+    set.replicate_with_retries("replicate 11", 1);
+    set.kill_all();
+    set
+}
+
+/// Starts the member, which must name `history` and wait until that is moved away.
+fn assert_waits_for(mut set: Set, history: &Path) {
+    set.restart(0);
+    set.until_said(0, &["its directory is empty, but", history.to_str().unwrap(), "has a history"]);
+    assert_eq!(set.cluster.primary(), None);
+    fs::rename(history, set.path("elsewhere")).unwrap();
+    set.wait_for_primary();
+}
+
+#[test]
+fn no_set_begins_beside_the_history_of_a_former_id() {
+    let mut set = stopped_with_history();
+    let renamed = set.cluster.settings_mut(0);
+    renamed.member.id = "201".to_owned();
+    renamed.members = vec![renamed.member.clone()];
+    let history = set.path("volume").join("101");
+    assert_waits_for(set, &history);
+}
+
+#[test]
+fn no_set_begins_above_a_history_that_lies_too_deep() {
+    for level in ["101", "volume"] {
+        let set = stopped_with_history();
+        let volume = set.path("volume");
+        fs::rename(&volume, set.path("copy")).unwrap();
+        fs::create_dir(&volume).unwrap();
+        fs::rename(set.path("copy"), volume.join(level)).unwrap();
+        assert_waits_for(set, &volume.join(level).join("101"));
+    }
+}
+
+#[test]
+fn sets_with_other_ports_share_a_data_directory() {
+    let mut plan = Plan::new(2, &["--new-service", "--member-id-in-working-dir=on"]);
+    let volume = plan.hosts[0].log_dir.join("volume");
+    for host in &mut plan.hosts {
+        host.dir = volume.clone();
+        host.members = vec![host.member.clone()];
+    }
+    let mut set = plan.start_first(1, &ours());
+    set.replicate_with_retries("replicate 11", 1);
+    set.cluster.kill(0);
+    set.restart(1);
+    assert_eq!(set.wait_for_primary(), 1);
+    assert!(init(&volume).unwrap_err().contains("it is not a member directory"));
+}
