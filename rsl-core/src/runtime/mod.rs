@@ -7,6 +7,7 @@
 mod group;
 mod journal;
 mod log_lines;
+mod log_output;
 mod polling;
 pub(crate) mod service_threads;
 mod spawner;
@@ -22,6 +23,8 @@ use parking_lot::Mutex;
 pub(crate) use group::{Membership, ThreadGroup};
 pub(crate) use journal::{Journaled, OpenJournal};
 pub use log_lines::{LogThread, LogWork};
+#[cfg(feature = "log")]
+pub(crate) use log_output::{LINE_WAIT, LogOutput};
 pub(crate) use polling::{Poller, pin};
 pub use spawner::{NativeThreads, Priority, ThreadSpawner, ThreadsWithStack};
 
@@ -92,6 +95,10 @@ impl Runtime {
     /// Creates a runtime that has no replicas yet.
     #[must_use]
     pub fn new(sharing: Sharing) -> Runtime {
+        // The unit tests provoke thousands of warnings, which would bury their results.
+        if !cfg!(test) {
+            log_output::show_warnings();
+        }
         let threads = Arc::default();
         let resources = Arc::new(SharedResources {
             sharing,

@@ -15,7 +15,7 @@ use crate::base::steps::{self, Outcome, Steps};
 use crate::packages::contents::VERSION;
 
 /// The libraries of the workspace that go to a registry.
-pub(crate) const LIBRARIES: [&str; 15] = [
+pub(crate) const LIBRARIES: [&str; 16] = [
     "legacy-model",
     "rsl-core",
     "rsl-core-net",
@@ -23,6 +23,7 @@ pub(crate) const LIBRARIES: [&str; 15] = [
     "rsl-core-protocol",
     "rsl-core-storage",
     "rsl-core-system",
+    "rsl-core-tracing",
     "rsl-ffi",
     "rsl-heap",
     "rsl-persistent-memory",
