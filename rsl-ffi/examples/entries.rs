@@ -7,8 +7,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use rpds::RedBlackTreeMapSync;
-use rsl_core::replicated::bindings::Named;
-use rsl_core::replicated::{Application, Codec, Replicated, Snapshot, StateDigest, StoreResult};
+use rsl_core::replicated::{Application, Codec, Replicated, Settings, Snapshot, StateDigest, StoreResult};
 use serde::{Deserialize, Serialize};
 
 /// The keys that a command sets. It holds the first key and the count, followed by padding.
@@ -170,7 +169,7 @@ where
 fn serve<A: Application<Command = Vec<u8>, Answer = u64> + Default>() -> StoreResult<()> {
     let pair =
         |argument: String| argument.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let settings = Named::new(std::env::args().skip(1).filter_map(pair).collect())?.settings()?;
+    let settings = Settings::named(std::env::args().skip(1).filter_map(pair))?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let member = runtime.block_on(Replicated::start(settings, A::default))?;
     for line in io::stdin().lines() {

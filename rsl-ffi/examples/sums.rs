@@ -7,10 +7,10 @@ use std::path::Path;
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-use rsl_core::replicated::bindings::Named;
+use rsl_core::replicated::bindings::for_restore;
 use rsl_core::replicated::{
-    Application, Codec, Member, Position, Replicated, RequestId, StateDigest, StoreResult, WriteError,
-    restore_backup,
+    Application, Codec, Member, Position, Replicated, RequestId, Settings, StateDigest, StoreResult,
+    WriteError, restore_backup,
 };
 use rsl_core::types::Decree;
 
@@ -116,12 +116,12 @@ async fn answer(sums: &Replicated<Sums>, verb: &str, rest: &str) -> StoreResult<
 fn main() -> StoreResult<()> {
     let pair =
         |argument: String| argument.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let named = Named::new(std::env::args().skip(1).filter_map(pair).collect())?;
+    let settings = Settings::named(std::env::args().skip(1).filter_map(pair))?;
     if let Some(backup) = std::env::var_os("RESTORE") {
-        let (directory, id, members) = named.for_restore()?;
+        let (directory, id, members) = for_restore(settings.clone())?;
         restore_backup(Path::new(&backup), &directory, id, &members)?;
     }
-    let (settings, (sender, mut lines)) = (named.settings()?, tokio::sync::mpsc::unbounded_channel());
+    let (sender, mut lines) = tokio::sync::mpsc::unbounded_channel();
     std::thread::spawn(move || {
         io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
     });

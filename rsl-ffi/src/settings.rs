@@ -180,7 +180,7 @@ pub(crate) fn apply(machine: &Machine, setup: Setup) -> Result<Setup, ConfigErro
     };
     let settings = machine.settings.lock().clone();
     let setup = settings.iter().try_fold(setup, |setup, (name, value)| setup.set(name, value))?;
-    let setup = rsl_persistent_memory::apply(setup.environment());
+    let setup = rsl_persistent_memory::apply(setup.environment().read_environment());
     if setup.reloads_by_default() {
         // With these defaults, `LoadState` may be called again on a state that is in use. If it assumes a
         // fresh object, the members diverge silently. This warning is the only sign of that risk [CABI-55].

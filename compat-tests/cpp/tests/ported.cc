@@ -106,6 +106,18 @@ static void VariablesThatOverrideAreLogged() {
     CHECK(Seen("RSL_MAX_CHECKPOINTS") == 0);
 }
 
+// [DEC-30]
+static void AnInvalidVariableFailsTheStart() {
+    setenv("RSL_MAX_LOGS", "7 # until Friday", 1);
+    Service service;
+    RSLConfigParam config = TestConfig(directory + "/refused");
+    RSLNodeCollection members;
+    members.Append(nodes[0]);
+    CHECK(!service.Initialize(&config, members, members[0], RSLProtocolVersion_6, false, SpawnThread));
+    unsetenv("RSL_MAX_LOGS");
+    CHECK(Seen("RSL_MAX_LOGS is '7 # until Friday', expected is a number") == 1);
+}
+
 static void LimitFiles(rlim_t bytes) {
     rlimit limit;
     CHECK(getrlimit(RLIMIT_FSIZE, &limit) == 0);
@@ -160,6 +172,7 @@ int main(int argc, char** argv) {
     }
     OnlyAnUnconfirmedReloadIsWarnedOf();
     VariablesThatOverrideAreLogged();
+    AnInvalidVariableFailsTheStart();
     AnExceptionAfterAFullDiskFailsOneSave();
     AnEmptyDirectoryIsVouchedFor();
     puts("done");

@@ -67,8 +67,7 @@ fn memory_is_linear_in_the_members() {
 #[test]
 fn no_setting_ends_the_process() {
     let mut case = Case::new("extremes");
-    let variables =
-        [("RSL_POLLING", "1024,18446744073709551615"), ("RSL_TRUNKS", "?"), ("RSL_RDMA", "no such card")];
+    let variables = [("RSL_POLLING", "1024,18446744073709551615"), ("RSL_RDMA", "no such card")];
     case.command.envs(variables);
     case.succeeds();
 }

@@ -171,7 +171,7 @@ pub(crate) fn run_if_asked() {
             members.iter().find(|member| member.id().to_string() == *id).unwrap().clone(),
         )
     } else {
-        Settings::new(parent, id, &members).unwrap().wait_for_all_founders()
+        Settings::new(parent, id, &members).unwrap()
     };
     // Logs fill quickly, and stay long enough for an archiver on a busy machine.
     settings = settings.config(|config| {

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use std::{env, fs};
 
-use rsl_core::replica::Setup;
 use rsl_core::replicated::{
     Application, Batch, DiskApplication, Member, Notes, Replicable, Replicated, Settings, Snapshot,
     StateDigest, StoreResult, Timed,
@@ -177,11 +176,10 @@ async fn start() -> StoreResult<()> {
     let id: usize = variable("MEMBER").parse()?;
     let founders: usize = variable("FOUNDERS").parse()?;
     let settings = if id <= founders {
-        Settings::new(variable("DATA"), &id.to_string(), &members[..founders])?.wait_for_all_founders()
+        Settings::new(variable("DATA"), &id.to_string(), &members[..founders])?
     } else {
         Settings::joining(variable("DATA"), members[id - 1].clone())
     };
-    let settings = settings.setup(Setup::environment);
     if env::var_os("ON_DISK").is_some() {
         serve(Replicated::start_on_disk(settings, Stored::open()?).await?, |stored| &stored.keys).await
     } else {

@@ -11,6 +11,8 @@ use crate::wire::admin::{Answer, Request};
 
 mod local;
 mod pipe_note;
+#[cfg(unix)]
+mod shared;
 #[cfg_attr(unix, path = "admin/unix.rs")]
 #[cfg_attr(windows, path = "admin/windows.rs")]
 mod system;

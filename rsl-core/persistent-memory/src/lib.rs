@@ -26,6 +26,7 @@ use rsl_core::replica::Setup;
 /// Gives the setup the journal that the setting `memory_journal` names, if it is set.
 #[must_use]
 pub fn apply(setup: Setup) -> Setup {
+    let setup = setup.read_environment();
     let Some((directory, is_simulated)) = setup.wanted_memory_journal() else { return setup };
     let memory = if is_simulated { PersistentMemory::simulated() } else { PersistentMemory::new() };
     let directory = directory.to_owned();

@@ -41,6 +41,7 @@ use device::Port;
 /// # Errors
 /// Like [`Rdma::open`].
 pub fn apply(setup: Setup) -> io::Result<Setup> {
+    let setup = setup.read_environment();
     let Some((ip, device, trusted)) = setup.wanted_rdma() else { return Ok(setup) };
     let port = Port::open(ip, (!device.eq_ignore_ascii_case("auto")).then_some(device))?;
     Ok(setup.lanes(Arc::new(Rdma { port, trusted })))

@@ -18,7 +18,7 @@ use crate::replica::shared::Replicas;
 
 pub use super::budget::Budget;
 pub use super::keys::with_request;
-pub use super::named::Named;
+pub use super::named::{for_restore, for_test_set, make_store};
 pub use crate::node::replicated::{Key, Objects, ValueCheck, note_unknown_value};
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
 
@@ -43,15 +43,17 @@ pub async fn start<A: Replicable>(
 /// Tags the replica's diagnostic log messages with the given number. It appears in the field `log` of their
 /// tracing span.
 #[must_use]
-pub fn with_log(settings: Settings, log: u32) -> Settings {
-    settings.setup(move |setup| crate::replica::Setup { log: Some(log), ..setup })
+pub const fn with_log(mut settings: Settings, log: u32) -> Settings {
+    settings.setup.log = Some(log);
+    settings
 }
 
 /// Adds a `stopwatch` that times the thread that completes the replica's calls. The health check uses it to
 /// detect that this thread is stuck.
 #[must_use]
-pub fn with_completions(settings: Settings, stopwatch: Arc<Stopwatch>) -> Settings {
-    settings.setup(move |setup| crate::replica::Setup { completions: Some(Arc::clone(&stopwatch)), ..setup })
+pub fn with_completions(mut settings: Settings, stopwatch: Arc<Stopwatch>) -> Settings {
+    settings.setup.completions = Some(stopwatch);
+    settings
 }
 
 /// Returns true if the commands of `batch` can be decoded without checking for unknown fields.

@@ -34,7 +34,7 @@
 //!
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
 //! let members = ["1", "2", "3"].map(|id| Member::new(id, &format!("127.0.0.1:420{id}0")).unwrap());
-//! let settings = Settings::new("data", "1", &members)?.wait_for_all_founders();
+//! let settings = Settings::new("data", "1", &members)?;
 //! let numbers = Replicated::start(settings, Numbers::default).await?;
 //! numbers.ready().await?;
 //! let count = numbers.write(&"visits".to_owned()).await?; // On the leader.

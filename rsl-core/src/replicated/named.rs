@@ -1,205 +1,161 @@
-//! Settings as (name, value) pairs of strings, as in a configuration file.
+//! Settings as (name, value) pairs of strings, as in a configuration file. If a name occurs twice, the later
+//! value wins. Each error begins with the setting's name as the user wrote it.
+
+mod deserialize;
 
 use std::fmt::Display;
 use std::path::PathBuf;
 
+use super::settings::members_of;
 use super::{Member, Settings};
-use crate::settings::{ALL, Group, Setting, check, normalized};
+use crate::settings::forms::{is_quoted, switch};
+use crate::settings::{ConfigError, Group, Setting, Setup, check, normalized};
 use crate::types::MemberId;
 
-/// The names of the settings that are specific to one member. A test set chooses their values itself.
-const PER_MEMBER: [&str; 7] =
-    ["directory", "store", "id", "members", "address", "client_address", BINDING_STOPS_HOST];
+/// The names that are no rows of the table of settings, and have no environment variable. A test set chooses
+/// their values itself.
+const PER_MEMBER: [&str; 8] = [
+    "directory",
+    "store",
+    "id",
+    "members",
+    "address",
+    "client_address",
+    "ignore_environment",
+    BINDING_STOPS_HOST,
+];
 
-/// The .NET binding passes a setting with this name if it implements `stop_host` itself. The library then
-/// never ends the process because of `stop_host`. The binding cannot simply turn `stop_host` off, because an
-/// environment variable could override that.
+/// The .NET binding passes a setting with this name if it implements `stop_host` itself. It cannot simply
+/// turn `stop_host` off, because an environment variable could override that.
 const BINDING_STOPS_HOST: &str = "binding_stops_host";
 
-/// A list of settings, as pairs of name and value. If a name occurs twice, the later value wins. Each error
-/// message begins with the setting's name as the user wrote it.
-#[derive(Clone, Debug)]
-pub struct Named(Vec<(String, String)>);
+type Pairs = [(String, String)];
 
 fn is_among(names: &[&str], name: &str) -> bool {
     names.iter().any(|known| normalized(known) == normalized(name))
 }
 
-impl Named {
-    /// Validates and stores the given (name, value) pairs.
-    ///
-    /// # Errors
-    /// When a name is unknown, or a setting from the settings table has an invalid value.
-    pub fn new(pairs: Vec<(String, String)>) -> Result<Named, String> {
-        let named = Named(pairs);
-        for (name, value) in named.setup_pairs().chain(named.replicated_pairs()) {
-            check(name, value).map_err(|error| error.to_string())?;
+/// Parses the last value of `name` with `read`. `None` if that value is missing or blank.
+fn get<T, E: Display>(
+    pairs: &Pairs,
+    name: &str,
+    read: impl FnOnce(&str) -> Result<T, E>,
+) -> Result<Option<T>, String> {
+    match pairs.iter().rfind(|(written, _)| is_among(&[name], written)) {
+        Some((written, value)) if !value.trim().is_empty() => {
+            read(value.trim()).map(Some).map_err(|error| format!("{written}: {error}"))
         }
-        Ok(named)
+        Some(_) | None => Ok(None),
     }
+}
 
-    /// The pairs that `Setup::set` takes: all but those in `PER_MEMBER` and those of `Replicated` itself.
-    fn setup_pairs(&self) -> impl Iterator<Item = &(String, String)> {
-        let is_for_replicated =
-            |name: &str| Setting::find(name).is_some_and(|setting| setting.group == Group::Replicated);
-        self.0.iter().filter(move |(name, _)| !is_among(&PER_MEMBER, name) && !is_for_replicated(name))
-    }
+fn path(pairs: &Pairs, name: &str) -> Result<Option<PathBuf>, String> {
+    let quoted = || ConfigError::Quoted("the path".to_owned());
+    get(pairs, name, |text| if is_quoted(text) { Err(quoted()) } else { Ok(text.into()) })
+}
 
-    fn replicated_pairs(&self) -> impl Iterator<Item = &(String, String)> {
-        ALL.iter()
-            .filter(|setting| setting.group == Group::Replicated)
-            .filter_map(|setting| self.last(setting.name))
-    }
-
-    /// The last (name, value) pair with this name. `None` if there is no such pair, or its value is blank.
-    fn last(&self, name: &str) -> Option<&(String, String)> {
-        let found = self.0.iter().rfind(|(written, _)| is_among(&[name], written));
-        found.filter(|(_, value)| !value.trim().is_empty())
-    }
-
-    /// Parses the setting `name` with `read`. `None` if the setting is missing or blank.
-    fn get<T, E: Display>(
-        &self,
-        name: &str,
-        read: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<Option<T>, String> {
-        self.last(name)
-            .map(|(written, value)| read(value.trim()).map_err(|error| format!("{written}: {error}")))
-            .transpose()
-    }
-
-    fn text(&self, name: &str) -> Option<String> {
-        self.get(name, str::parse).ok().flatten()
-    }
-
-    fn directory(&self) -> Result<PathBuf, String> {
-        let directory = self.text("directory").map(PathBuf::from);
-        directory.ok_or_else(|| "directory is not set: it names where the member keeps its files".to_owned())
-    }
-
-    /// Creates the directory of the application's store if it does not exist, and returns its path.
-    ///
-    /// # Errors
-    /// When the parent directory of the store or of the data directory is missing, for example because a
-    /// volume is not mounted yet.
-    pub fn make_store(&self) -> Result<PathBuf, String> {
-        let directory = self.directory()?;
-        let id = self.id()?;
-        let store = self.text("store").map_or_else(|| directory.join(format!("{id}.store")), PathBuf::from);
-        for path in [&directory, &store] {
-            if let Err(error) = std::fs::create_dir(path)
-                && !path.is_dir()
-            {
-                return Err(format!("{}: {error}", path.display()));
+/// The pairs that are rows of the table of settings, for `Setup::set`.
+fn rows(pairs: &Pairs) -> impl Iterator<Item = (&str, &str)> {
+    pairs.iter().filter(|(name, _)| !is_among(&PER_MEMBER, name)).map(|(name, value)| {
+        // A blank leaves a setting of `Replicated` at its default.
+        match Setting::find(name) {
+            Some(setting) if setting.group == Group::Replicated && value.trim().is_empty() => {
+                (&**name, setting.default)
             }
+            Some(_) | None => (&**name, &**value),
         }
-        Ok(store)
+    })
+}
+
+fn check_rows(pairs: &Pairs) -> Result<(), String> {
+    rows(pairs).try_for_each(|(name, value)| check(name, value)).map_err(|error| error.to_string())
+}
+
+/// Applies rows that have passed [`check_rows`].
+fn with_rows(settings: Settings, pairs: &Pairs) -> Settings {
+    let set = |setup: Setup, (name, value)| setup.set(name, value).expect("it was checked");
+    settings.setup(|setup| rows(pairs).fold(setup, set))
+}
+
+/// Builds the settings of a member.
+pub(super) fn settings(pairs: &Pairs) -> Result<Settings, String> {
+    // A misspelt name is the cause of a missing one, so it is reported first.
+    check_rows(pairs)?;
+    let mut settings = with_rows(founding_or_joining(pairs)?, pairs);
+    settings.store = path(pairs, "store")?;
+    settings.binding_stops_host = get(pairs, BINDING_STOPS_HOST, switch)?.unwrap_or_default();
+    let ignores_environment = get(pairs, "ignore_environment", switch)?.unwrap_or_default();
+    Ok(if ignores_environment { settings.ignore_environment() } else { settings })
+}
+
+fn founding_or_joining(pairs: &Pairs) -> Result<Settings, String> {
+    let directory =
+        path(pairs, "directory")?.ok_or("directory is not set: it names where the member keeps its files")?;
+    let id: MemberId = get(pairs, "id", str::parse)?.ok_or("id is not set: it says which member this is")?;
+    let client: String = get(pairs, "client_address", str::parse)?.unwrap_or_default();
+    let founders = |text: &str| {
+        let mut members = Member::list(text)?;
+        let own = members.iter_mut().find(|member| member.id() == id);
+        let own = own.ok_or_else(|| format!("this member has the id {id}, which is not in the list"))?;
+        *own = own.clone().with_client_address(&client);
+        Ok::<_, String>(members)
+    };
+    let id = id.to_string();
+    match (get(pairs, "members", founders)?, get(pairs, "address", |address| Member::new(&id, address))?) {
+        (Some(founders), None) => Settings::new(directory, &id, &founders).map_err(|error| error.to_string()),
+        (None, Some(own)) => Ok(Settings::joining(directory, own.with_client_address(client))),
+        (Some(_), Some(_)) | (None, None) => Err(
+            "set either members, to found a set (1@HOST:PORT,2@HOST:PORT), or address, to join one (HOST:PORT)"
+                .to_owned(),
+        ),
     }
+}
 
-    fn id(&self) -> Result<MemberId, String> {
-        self.get("id", str::parse)?.ok_or_else(|| "id is not set: it says which member this is".to_owned())
-    }
-
-    /// The first members of the set. Empty for a member that joins.
-    fn members(&self) -> Result<Vec<Member>, String> {
-        let id = self.id()?;
-        let client = self.text("client_address").unwrap_or_default();
-        let parse_members = |text: &str| {
-            let mut members = Member::list(text)?;
-            let own = members.iter_mut().find(|member| member.id() == id);
-            let own = own.ok_or_else(|| format!("this member has the id {id}, which is not in the list"))?;
-            *own = own.clone().with_client_address(client);
-            Ok::<_, String>(members)
-        };
-        Ok(self.get("members", parse_members)?.unwrap_or_default())
-    }
-
-    /// Builds the complete `Settings` of a member. The founders of a new set wait for each other, unless a
-    /// setting says otherwise.
-    ///
-    /// # Errors
-    /// When a setting is missing or wrong.
-    pub fn settings(&self) -> Result<Settings, String> {
-        let directory = self.directory()?;
-        let id = self.id()?.to_string();
-        let members = self.members()?;
-        let joining_member = self.get("address", |address| Member::new(&id, address))?;
-        let has_founders = !members.is_empty();
-        let settings = match joining_member {
-            None if has_founders => {
-                Settings::new(directory, &id, &members).map_err(|error| error.to_string())?
-            }
-            Some(own) if !has_founders => {
-                let client_address = self.text("client_address").unwrap_or_default();
-                Settings::joining(directory, own.with_client_address(client_address))
-            }
-            _ => {
-                return Err("set either members, to found a set (1@HOST:PORT,2@HOST:PORT), or address, to join one (HOST:PORT)"
-                    .to_owned());
-            }
-        };
-
-        let apply_pairs = self.applier();
-        let settings =
-            apply_pairs(settings.wait_for_all_founders()).setup(crate::replica::Setup::environment);
-        let binding_stops_host = self.last(BINDING_STOPS_HOST).is_some();
-        if !binding_stops_host {
-            return Ok(settings);
-        }
-        Ok(settings.setup(|mut setup| {
-            setup.config.stop_host = false;
-            setup
-        }))
-    }
-
-    /// Returns the data directory, the member id and the member list with which a backup is restored.
-    ///
-    /// # Errors
-    /// When a member with these settings would fail to start, or would not find the restored files and would
-    /// create an empty set instead.
-    pub fn for_restore(&self) -> Result<(PathBuf, MemberId, Vec<Member>), String> {
-        let setup = self.settings()?.into_setup().map_err(|error| error.to_string())?;
-        if !setup.config().member_id_in_working_dir {
-            return Err("member_id_in_working_dir is off, but a restore writes into a directory with the id of the member".to_owned());
-        }
-        // Leave out the client addresses, because every restored member must store the same member list. Each
-        // member announces its client address when it runs.
-        let members: Vec<_> =
-            self.members()?.into_iter().map(|member| member.with_client_address("")).collect();
-        if members.is_empty() {
-            return Err("members is not set: it lists the members of the new set".to_owned());
-        }
-        Ok((self.directory()?, self.id()?, members))
-    }
-
-    /// Returns a function that applies these settings to the members of a test set.
-    ///
-    /// # Errors
-    /// When a setting is specific to one member. A test set chooses such settings itself.
-    pub fn for_test_set(&self) -> Result<impl Fn(Settings) -> Settings + Send + Sync + use<>, String> {
-        match self.0.iter().find(|(name, _)| is_among(&PER_MEMBER, name)) {
-            Some((name, _)) => Err(format!("{name}: a test set chooses this itself")),
-            None => Ok(self.applier()),
+/// Creates the directory of the application's store if it does not exist, and returns its path.
+///
+/// # Errors
+/// When the parent directory of the store or of the data directory is missing, for example because a volume
+/// is not mounted yet.
+pub fn make_store(settings: &Settings) -> Result<PathBuf, String> {
+    let directory = settings.setup.config.working_dir();
+    let id = settings.setup.node.id;
+    let store = settings.store.clone().unwrap_or_else(|| directory.join(format!("{id}.store")));
+    for path in [directory, &store] {
+        if let Err(error) = std::fs::create_dir(path)
+            && !path.is_dir()
+        {
+            return Err(format!("{}: {error}", path.display()));
         }
     }
+    Ok(store)
+}
 
-    /// Returns a function that applies all pairs except those in `PER_MEMBER`.
-    fn applier(&self) -> impl Fn(Settings) -> Settings + Send + Sync + use<> {
-        let named = self.clone();
-        move |mut settings: Settings| {
-            // Apply the settings of `Replicated` now, so that a later call of a `Settings` method can
-            // override them.
-            for (name, value) in named.replicated_pairs() {
-                settings.config.0.set(name, name, value.as_ref()).expect("it was checked");
-            }
-            let named = named.clone();
-            settings.setup(move |mut setup| {
-                for (name, value) in named.setup_pairs() {
-                    setup = setup.set(name, value).expect("it was checked");
-                }
-                setup
-            })
-        }
+/// Returns the data directory, the member id and the member list with which a backup is restored.
+///
+/// # Errors
+/// When a member with these settings would fail to start, or would not find the restored files and would
+/// create an empty set instead.
+pub fn for_restore(settings: Settings) -> Result<(PathBuf, MemberId, Vec<Member>), String> {
+    let setup = settings.into_setup().map_err(|error| error.to_string())?;
+    if !setup.config.member_id_in_working_dir {
+        return Err("member_id_in_working_dir is off, but a restore writes into a directory with the id of the member".to_owned());
+    }
+    let set = setup.members.ok_or("members is not set: it lists the members of the new set")?;
+    // Leave out the client addresses, because every restored member must store the same member list. Each
+    // member announces its client address when it runs.
+    let members = members_of(&set).into_iter().map(|member| member.with_client_address("")).collect();
+    Ok((setup.config.working_dir().to_owned(), setup.node.id, members))
+}
+
+/// Returns a function that applies `pairs` to the members of a test set.
+///
+/// # Errors
+/// When a setting is unknown, wrong, or specific to one member. A test set chooses such settings itself.
+pub fn for_test_set(pairs: Vec<(String, String)>) -> Result<impl Fn(Settings) -> Settings, String> {
+    check_rows(&pairs)?;
+    match pairs.iter().find(|(name, _)| is_among(&PER_MEMBER, name)) {
+        Some((name, _)) => Err(format!("{name}: a test set chooses this itself")),
+        None => Ok(move |settings| with_rows(settings, &pairs)),
     }
 }
 
@@ -212,12 +168,13 @@ mod tests {
     use crate::settings::ConfigBuilder;
 
     fn settings(more: &[(&str, &str)]) -> Result<Settings, String> {
-        named(more)?.settings()
+        let usual = [("Directory", "d"), ("ID", " 1"), ("members", "1@h:4000, 2@h:4002;\r\n3@h:4004\n")];
+        Settings::named(usual.iter().chain(more).copied()).map_err(|error| error.to_string())
     }
 
     #[test]
     fn a_restore_is_the_same_for_all_members_and_found_by_their_start() {
-        let restore = |more| named(more).unwrap().for_restore();
+        let restore = |more| for_restore(settings(more).unwrap());
         assert_eq!(restore(&[("client_address", "http://a")]), restore(&[]));
         assert!(
             restore(&[("MemberIdInWorkingDir", "off")])
@@ -226,17 +183,12 @@ mod tests {
         );
     }
 
-    fn named(more: &[(&str, &str)]) -> Result<Named, String> {
-        let usual = [("Directory", "d"), ("ID", " 1"), ("members", "1@h:4000, 2@h:4002;\r\n3@h:4004\n")];
-        let pairs = usual.iter().chain(more).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Named::new(pairs.collect())
-    }
-
     #[test]
     fn no_store_is_made_on_a_volume_that_is_missing() {
         let place = tempfile::tempdir().unwrap();
-        let make =
-            |name| named(&[("directory", place.path().join(name).to_str().unwrap())]).unwrap().make_store();
+        let make = |name| {
+            make_store(&settings(&[("directory", place.path().join(name).to_str().unwrap())]).unwrap())
+        };
         assert!(make("volume/data").unwrap_err().contains("volume"));
         assert_eq!([make("data"), make("data")], [(); 2].map(|()| Ok(place.path().join("data/1.store"))));
     }
@@ -246,6 +198,39 @@ mod tests {
         let waits = |more| settings(more).unwrap().into_setup().unwrap().config().wait_for_all_founders;
         assert!(waits(&[]));
         assert!(!waits(&[("WaitForAllFounders", "False")]));
+    }
+
+    /// [DEC-30]
+    #[test]
+    fn all_constructors_have_the_same_defaults() {
+        let members = Member::list("1@h:4000").unwrap();
+        let config = |settings: Settings| settings.into_setup().unwrap().config;
+        let by_name = config(settings(&[]).unwrap());
+        let new = || Settings::new("d", "1", &members).unwrap();
+        assert_eq!(config(new()), by_name);
+        assert_eq!(config(new().wait_for_all_founders().setup(Setup::environment)), by_name);
+        assert_eq!(config(Settings::joining("d", members[0].clone())), by_name);
+    }
+
+    #[test]
+    fn the_later_call_wins_whichever_kind_it_is() {
+        let by_name = || settings(&[("max_logs", "3")]).unwrap();
+        let max_logs = |settings: Settings| settings.into_setup().unwrap().config.max_logs();
+        assert_eq!(max_logs(by_name().config(|config| config.max_checkpoints(1))), 3);
+        let by_method = by_name().config(|config| config.max_logs(4));
+        assert_eq!(max_logs(by_method.clone()), 4);
+        assert_eq!(max_logs(by_method.setup(|setup| setup.set("max_logs", "5").unwrap())), 5);
+        by_name().config(|config| config.max_logs(0)).into_setup().unwrap_err();
+    }
+
+    #[test]
+    fn an_own_election_delay_turns_fast_failover_off() {
+        let is_fast = |change: fn(ConfigBuilder) -> ConfigBuilder| {
+            settings(&[]).unwrap().config(change).into_setup().unwrap().config.fast_failover
+        };
+        assert!(is_fast(|config| config.max_logs(3)) && is_fast(|_| ConfigBuilder::for_new_service("d")));
+        assert!(!is_fast(|config| config.election_delay(Duration::from_secs(3))));
+        assert!(!is_fast(|_| ConfigBuilder::new("d")));
     }
 
     #[test]
@@ -328,6 +313,10 @@ mod tests {
             ("Members", "h:4000"),
             ("Id", &"a".repeat(64)),
             ("TlsThumbprints", "12"),
+            ("Members", "1@h:4000,#2@h:4002"),
+            ("DIRECTORY", "\"d\""),
+            ("Store", "'s'"),
+            ("IgnoreEnvironment", "perhaps"),
         ] {
             let error = settings(&[(name, value)]).unwrap_err();
             assert!(error.contains(name), "{name}: {error}");

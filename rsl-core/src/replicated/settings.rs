@@ -2,13 +2,11 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::named::Named;
-use crate::replica::{ByteSize, Config, ConfigBuilder, ConfigError, Setup, StartError};
+use crate::replica::{ByteSize, ConfigBuilder, ConfigError, Setup, StartError};
 use crate::settings::forms::Address;
 use crate::types::{MemberId, MemberIdError, MemberSet, Node};
 
@@ -61,7 +59,7 @@ pub enum StartFailure {
 
 impl Member {
     /// The members in a text such as `1@10.0.0.1:4000,2@10.0.0.2:4000`. Commas, semicolons, spaces or line
-    /// ends separate them.
+    /// ends separate them. A line that begins with `#` or `//` is a comment.
     ///
     /// # Errors
     /// The error names the entry that is wrong.
@@ -71,7 +69,7 @@ impl Member {
                 text.split_once('@').ok_or_else(|| format!("{:?} is not ID@HOST:PORT", text.trim()))?;
             Member::new(id, address).map_err(|error| error.to_string())
         };
-        crate::settings::forms::member_entries(text, |_| false).iter().map(|entry| member(entry)).collect()
+        crate::settings::forms::member_entries(text, |_| false)?.iter().map(|entry| member(entry)).collect()
     }
 
     /// Creates a member with an id of your choice, and an address `HOST:PORT` where the other members reach
@@ -80,7 +78,7 @@ impl Member {
     ///
     /// If `HOST` is an IP address, the replica listens on that address. For `localhost` it listens on
     /// loopback, and for any other host name on all IPv4 addresses. The setting `listen` overrides all three
-    /// cases.
+    /// cases. An address beyond loopback needs a secret, TLS or [`trust_network`](Setup::trust_network).
     ///
     /// # Errors
     /// When the id or the address is invalid.
@@ -153,15 +151,29 @@ pub(super) fn members_of(set: &MemberSet) -> Vec<Member> {
     set.nodes.iter().map(|node| Member { node: node.clone(), client: client(node) }).collect()
 }
 
-/// The settings of one replica. The defaults are those of [`ConfigBuilder::for_new_service`] and
-/// [`Setup::for_new_service`]. In addition, a leader [keeps its state](Setup::step_down_in_place) when it
-/// steps down.
+/// The settings of one replica. They begin with the defaults of a new service, each call changes them in
+/// turn, and [environment variables](Setup::environment) override them at the start.
+///
+/// The defaults are those of [`ConfigBuilder::for_new_service`] and [`Setup::for_new_service`]. In addition,
+/// a new set [waits for all its founders](Setup::wait_for_all_founders), and a leader
+/// [keeps its state](Setup::step_down_in_place) when it steps down.
+///
+/// A service's own file can hold the settings, because they implement `Deserialize`, with the names and the
+/// checks of [`named`](Settings::named). A value may also be a number or a boolean, and a list may be a
+/// sequence:
+///
+/// ```
+/// # use rsl_core::replicated::Settings;
+/// let text = r#"{"directory": "data", "id": 1, "members": ["1@127.0.0.1:4000"], "election_delay": "3 s"}"#;
+/// let settings: Settings = serde_json::from_str(text).unwrap();
+/// ```
 #[derive(Clone)]
 pub struct Settings {
-    pub(super) config: ConfigBuilder,
-    own: Member,
-    members: Option<Vec<Member>>,
-    adjust: Arc<dyn Fn(Setup) -> Setup + Send + Sync>,
+    pub(super) setup: Setup,
+    /// Where an application in C, C++ or C# keeps its state, if that is not in the data directory.
+    pub(super) store: Option<PathBuf>,
+    /// Whether the .NET binding implements `stop_host` itself, so that the library must not end the process.
+    pub(super) binding_stops_host: bool,
     /// Whether the replica is started on the library's own async runtime. That runtime is always running, so
     /// tasks spawned on it cannot stall.
     pub(super) has_own_runtime: bool,
@@ -170,8 +182,8 @@ pub struct Settings {
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Settings")
-            .field("own", &self.own)
-            .field("members", &self.members)
+            .field("own", &self.setup.node)
+            .field("members", &self.setup.members)
             .finish_non_exhaustive()
     }
 }
@@ -191,12 +203,11 @@ impl Settings {
         let id: MemberId =
             id.trim().parse().map_err(|error| SettingsError::Id { id: id.to_owned(), error })?;
         let own = members.iter().find(|member| member.node.id == id).ok_or(SettingsError::NotAMember(id))?;
-        Ok(Settings { members: Some(members.to_vec()), ..Settings::joining(directory, own.clone()) })
+        Ok(Settings::joining(directory, own.clone()).setup(|setup| setup.members(member_set(members))))
     }
 
     /// Settings by name, as in C++ and C#: `directory`, `id`, and either `members` to found a set or
-    /// `address` to join one. All names of docs/SETTINGS.md are accepted, and environment variables override
-    /// those settings. The founders wait for each other, unless a setting says otherwise.
+    /// `address` to join one. All names of docs/SETTINGS.md are accepted.
     ///
     /// ```
     /// # use rsl_core::replicated::Settings;
@@ -208,58 +219,55 @@ impl Settings {
     pub fn named(
         pairs: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
     ) -> Result<Settings, SettingsError> {
-        let pairs = pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        Named::new(pairs).and_then(|named| named.settings()).map_err(SettingsError::Named)
+        let pairs: Vec<_> = pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        super::named::settings(&pairs).map_err(SettingsError::Named)
     }
 
     /// Settings for a replica that waits until the leader adds it with
     /// [`add_member`](super::Replicated::add_member).
     pub fn joining(directory: impl Into<PathBuf>, own: Member) -> Settings {
-        Settings {
-            config: ConfigBuilder::for_new_service(directory),
-            own,
-            members: None,
-            adjust: Arc::new(|setup| setup),
-            has_own_runtime: false,
-        }
+        let ConfigBuilder(config) = ConfigBuilder::for_new_service(directory);
+        let mut setup =
+            Setup::for_new_service(config, own.node).wait_for_all_founders(true).step_down_in_place(true);
+        setup.client_address = Some(own.client).filter(|address| !address.is_empty()).map(Bytes::from);
+        Settings { setup, store: None, binding_stops_host: false, has_own_runtime: false }
     }
 
-    /// Makes a new set wait until all its founders are running. Without this wait, the set could be created
-    /// twice: a founder that has lost its disk could form a majority with a founder that has never run.
+    /// Makes a new set wait until all its founders are running, which is the default. Without this wait, the
+    /// set could be created twice: a founder that has lost its disk could form a majority with a founder that
+    /// has never run.
     #[must_use]
     pub fn wait_for_all_founders(self) -> Settings {
         self.setup(|setup| setup.wait_for_all_founders(true))
     }
 
+    /// Ignores the environment variables that name settings. This is for a process with members of several
+    /// sets, which one variable would change all at once.
+    #[must_use]
+    pub fn ignore_environment(self) -> Settings {
+        self.setup(Setup::ignore_environment)
+    }
+
     /// Changes parameters of the replica.
     #[must_use]
     pub fn config(mut self, change: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Settings {
-        // Preserve these settings. `change` may return a fresh builder, and `ConfigBuilder` has no methods to
-        // set them again.
-        let Config { read_timeout, stream_memory, key_memory, stop_host, .. } = self.config.0;
-        self.config = change(self.config);
-        let config = &mut self.config.0;
-        config.read_timeout = read_timeout;
-        config.stream_memory = stream_memory;
-        config.key_memory = key_memory;
-        config.stop_host = stop_host;
+        // `change` may return a fresh builder, which knows nothing of the options.
+        let changed = change(ConfigBuilder(self.setup.config.clone()));
+        self.setup.config.take_parameters(changed);
         self
     }
 
-    /// Changes options of the replica, such as TLS. If this method is called several times, the changes are
-    /// applied in order.
+    /// Changes options of the replica, such as TLS.
     #[must_use]
-    pub fn setup(mut self, change: impl Fn(Setup) -> Setup + Send + Sync + 'static) -> Settings {
-        let before = self.adjust;
-        self.adjust = Arc::new(move |setup| change(before(setup)));
-        self
+    pub fn setup(self, change: impl FnOnce(Setup) -> Setup) -> Settings {
+        Settings { setup: change(self.setup), ..self }
     }
 
     /// Sets the total timeout of a read. It covers the wait for a majority, and the wait for this member to
     /// catch up or to restart in place. Default 30 s.
     #[must_use]
     pub const fn read_timeout(mut self, timeout: Duration) -> Settings {
-        self.config.0.read_timeout = timeout;
+        self.setup.config.read_timeout = timeout;
         self
     }
 
@@ -268,7 +276,7 @@ impl Settings {
     /// the memory for stored answers. Default 512 MiB.
     #[must_use]
     pub const fn key_memory(mut self, bytes: u64) -> Settings {
-        self.config.0.key_memory = ByteSize::bytes(bytes);
+        self.setup.config.key_memory = ByteSize::bytes(bytes);
         self
     }
 
@@ -276,7 +284,7 @@ impl Settings {
     /// can restart the process.
     #[must_use]
     pub const fn stop_host(mut self, stops: bool) -> Settings {
-        self.config.0.stop_host = stops;
+        self.setup.config.stop_host = stops;
         self
     }
 
@@ -284,18 +292,21 @@ impl Settings {
     /// [`stream`](super::Replicated::stream). Default 8 MiB.
     #[must_use]
     pub const fn stream_memory(mut self, bytes: usize) -> Settings {
-        self.config.0.stream_memory = ByteSize::bytes(bytes as u64);
+        self.setup.config.stream_memory = ByteSize::bytes(bytes as u64);
         self
     }
 
+    /// Checks the program's values, and applies the environment.
     pub(super) fn into_setup(self) -> Result<Setup, ConfigError> {
-        let mut setup = Setup::for_new_service(self.config.build()?, self.own.node).step_down_in_place(true);
-        setup.client_address = Some(self.own.client).filter(|address| !address.is_empty()).map(Bytes::from);
-        let setup = match &self.members {
-            Some(members) => setup.members(member_set(members)),
-            None => setup,
-        };
-        Ok((self.adjust)(setup))
+        let mut setup = self.setup;
+        setup.config = ConfigBuilder(setup.config).build()?;
+        // A call of `setup` may have returned a fresh `Setup`, or have read the environment early.
+        setup.config.is_new_service = true;
+        let mut setup = setup.environment().with_environment()?;
+        if self.binding_stops_host {
+            setup.config.stop_host = false;
+        }
+        Ok(setup)
     }
 }
 

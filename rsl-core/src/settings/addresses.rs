@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
 use super::forms::Address;
-use super::value::{Value, ValueError};
+use super::value::{Value, ValueError, refuse_quotes};
 use super::{Config, Setup};
 use crate::net::address::{real_ip, stand_in};
 use crate::types::{MemberId, MemberSet, Node};
@@ -84,6 +84,8 @@ impl Value for Listen {
 /// How operators reach a replica.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub(crate) enum Admin {
+    /// Like `Socket`, if that socket can be opened. Holders of the set's secret are operators too.
+    Auto,
     /// Operators connect through a local socket in the data directory.
     Socket,
     SocketAt(PathBuf),
@@ -91,11 +93,13 @@ pub(crate) enum Admin {
 }
 
 impl Value for Admin {
-    const FORM: &str = "socket, tls, or the path of a socket, with a slash";
+    const FORM: &str = "auto, socket, tls, or the path of a socket, with a slash";
     const ALONE: Option<&str> = Some("socket");
 
     fn parse(text: &str) -> Result<Option<Admin>, ValueError> {
+        refuse_quotes(text)?;
         match text.to_lowercase().as_str() {
+            "auto" => Ok(Some(Admin::Auto)),
             "socket" => Ok(Some(Admin::Socket)),
             "tls" => Ok(Some(Admin::Tls)),
             _ if text.contains(std::path::is_separator) => Ok(Some(Admin::SocketAt(text.into()))),
@@ -107,7 +111,7 @@ impl Value for Admin {
         match text.to_str() {
             Some(text) => Admin::parse(text.trim()),
             // Only a path can be other than Unicode.
-            None => Ok(Some(Admin::SocketAt(text.into()))),
+            None => Ok(PathBuf::read(text)?.map(Admin::SocketAt)),
         }
     }
 }
@@ -145,7 +149,8 @@ impl Setup {
     /// Returns true if the replica listens on all addresses by default, rather than because of a setting, and
     /// TLS is off.
     pub(crate) fn is_exposed(&self) -> bool {
-        let is_chosen = self.config.listen.is_some() || self.config.listen_on_all;
+        let is_chosen =
+            self.config.listen.is_some() || self.config.listen_on_all || self.config.trust_network;
         self.local_ip().is_unspecified() && !is_chosen && !self.tls.is_enabled()
     }
 }
@@ -178,6 +183,7 @@ impl Value for MemberId {
     const UNSET: &[&str] = &["off"];
 
     fn parse(text: &str) -> Result<Option<MemberId>, ValueError> {
+        refuse_quotes(text)?;
         text.parse().map(Some).map_err(|_| ValueError::Form)
     }
 }

@@ -1,5 +1,6 @@
 //! Builds and checks the parameters of a replica, and derives values from them.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use super::{ByteSize, Config, Setting};
@@ -57,6 +58,22 @@ pub enum ConfigError {
         /// The allowed range.
         allowed: String,
     },
+    /// The path or name given for this setting begins with a quote. The message omits it, because it could
+    /// be a secret in the wrong place.
+    #[error("{0} is in quotes, which would count as part of its value: remove them")]
+    Quoted(String),
+    /// The replica would run without TLS, although this unknown variable seems to ask for TLS or a secret.
+    #[error("{0}. The replica does not start, because it would run without TLS or a secret")]
+    UnknownTlsVariable(String),
+    /// A new service would listen on this address beyond loopback, with nothing to keep strangers out.
+    #[error(
+        "anybody who reaches {0} could read and change the data of this member. Set one of three: secret_file \
+         (RSL_SECRET_FILE), the path of a secret that all members share, as from `openssl rand -base64 32`; \
+         tls_thumbprints or tls_subjects, for TLS with certificates; or trust_network = on \
+         (RSL_TRUST_NETWORK=on), if only trusted machines reach the address. A set on one machine needs none of \
+         them at 127.0.0.1 or localhost"
+    )]
+    OpenToStrangers(SocketAddr),
     /// The TLS settings are inconsistent, or no certificate matches them.
     #[error("the settings for TLS cannot be used: {0}")]
     Tls(String),

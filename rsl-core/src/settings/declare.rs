@@ -62,6 +62,8 @@ macro_rules! settings {
             pub(super) working_dir: PathBuf,
             $(pub(crate) $o_name: $o_type,)*
             pub(super) new_defaults: NewDefaults,
+            /// How much memory the open writes of a `Replicated` may really use. The start derives it.
+            pub(crate) memory_for_writes: Option<u64>,
             /// Whether the rules for a new service apply. The fast defaults alone do not make a service new.
             pub(crate) is_new_service: bool,
         }
@@ -76,7 +78,22 @@ macro_rules! settings {
 
             pub(super) fn defaults(working_dir: PathBuf) -> Config {
                 let new_defaults = NewDefaults::default();
-                Config { $($name: parse_declared($default),)* working_dir, new_defaults, is_new_service: false, $($o_name: parse_declared($o_default),)* }
+                Config {
+                    $($name: parse_declared($default),)*
+                    $($o_name: parse_declared($o_default),)*
+                    working_dir,
+                    new_defaults,
+                    memory_for_writes: None,
+                    is_new_service: false,
+                }
+            }
+
+            /// Takes the working directory and the parameters from `builder`, and keeps the options.
+            #[cfg(feature = "replicated")]
+            pub(crate) fn take_parameters(&mut self, ConfigBuilder(from): ConfigBuilder) {
+                $(self.$name = from.$name;)*
+                $(self.copy_origin(&from, Row::$name);)*
+                self.working_dir = from.working_dir;
             }
 
             /// Returns an error for the first setting that is out of range.

@@ -1,8 +1,10 @@
 //! Settings from environment variables, and warnings about variables that name no setting.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
 use std::path::PathBuf;
 
+use super::table::Row;
 use super::value::is_blank;
 use super::{ALL, Config, ConfigError, Setting, Setup};
 
@@ -14,77 +16,173 @@ const DIGEST_SINCE_VERSION: &str = "RSL_DIGEST_SINCE_VERSION";
 /// or end in `_DIR` also count as such variables, and are not listed.
 const BUILD_VARIABLES: [&str; 4] = ["RSL_IS_BUILT", "RSL_LEGACY_SOURCE", "RSL_PANIC_THREAD", "RSL_SONAME"];
 
+/// Whether a replica reads the environment, and what it has found there.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Environment {
+    reading: Reading,
+    /// Why a variable makes the start fail.
+    refusal: Option<ConfigError>,
+    /// Why a variable makes the start fail, unless the replica has TLS.
+    pub(super) refusal_without_tls: Option<ConfigError>,
+    /// Whether it is a variable that lets RDMA bypass TLS.
+    pub(super) trusts_rdma_network: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+enum Reading {
+    /// Nobody has asked for the environment, or it has been read.
+    #[default]
+    NotDue,
+    Due,
+    Never,
+}
+
 /// Returns a warning for each environment variable that begins with `RSL_` but is unknown to the library.
 #[must_use]
 pub fn unknown_variables() -> Vec<String> {
-    std::env::vars_os().filter_map(|(name, _)| warning_for(&name.to_string_lossy())).collect()
+    std::env::vars_os().filter_map(|(name, _)| Some(Unknown::of(&name)?.to_string())).collect()
 }
 
-/// Returns a warning if `written` is the name of an unknown `RSL_` variable. The warning omits the value,
-/// which could be a password.
-fn warning_for(written: &str) -> Option<String> {
-    let capitals = written.to_uppercase();
-    // A name with two underscores is a key of a .NET configuration, such as `Rsl__Id`.
-    let unprefixed = capitals.strip_prefix("RSL_").filter(|unprefixed| !unprefixed.starts_with('_'))?;
-    // Windows ignores the case of a variable's name.
-    let name = if cfg!(windows) { &capitals } else { written };
-    // The setting that the name resembles, as `RSL_JOURNAL_DIR` resembles `journal`.
-    let similar_setting =
-        Setting::find(unprefixed).or_else(|| Setting::find(unprefixed.strip_suffix("_DIR")?));
+/// An `RSL_` variable that names no setting. Its description omits the value, which could be a password.
+struct Unknown {
+    name: String,
+    /// The setting that the name resembles, as `RSL_JOURNAL_DIR` resembles `journal`.
+    similar_setting: Option<&'static Setting>,
+    /// Whether the name seems to ask for TLS or a secret.
+    is_about_tls: bool,
+}
 
-    let is_setting = ALL.iter().any(|setting| setting.variable() == name);
-    let is_listed = NON_SETTINGS.iter().chain(&BUILD_VARIABLES).any(|other| *other == name);
-    let is_for_tests = name.starts_with("RSL_TEST_") || (name.ends_with("_DIR") && similar_setting.is_none());
-    if is_setting || is_listed || is_for_tests || name == DIGEST_SINCE_VERSION {
-        return None;
+impl Unknown {
+    fn of(written: &OsStr) -> Option<Unknown> {
+        let written = written.to_string_lossy();
+        let capitals = written.to_uppercase();
+        // The first name in a file of variables may begin with the file's byte-order mark.
+        let unprefixed = super::forms::unquoted(&capitals).strip_prefix("RSL_")?;
+        // A name with two underscores is a key of a .NET configuration, such as `Rsl__Id`.
+        if unprefixed.starts_with('_') {
+            return None;
+        }
+        // Windows ignores the case of a variable's name.
+        let name = if cfg!(windows) { &*capitals } else { &*written };
+        let is_setting = ALL.iter().any(|setting| setting.variable() == name);
+        let is_listed = NON_SETTINGS.contains(&name) || BUILD_VARIABLES.contains(&name);
+        if is_setting || is_listed || name == DIGEST_SINCE_VERSION {
+            return None;
+        }
+
+        let similar_setting =
+            Setting::find(unprefixed).or_else(|| Setting::find(unprefixed.strip_suffix("_DIR")?));
+        let is_about_tls = unprefixed == "TLS"
+            || unprefixed.starts_with("TLS_")
+            || unprefixed.starts_with("SECRET")
+            || similar_setting.is_some_and(Setting::is_for_tls);
+        let is_directory = name.ends_with("_DIR") && similar_setting.is_none() && !is_about_tls;
+        if name.starts_with("RSL_TEST_") || is_directory {
+            return None;
+        }
+        Some(Unknown { name: written.into_owned(), similar_setting, is_about_tls })
     }
+}
 
-    let advice = match similar_setting {
-        Some(similar_setting) => format!("write {} instead", similar_setting.variable()),
-        None => "`rsl settings` lists them".to_owned(),
-    };
-    Some(format!("the variable {written:?} is ignored, because no setting has this name; {advice}"))
+impl fmt::Display for Unknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the variable {:?} is ignored, because no setting has this name; ", self.name)?;
+        match self.similar_setting {
+            Some(setting) => write!(f, "write {} instead", setting.variable()),
+            None => f.write_str("`rsl settings` lists them"),
+        }
+    }
 }
 
 impl Setup {
-    /// Takes settings from environment variables, such as `RSL_ELECTION_DELAY`. An empty variable counts as
-    /// not set. Each variable that changes a setting is logged. The message is a warning if the variable
-    /// overrides a value that the program has chosen. A variable with an unknown name or a wrong value is
-    /// logged and ignored.
+    /// Lets environment variables, such as `RSL_ELECTION_DELAY`, override the program's settings when the
+    /// replica starts. A new service needs no such call. An empty variable counts as not set. Each variable
+    /// that changes a setting is logged, with a warning if it overrides a value that the program has chosen.
     ///
-    /// The variables for TLS are read when the replica starts, and a wrong value makes the start fail. They
-    /// are ignored with a warning if the program turns TLS on itself, by a call or by a setting, or has set
-    /// the same setting.
+    /// An invalid value makes the start fail. An unknown name is only a warning, because Kubernetes sets such
+    /// names. But if it seems to ask for TLS or a secret, a replica without either does not start.
+    ///
+    /// The variables for TLS are ignored with a warning if the program turns TLS on itself, by a call or by a
+    /// setting, or has set the same setting. The same holds for the secret.
     #[must_use]
-    pub fn environment(self) -> Setup {
-        for warning in unknown_variables() {
-            tracing::warn!("{warning}");
+    pub fn environment(mut self) -> Setup {
+        if self.environment.reading == Reading::NotDue {
+            self.environment.reading = Reading::Due;
         }
-        self.variables(|name| std::env::var_os(name))
+        self
+    }
+
+    /// Makes the replica ignore all environment variables that name settings, whatever other calls say. This
+    /// is for a process with members of several sets, which one variable would change all at once.
+    #[must_use]
+    pub const fn ignore_environment(mut self) -> Setup {
+        self.environment.reading = Reading::Never;
+        self
+    }
+
+    /// Applies the environment if that is due. The start does so, and so does whoever needs a final value
+    /// before the start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_environment(mut self) -> Setup {
+        if self.environment.reading != Reading::Due {
+            return self;
+        }
+        self.environment.reading = Reading::NotDue;
+        self.note_unknown(std::env::vars_os()).variables(|name| std::env::var_os(name))
+    }
+
+    /// Like [`read_environment`](Self::read_environment), and fails if a variable is invalid.
+    pub(crate) fn with_environment(self) -> Result<Setup, ConfigError> {
+        let mut setup = self.read_environment();
+        setup.environment.refusal.take().map_or(Ok(setup), Err)
+    }
+
+    /// Warns about each variable that names no setting.
+    pub(super) fn note_unknown(mut self, variables: impl IntoIterator<Item = (OsString, OsString)>) -> Setup {
+        for (name, value) in variables {
+            let Some(unknown) = Unknown::of(&name) else { continue };
+            tracing::warn!("{unknown}");
+            if unknown.is_about_tls && !is_blank(&value) {
+                self.environment.refusal_without_tls =
+                    Some(ConfigError::UnknownTlsVariable(unknown.to_string()));
+            }
+        }
+        self
     }
 
     /// Applies the variable of each setting. `read` looks a variable up by its name.
     pub(crate) fn variables(mut self, read: impl Fn(&str) -> Option<OsString>) -> Setup {
-        if read(DIGEST_SINCE_VERSION).is_some_and(|value| !is_blank(&value)) {
-            self.refused_variable = Some(ConfigError::DigestSinceVersion(DIGEST_SINCE_VERSION.to_owned()));
+        if let Err(error) = self.apply_variables(|name| read(name).filter(|value| !is_blank(value))) {
+            self.environment.refusal = Some(error);
+        }
+        self
+    }
+
+    fn apply_variables(&mut self, read: impl Fn(&str) -> Option<OsString>) -> Result<(), ConfigError> {
+        if read(DIGEST_SINCE_VERSION).is_some() {
+            return Err(ConfigError::DigestSinceVersion(DIGEST_SINCE_VERSION.to_owned()));
         }
         let before = self.config.clone();
         let defaults = Config::defaults(PathBuf::new());
         for (row, setting) in ALL.iter().enumerate() {
             let variable = setting.variable();
-            let Some(text) = read(&variable).filter(|value| !is_blank(value)) else { continue };
+            let Some(text) = read(&variable) else { continue };
             if setting.is_for_tls() {
+                // Whether it counts is decided later, but it must be valid in any case.
+                defaults.clone().set(setting.name, &variable, &text)?;
+                self.tls_variables.retain(|(earlier, _)| *earlier != row);
                 self.tls_variables.push((row, text));
                 continue;
             }
-            if let Err(error) = self.config.set(setting.name, &variable, &text) {
-                tracing::error!(%error, "{variable} is ignored");
-                continue;
-            }
+            self.config.set(setting.name, &variable, &text)?;
 
             let [old, new, default] = [&before, &self.config, &defaults].map(setting.show);
             if old == new {
                 continue;
+            }
+            if row == Row::trust_rdma_network as usize {
+                self.environment.trusts_rdma_network = self.config.trust_rdma_network;
             }
             // Log every override, because a stale or unrelated environment variable must not change a service
             // silently.
@@ -96,13 +194,17 @@ impl Setup {
                 tracing::info!(%old, %new, "{variable} overrides the default");
             }
         }
-        self
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn warning_for(name: &str) -> Option<String> {
+        Some(Unknown::of(name.as_ref())?.to_string())
+    }
 
     #[test]
     fn only_a_variable_without_a_meaning_gets_a_warning() {

@@ -132,12 +132,24 @@ fn is_separator(letter: char) -> bool {
     letter.is_whitespace() || ",;".contains(letter)
 }
 
-/// Strips the spaces and quotes around a text, including the typographic quotes of a word processor.
+/// The plain quotes, and the typographic ones of a word processor.
+fn is_quote(letter: char) -> bool {
+    "\"'“”„‟«»″‘’‚‛′".contains(letter)
+}
+
+fn is_invisible(letter: char) -> bool {
+    letter.is_whitespace() || "\u{200B}\u{2060}\u{FEFF}".contains(letter)
+}
+
+/// Strips the spaces and quotes around a text.
 #[must_use]
 pub fn unquoted(text: &str) -> &str {
-    text.trim_matches(|letter: char| {
-        letter.is_whitespace() || "\"'“”„‟«»″‘’‚‛′\u{200B}\u{2060}\u{FEFF}".contains(letter)
-    })
+    text.trim_matches(|letter| is_invisible(letter) || is_quote(letter))
+}
+
+/// Whether the text begins with a quote.
+pub(crate) fn is_quoted(text: &str) -> bool {
+    text.trim_start_matches(is_invisible).starts_with(is_quote)
 }
 
 /// Splits a list at commas, semicolons, spaces and line ends. In two cases a space does not end an item. A
@@ -160,11 +172,24 @@ pub fn list_items(text: &str, joints: &[char], is_whole: impl Fn(&str) -> bool) 
     items
 }
 
-/// Splits a member list into its entries. An entry may be a bare id without an address, if `is_id` accepts
-/// it.
-#[must_use]
-pub fn member_entries(text: &str, is_id: impl Fn(&str) -> bool) -> Vec<String> {
-    list_items(text, &['@', ':', '/'], |entry| entry.contains('@') || is_id(entry))
+/// Splits a member list into its entries, without the lines that are commented out. An entry may be a bare id
+/// without an address, if `is_id` accepts it.
+///
+/// # Errors
+/// When a comment begins within a line, or when all lines are comments. Lines may have been joined on their
+/// way here, as YAML does, so the rest of such a line may hold members that count.
+pub fn member_entries(text: &str, is_id: impl Fn(&str) -> bool) -> Result<Vec<String>, String> {
+    let is_comment = |text: &str| ["#", "//"].iter().any(|mark| unquoted(text).starts_with(mark));
+    let (comments, lines): (Vec<_>, Vec<_>) = text.split(['\n', '\r']).partition(|line| is_comment(line));
+    let entries =
+        list_items(&lines.join("\n"), &['@', ':', '/'], |entry| entry.contains('@') || is_id(entry));
+    if let Some(comment) = entries.iter().find(|entry| is_comment(entry)) {
+        return Err(format!("{comment:?} looks like a comment, which needs a line of its own"));
+    }
+    if entries.is_empty() && !comments.is_empty() {
+        return Err("the whole list is commented out".to_owned());
+    }
+    Ok(entries)
 }
 
 /// Reads a time with a unit, such as `10s` or `1 min 30 s`.
@@ -173,6 +198,12 @@ pub fn member_entries(text: &str, is_id: impl Fn(&str) -> bool) -> Vec<String> {
 /// The error describes what a valid time looks like.
 pub fn duration(text: &str) -> Result<Duration, &'static str> {
     Duration::parse(text.trim()).ok().flatten().ok_or(Duration::FORM)
+}
+
+/// Reads `on`, `off` or one of their synonyms.
+#[cfg(feature = "replicated")]
+pub(crate) fn switch(text: &str) -> Result<bool, String> {
+    bool::parse(text).ok().flatten().ok_or_else(|| format!("{text:?} is not {}", bool::FORM))
 }
 
 /// Warnings about members that are probably mistyped. They are not errors, because the legacy library accepts
@@ -268,12 +299,25 @@ mod tests {
 
     #[test]
     fn a_list_has_any_separator() {
-        let entries = |text: &str| member_entries(text, |id| id == "7");
+        let entries = |text: &str| member_entries(text, |id| id == "7").unwrap();
         for separator in [",", ";", " ", "\n", "\r\n", " , ", ",,", "\t"] {
             let all = ["7", "1@10.0.0.1:1/a", "node 2@b:1", "7"];
             assert_eq!(entries(&all.join(separator)), all, "{separator:?}");
         }
         assert_eq!(entries("\u{FEFF}\"1 @ a : 1 / b\" 8\n9"), ["1@a:1/b", "8", "9"]);
+    }
+
+    #[test]
+    fn a_comment_is_never_a_member() {
+        let entries = |text: &str| member_entries(text, |_| false);
+        for comment in ["#2@b:1", "  # 2@b:1,", "\t// 2@b:1", "# rack 7", "\"#2@b:1\""] {
+            let list = format!("\u{FEFF}{comment}\r\n1@a:1,\r\n{comment}\r\n3@c:1/#non-voting\n{comment}");
+            assert_eq!(entries(&list).unwrap(), ["1@a:1", "3@c:1/#non-voting"], "{comment}");
+        }
+        for joined in ["1@a:1,#2@b:1,3@c:1", "1@a:1 # 2@b:1 3@c:1", "1@a:1, // 2@b:1", "1@a:1 #non-voting"] {
+            assert!(entries(joined).unwrap_err().contains("looks like a comment"), "{joined}");
+        }
+        assert_eq!(entries("#1@a:1 2@b:1").unwrap_err(), "the whole list is commented out");
     }
 
     #[test]

@@ -1,5 +1,8 @@
 //! The settings of a replica. Most have a method of [`ConfigBuilder`] or [`Setup`], and each has a name for
 //! [`Setup::set`]. `docs/SETTINGS.md` lists them, and so does [`ALL`].
+//!
+//! All values are in one table, the [`Config`]. It begins with the defaults, the program's calls change it,
+//! and the environment has the last word when the replica starts.
 
 mod addresses;
 mod config;
@@ -8,6 +11,7 @@ mod environment;
 #[doc(hidden)]
 pub mod forms;
 mod new_service;
+mod resolve;
 mod setup;
 mod table;
 mod tls;
@@ -32,7 +36,7 @@ use value::{OFF, Range, ValueError, is_among, is_blank};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Group {
-    /// The ten settings that a service is most likely to need.
+    /// The settings that a service is most likely to need.
     First,
     /// Encryption, and which peers are accepted.
     Tls,
@@ -62,8 +66,8 @@ pub struct Setting {
     pub for_new_services: Option<&'static str>,
     /// The lowest and the highest value.
     pub range: Option<(&'static str, &'static str)>,
-    /// The setting's name in the legacy library or in an earlier release. Under a name that ends in `Sec`,
-    /// `MB` or `GB`, the value is a number in that unit.
+    /// The setting's name in the legacy library, or its second name as a flag. Under a name that ends in
+    /// `Sec`, `MB` or `GB`, the value is a number in that unit.
     pub other_name: Option<&'static str>,
     /// A description of the value's format, such as "a path".
     pub form: &'static str,
@@ -99,7 +103,7 @@ impl Setting {
         text
     }
 
-    /// The environment variable that [`Setup::environment`] reads for this setting.
+    /// The environment variable of this setting.
     #[must_use]
     pub fn variable(&self) -> String {
         format!("RSL_{}", self.name.to_uppercase())
@@ -155,6 +159,9 @@ impl Config {
             }
         } else if !is_blank(value) {
             text.push(unit.unwrap_or_default());
+        } else if self.is_new_service && setting.default.is_empty() {
+            // A blank value means "not set", which for a new service may differ from `off`.
+            text = setting.for_new_services.unwrap_or_default().into();
         }
 
         if let Err(error) = (setting.store)(self, &text, setting.range) {
@@ -168,6 +175,7 @@ impl Config {
                 }
                 (ValueError::Form, None) => ConfigError::Malformed { name, value, expected: setting.form },
                 (ValueError::Range(allowed), _) => ConfigError::NotAllowed { name, value, allowed },
+                (ValueError::Quoted, _) => ConfigError::Quoted(name),
             });
         }
         self.note_choice(row);

@@ -78,21 +78,26 @@ impl Config {
         self.respect_chosen_election_delay();
     }
 
-    /// Turns `fast_failover` off if it is on only by default and the program has set its own election delay.
-    /// Such a program may base leases on that delay, and fast fail-over can elect a primary before the delay
-    /// has passed.
-    const fn respect_chosen_election_delay(&mut self) {
-        if self.is_fast_failover_a_default() && !self.new_defaults.contains(Row::election_delay) {
-            self.fast_failover = false;
-        }
+    /// Copies from `other` whether the value in this row is a default or the program's choice.
+    #[cfg(feature = "replicated")]
+    pub(super) const fn copy_origin(&mut self, other: &Config, row: Row) {
+        let bit = 1 << row as usize;
+        self.new_defaults.applied = (self.new_defaults.applied & !bit) | (other.new_defaults.applied & bit);
+        self.new_defaults.chosen = (self.new_defaults.chosen & !bit) | (other.new_defaults.chosen & bit);
+        self.respect_chosen_election_delay();
     }
 
-    /// How much memory the open writes of a `Replicated` may use, if the process may use `memory`. A
-    /// `queue_limit` that the program has chosen is the only limit [DEC-16].
-    #[cfg(feature = "replicated")]
-    pub(crate) fn memory_for_writes(&self, memory: Option<u64>) -> Option<u64> {
-        let is_chosen = self.new_defaults.chosen & (1 << Row::queue_limit as usize) != 0;
-        if is_chosen { None } else { memory.map(|memory| memory / 4) }
+    /// Whether the program or its environment has set the setting in this row.
+    pub(super) const fn is_chosen(&self, row: Row) -> bool {
+        self.new_defaults.chosen & (1 << row as usize) != 0
+    }
+
+    /// Keeps `fast_failover` off by default if the program has set its own election delay. Such a program may
+    /// base leases on that delay, and fast fail-over can elect a primary before the delay has passed.
+    const fn respect_chosen_election_delay(&mut self) {
+        if self.is_fast_failover_a_default() {
+            self.fast_failover = self.new_defaults.contains(Row::election_delay);
+        }
     }
 
     /// Whether `fast_failover` comes from the defaults of new services.

@@ -6,9 +6,11 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::addresses::is_beyond_loopback;
+use super::environment::Environment;
 use super::new_service::FAST_DEFAULTS;
 use super::table::Row;
-use super::{ALL, ByteSize, Config, ConfigError, Setting};
+use super::{ALL, Config, ConfigError, Setting};
 use crate::net::lane::Lanes;
 use crate::net::tls::Tls;
 use crate::net::trunk::Trunks;
@@ -30,8 +32,7 @@ pub struct Setup {
     /// The TLS environment variables, as (row in the settings table, value). They are not applied until the
     /// replica starts, because the program may still configure TLS itself.
     pub(crate) tls_variables: Vec<(usize, OsString)>,
-    /// Why an environment variable makes the start fail.
-    pub(crate) refused_variable: Option<ConfigError>,
+    pub(crate) environment: Environment,
     pub(crate) version: ProtocolVersion,
     pub(crate) node: Node,
     pub(crate) members: Option<MemberSet>,
@@ -78,7 +79,7 @@ impl Setup {
             config,
             named: Vec::new(),
             tls_variables: Vec::new(),
-            refused_variable: None,
+            environment: Environment::default(),
             version,
             node,
             members: None,
@@ -94,7 +95,6 @@ impl Setup {
             completions: None,
             log: None,
         }
-        .cap_queue_limit()
     }
 
     /// The options for a new service, whose members all use this library: the replica restarts in place when
@@ -102,12 +102,15 @@ impl Setup {
     /// over preallocated zeroes, and repairs a damaged log. The replica uses
     /// [`fast_failover`](Self::fast_failover) as long as the election delay is the default of
     /// [`ConfigBuilder::for_new_service`](super::ConfigBuilder::for_new_service).
+    ///
+    /// A new service reads the [environment](Self::environment). It listens beyond loopback only with a
+    /// secret, with TLS, or with [`trust_network`](Self::trust_network).
     #[must_use]
     pub fn for_new_service(mut config: Config, node: Node) -> Setup {
         // The parameters are left as the caller has built them with `ConfigBuilder`.
         config.for_new_service(|setting| !setting.is_parameter);
         config.is_new_service = true;
-        Setup::new(config, ProtocolVersion::V6, node)
+        Setup::new(config, ProtocolVersion::V6, node).environment()
     }
 
     /// Makes the paths absolute, because the process may change its working directory while the replica
@@ -139,6 +142,11 @@ impl Setup {
     pub fn with_new_service_defaults(mut self) -> Setup {
         self.config.for_new_service(|_| true);
         self.config.is_new_service = true;
+        // Most forms of the legacy `Init` in C# listen on all addresses, whether or not the program has asked
+        // for that. A member on loopback has no use for it.
+        if !is_beyond_loopback(&self.node) {
+            self.config.listen_on_all = false;
+        }
         self
     }
 
@@ -160,14 +168,6 @@ impl Setup {
         self.config.has_new_default(Row::reload_in_place as usize)
     }
 
-    /// Caps `queue_limit` at a quarter of the address space limit, if there is one. Full queues then leave
-    /// half of the address space free [DEC-16].
-    fn cap_queue_limit(mut self) -> Setup {
-        let max_bytes = crate::limits::memory().map_or(u64::MAX, |memory| memory / 4);
-        self.config.queue_limit = self.config.queue_limit.min(ByteSize::bytes(max_bytes));
-        self
-    }
-
     /// Sets any setting by its name, such as `set("election_delay", "3 s")`. Letter case, `-` and `_` in the
     /// name are ignored. With a legacy name, the value is a number in the unit that the name states:
     /// `set("electionDelaySec", "3")`.
@@ -180,7 +180,7 @@ impl Setup {
         Ok(self)
     }
 
-    /// Returns the current settings.
+    /// Returns the settings as the program has made them. The environment changes them only at the start.
     #[must_use]
     pub const fn config(&self) -> &Config {
         &self.config

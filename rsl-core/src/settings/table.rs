@@ -140,6 +140,10 @@ settings! {
         /// the replica's second port shifts by the same amount. For example, `10.0.0.1:5000` changes the
         /// ports 4000 and 4001 to 5000 and 5001.
         listen: Option<Listen> = "", under First;
+        /// A new service listens on an address beyond loopback only with `secret_file`, with TLS, or with
+        /// this setting. With `on`, **anybody who reaches the member's ports can read and change its data**.
+        /// Of host names, only `localhost` counts as loopback. A ported service needs none of the three.
+        trust_network: bool = "off", by bool, under Tls;
         /// To turn TLS on, set this to a comma-separated list of certificate thumbprints. The replica accepts
         /// peers whose certificate has one of these thumbprints. The replica itself presents the first listed
         /// certificate whose private key it has.
@@ -179,20 +183,19 @@ settings! {
         /// connection comes from. You need this setting behind source NAT or a sidecar proxy. **If a copy of
         /// a member runs on another machine with the same certificate, the replica accepts that copy too**.
         known_by_certificate: bool = "off", by bool, under Tls;
-        /// This setting lets administrative commands, such as `rsl member` and `rsl backup`, connect to the
-        /// replica. With the value `socket`, the replica opens the local socket `admin.sock` in its member
-        /// directory. With a path as the value, it opens the socket at that path. On Windows, the socket is
-        /// replaced by a file that holds the name of a pipe. With the value `tls`, the replica accepts
-        /// commands over the network. The client's certificate must then have the subject alternative name
-        /// `URI:rsl:admin`.
-        admin: Option<Admin> = "", under First;
+        /// This setting says who may send administrative commands, such as `rsl member` and `rsl backup`.
+        /// With `socket`, the replica opens the local socket `admin.sock` in its member directory. With a
+        /// path, it opens the socket there. On Windows, that file holds the name of a pipe. With `tls`, it
+        /// accepts commands over the network, from holders of the secret or of a certificate with the subject
+        /// alternative name `URI:rsl:admin`. With `auto`, it opens `admin.sock` if it can, and also admits
+        /// holders of the secret.
+        admin: Option<Admin> = "", new "auto", under First;
         /// The primary makes a membership change only if a majority of the resulting set is working. With
         /// `off`, the primary makes the change even without such a majority, and logs a warning.
         check_changes: bool = "off", new "on", by bool;
         /// A new set begins to serve only when all of its initial members are running. With `off`, a majority
         /// is enough, but the set can lose data: members with empty directories can start it again with an
-        /// empty state while the others are down or loading. In C++ and C#, `Replicated` turns this setting
-        /// on.
+        /// empty state while the others are down or loading. `Replicated` turns this setting on.
         wait_for_all_founders: bool = "off", by bool, under First;
         /// The member with this id asks to become primary whenever another member has been its primary for
         /// ten seconds.
@@ -303,11 +306,11 @@ settings! {
         scrub_interval: Duration = "24 h", by Duration;
         /// This setting limits the total size of the queued requests. The same limit applies separately to
         /// the queued reads. If the queue is empty, a single request or read may exceed this limit, up to
-        /// `max_message_size`. If `ulimit -v` or `ulimit -d` limits the process's memory, the default is at
-        /// most a quarter of that limit [DEC-16]. A container's limit is ignored. An open write of a
-        /// `Replicated` counts as its size plus 64 bytes, but uses up to three times its size plus 1,600
-        /// bytes. So under a `ulimit`, the default also keeps that true cost within the quarter, and refuses
-        /// further writes as `Busy`.
+        /// `max_message_size`. The default is at most a quarter of the process's memory limit, which is that
+        /// of `ulimit -v` or `ulimit -d`, and for a new service also that of its container [DEC-16]. An open
+        /// write of a `Replicated` counts as its size plus 64 bytes, but uses up to three times its size plus
+        /// 1,600 bytes. So the default also keeps that true cost within the quarter, and refuses further
+        /// writes as `Busy`.
         queue_limit: ByteSize = "1 GiB", new "512 MiB", also "request-queue-limit-mb", by ByteSize;
         /// The replica saves or copies a checkpoint at no more than this many bytes per second, which leaves
         /// disk bandwidth for the log. `off` or zero means no limit. A low rate makes saving slow, and a

@@ -124,14 +124,13 @@ fn values_just_above_64_bits_are_refused() {
 
 /// `set NAME=value ` in a Windows script keeps the space. Only a path may end with one.
 #[test]
-fn the_environment_sets_what_it_can() {
+fn the_environment_overrides_the_program() {
     let variables = [
         ("RSL_JOURNAL", "a b "),
         ("RSL_TRUNKS", "Off "),
         ("RSL_POLLING", "2, 3"),
         ("RSL_RDMA", " mlx5_0 "),
         ("RSL_HEARTBEAT_INTERVAL", "7 s"),
-        ("RSL_MAX_LOGS", "many"),
         ("RSL_PIPELINING", " "),
     ];
     let read = |name: &str| variables.iter().find(|(known, _)| *known == name).map(|(_, value)| value.into());
@@ -141,7 +140,7 @@ fn the_environment_sets_what_it_can() {
         (Some("a b ".into()), false, Some(vec![2, 3]))
     );
     assert_eq!((config.rdma.as_deref(), config.heartbeat_interval), (Some("mlx5_0"), Duration::from_secs(7)));
-    assert_eq!((config.max_logs, config.pipelining), (10, true));
+    assert!(config.pipelining);
 }
 
 fn new_service(change: impl FnOnce(ConfigBuilder) -> ConfigBuilder) -> Setup {
@@ -168,8 +167,6 @@ fn an_own_election_delay_has_fast_failover_only_on_request() {
     for asked in [plain().fast_failover(true), plain().set("fast_failover", "on").unwrap()] {
         assert!(asked.set("election_delay", "10 s").unwrap().config.fast_failover);
     }
-    let ignored = plain().variables(|name| (name == "RSL_ELECTION_DELAY").then(|| "soon".into()));
-    assert!(ignored.config.fast_failover);
 }
 
 #[test]
@@ -186,17 +183,4 @@ fn defaults_of_new_services_give_way_to_choices() {
     let later =
         |setup: Setup| setup.config.heartbeat_interval_with_delay(Duration::from_millis(300)).as_millis();
     assert_eq!([new_service(|config| config), short(), setup()].map(later), [100, 100, 2000]);
-}
-
-/// [DEC-16]
-#[cfg(feature = "replicated")]
-#[test]
-fn only_the_default_queue_limit_bounds_the_memory_of_writes() {
-    let bound = |setup: Setup| setup.config.memory_for_writes(Some(4000));
-    let plain = || new_service(|config| config);
-    assert_eq!(bound(plain()), Some(1000));
-    assert_eq!(plain().config.memory_for_writes(None), None);
-    assert_eq!(bound(plain().queue_limit(ByteSize::mib(512))), None);
-    assert_eq!(bound(plain().set("queue_limit", "512 MiB").unwrap()), None);
-    assert_eq!(bound(plain().variables(|name| (name == "RSL_QUEUE_LIMIT").then(|| "1 MiB".into()))), None);
 }

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 
-use super::value::{Value, ValueError};
+use super::value::{Value, ValueError, refuse_quotes};
 use super::{ALL, Config, ConfigError, Setting, Setup};
 use crate::net::tls::Tls;
 
@@ -67,6 +67,8 @@ impl Value for Source {
     const FORM: &str = "dir:PATH, file:PATH or winstore:LocalMachine/NAME";
 
     fn parse(text: &str) -> Result<Option<Source>, ValueError> {
+        refuse_quotes(text)?;
+        refuse_quotes(text.split_once(':').map_or("", |(_, path)| path))?;
         Ok(Some(Source(text.to_owned())))
     }
 }
@@ -117,11 +119,11 @@ impl Setup {
         Ok(self)
     }
 
-    fn has_secret(&self) -> bool {
+    pub(super) fn has_secret(&self) -> bool {
         self.tls.has_secret() || self.config.secret_file.is_some()
     }
 
-    fn has_certificates(&self) -> bool {
+    pub(super) fn has_certificates(&self) -> bool {
         let is_on_by_call = self.tls.is_enabled() && !self.tls.has_secret();
         is_on_by_call || self.tls.is_refusing() || self.config.names_accepted_peers()
     }
@@ -255,7 +257,7 @@ mod tests {
     #[test]
     fn a_wrong_variable_does_not_leave_the_replica_in_plain_text() {
         let setup = setup().variables(|name| (name == "RSL_TLS_THUMBPRINTS").then(|| "12".into()));
-        assert!(setup.with_named_tls().unwrap_err().to_string().starts_with("RSL_TLS_THUMBPRINTS is"));
+        assert!(setup.resolve().unwrap_err().to_string().starts_with("RSL_TLS_THUMBPRINTS is"));
     }
 
     fn with_variable(setup: Setup, name: &str, value: &str) -> Setup {
@@ -273,7 +275,6 @@ mod tests {
         for (name, value) in [
             ("RSL_TLS_THUMBPRINTS", &*other.thumbprint()),
             ("RSL_TLS_THUMBPRINTS", "off"),
-            ("RSL_TLS_THUMBPRINTS", "12"),
             ("RSL_TLS_SUBJECTS", "other"),
             ("RSL_TLS_VALIDATE_CHAIN", "off"),
             ("RSL_TLS_CHECK_REVOCATION", "off"),

@@ -5,6 +5,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::forms::is_quoted;
+
 /// A number of bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteSize(u64);
@@ -58,6 +60,8 @@ pub(crate) enum ValueError {
     Form,
     /// The value is a number outside the allowed range, which the string describes.
     Range(String),
+    /// A path or a name begins with a quote.
+    Quoted,
 }
 
 /// The words that turn a setting off.
@@ -212,20 +216,43 @@ impl Value for String {
     const ALONE: Option<&str> = Some("auto");
 
     fn parse(text: &str) -> Result<Option<String>, ValueError> {
+        refuse_quotes(text)?;
         Ok(Some(text.to_owned()))
     }
+}
+
+/// Refuses a path or a name in quotes. A shell removes quotes, but many readers of a file of variables pass
+/// them on, and the value would then name something else.
+pub(super) fn refuse_quotes(text: &str) -> Result<(), ValueError> {
+    if is_quoted(text) { Err(ValueError::Quoted) } else { Ok(()) }
+}
+
+#[cfg(unix)]
+fn without_line_end(text: &OsStr) -> &OsStr {
+    use std::os::unix::ffi::OsStrExt as _;
+    let mut bytes = text.as_bytes();
+    while let [before @ .., b'\r' | b'\n'] = bytes {
+        bytes = before;
+    }
+    OsStr::from_bytes(bytes)
+}
+
+#[cfg(not(unix))]
+fn without_line_end(text: &OsStr) -> &OsStr {
+    text.to_str().map_or(text, |text| text.trim_end_matches(['\r', '\n']).as_ref())
 }
 
 impl Value for PathBuf {
     const FORM: &str = "a path";
 
     fn parse(text: &str) -> Result<Option<PathBuf>, ValueError> {
-        Ok(Some(text.into()))
+        Self::read(text.as_ref())
     }
 
-    /// Takes the path as it is, because a path may have any encoding and may end with a space.
+    /// Drops only a line end, because a path may have any encoding and may end with a space.
     fn read(text: &OsStr) -> Result<Option<PathBuf>, ValueError> {
-        Ok(Some(text.into()))
+        refuse_quotes(&text.to_string_lossy())?;
+        Ok(Some(without_line_end(text).into()))
     }
 }
 

@@ -1,5 +1,5 @@
 //! A whole set of an application inside one test, with real replicas on loopback and in a temporary
-//! directory. It needs a runtime of tokio with timers.
+//! directory. It needs a runtime of tokio with timers, and ignores the environment variables of settings.
 //!
 //! ```
 //! # use std::io::{self, Read, Write};
@@ -273,14 +273,13 @@ impl<A: Replicable> TestSet<A> {
         let cut_off = Arc::clone(&self.cut_off[member]);
         std::fs::create_dir_all(&store).expect("a directory for the store");
         let settings = Settings::new(self.directory(member).join("log"), &member.to_string(), &self.members);
-        let settings = settings.expect("a member of the set").config(|config| {
+        let settings = settings.expect("a member of the set").ignore_environment().config(|config| {
             config
                 .heartbeat_interval(2 * RETRY_INTERVAL)
                 .initialize_retry_interval(RETRY_INTERVAL)
                 .checkpoint_query_interval(RETRY_INTERVAL)
         });
-        let settings = (self.adjust)(settings)
-            .setup(move |setup| Setup { cut_off: Some(Arc::clone(&cut_off)), ..setup });
+        let settings = (self.adjust)(settings).setup(|setup| Setup { cut_off: Some(cut_off), ..setup });
         self.running[member] = Some((self.start)(settings, &store).await?);
         Ok(())
     }

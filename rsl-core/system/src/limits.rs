@@ -37,6 +37,24 @@ pub const fn memory() -> Option<u64> {
     None
 }
 
+/// How many bytes of memory the control group of this process may use, if a container or a service manager
+/// has set a limit.
+#[cfg(target_os = "linux")]
+pub fn container_memory() -> Option<u64> {
+    use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
+    let own = sysinfo::get_current_pid().ok()?;
+    let mut system = System::new().ok()?;
+    let no_details = ProcessRefreshKind::nothing().without_tasks();
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[own]), false, no_details);
+    Some(system.process(own)?.cgroup_limits()?.total_memory)
+}
+
+/// Always `None`, because this platform has no control groups.
+#[cfg(not(target_os = "linux"))]
+pub const fn container_memory() -> Option<u64> {
+    None
+}
+
 /// Spare file descriptors. They allow a log, a checkpoint or a peer connection to be opened even if unknown
 /// hosts or the application's clients have used up all other descriptors [HARD-103].
 static RESERVE: Reserve = Reserve(Mutex::new(Vec::new()));

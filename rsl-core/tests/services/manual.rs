@@ -25,19 +25,17 @@ impl Application for Sum {
 
 // One member, and five.
 
-use rsl_core::replica::Setup;
 use rsl_core::replicated::{Member, Replicated, Settings, StoreResult};
 use std::{path::Path, time::Duration};
 
 fn settings(data: &Path, id: &str, addresses: &[String]) -> StoreResult<Settings> {
     let members = (1..).zip(addresses).map(|(id, at)| Member::new(&format!("{id}"), at));
     let members: Vec<Member> = members.collect::<Result<_, _>>()?;
-    Ok(Settings::new(data, id, &members)?.wait_for_all_founders().setup(Setup::environment))
+    Ok(Settings::new(data, id, &members)?)
 }
 
 #[tokio::main]
 async fn main() -> StoreResult<()> {
-    rsl_core::log::to_stderr(rsl_core::log::Level::WARN)?;
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (id, addresses) = arguments.split_first().ok_or("usage: ID ADDRESS...")?;
     let data = Path::new("data");

@@ -2,12 +2,12 @@
 
 use std::ffi::{c_char, c_void};
 
-use rsl_core::replicated::{Member, Until, restore_backup_until, restore_backup_with_token};
+use rsl_core::replicated::{Member, Until, bindings, restore_backup_until, restore_backup_with_token};
 use rsl_core::types::MemberId;
 
 use super::application::time_of;
 use super::caller::Outcome;
-use super::replica::{failed, named, wrong_setting};
+use super::replica::{failed, named, pairs, wrong_setting};
 use super::rsl_replica;
 use super::types::*;
 use crate::codes::rsl_status;
@@ -194,8 +194,8 @@ pub unsafe extern "C" fn rsl_replica_restore(
         logs = path_or_null(restore.logs),
     ] {
         // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
-        let (named, cut) = unsafe { (named(settings, count)?, guard::out_or_null(cut_or_null)?) };
-        let (directory, id, members) = named.for_restore().map_err(wrong_setting)?;
+        let (pairs, cut) = unsafe { (pairs(settings, count)?, guard::out_or_null(cut_or_null)?) };
+        let (directory, id, members) = bindings::for_restore(named(pairs)?).map_err(wrong_setting)?;
         let token = token.unwrap_or_default().trim();
         let until = match (restore.until_position.decree, restore.until_time_us) {
             (0, 0) => Until::End,

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 
 use parking_lot::RwLock;
-use rsl_core::replicated::bindings::{self, Named};
-use rsl_core::replicated::{Replicated, StartFailure};
+use rsl_core::replicated::{Replicated, Settings, StartFailure, bindings};
 
 use super::application::{Foreign, Released, Table};
 use super::callback::Inside;
@@ -46,7 +45,10 @@ pub(super) fn failed(why: impl ToString) -> Fail {
 ///
 /// # Safety
 /// `settings` is NULL or has `count` entries, whose names and values are NULL or C strings.
-pub(super) unsafe fn named(settings: *const rsl_setting, count: usize) -> Result<Named, Fail> {
+pub(super) unsafe fn pairs(
+    settings: *const rsl_setting,
+    count: usize,
+) -> Result<Vec<(String, String)>, Fail> {
     let pair = |setting: &rsl_setting| {
         // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
         let (name, value) = unsafe { (guard::text(setting.name), guard::text(setting.value)) };
@@ -55,7 +57,11 @@ pub(super) unsafe fn named(settings: *const rsl_setting, count: usize) -> Result
     };
     // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
     let settings = unsafe { guard::items(settings, count) }.map_err(|fail| fail.about("settings"))?;
-    Named::new(settings.iter().map(pair).collect::<Result<_, Fail>>()?).map_err(wrong_setting)
+    settings.iter().map(pair).collect()
+}
+
+pub(super) fn named(pairs: Vec<(String, String)>) -> Result<Settings, Fail> {
+    Settings::named(pairs).map_err(|error| wrong_setting(error.to_string()))
 }
 
 /// Fails in a child of `fork`. Such a child has none of the library's threads, so a call that waits for one
@@ -92,10 +98,11 @@ pub(super) fn starting<T>(
     started
 }
 
-fn start(named: &Named, table: &Arc<Table>) -> Result<Running, Fail> {
+fn start(settings: Settings, table: &Arc<Table>) -> Result<Running, Fail> {
     let log = super::logs::open(table);
-    let settings = bindings::with_log(named.settings().map_err(wrong_setting)?, log);
-    let store = if table.is_on_disk() { named.make_store().map_err(failed)? } else { PathBuf::new() };
+    let settings = bindings::with_log(settings, log);
+    let store =
+        if table.is_on_disk() { bindings::make_store(&settings).map_err(failed)? } else { PathBuf::new() };
     let caller = Caller::start(table)?;
     let first = table.create(&store);
     let shared_table = Arc::clone(table);
@@ -141,9 +148,9 @@ pub unsafe extern "C" fn rsl_replica_start(
         starting(application, |table, released| {
             Inside::State.at_most()?;
             // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
-            let (named, replica) = unsafe { (named(settings, count)?, guard::out(replica)) };
+            let (pairs, replica) = unsafe { (pairs(settings, count)?, guard::out(replica)) };
             let replica = replica.map_err(|fail| fail.about("replica"))?;
-            let slot = Arc::new(RwLock::new(Some(start(&named, &table)?)));
+            let slot = Arc::new(RwLock::new(Some(start(named(pairs)?, &table)?)));
             replica.set(Box::into_raw(Box::new(rsl_replica { slot, released: Some(released) })));
             Ok(())
         })

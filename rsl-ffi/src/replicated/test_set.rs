@@ -14,7 +14,7 @@ use rsl_core_node::replicated::Store;
 use super::application::{Command, Foreign, Released};
 use super::callback::{Inside, written};
 use super::caller::Caller;
-use super::replica::{Slot, failed, named, starting, wrong_setting};
+use super::replica::{Slot, failed, pairs, starting, wrong_setting};
 use super::rsl_replica;
 use super::types::*;
 use crate::codes::rsl_status;
@@ -127,9 +127,9 @@ pub unsafe extern "C" fn rsl_test_set_start(
         starting(application, |table, released| {
             Inside::Nothing.at_most()?;
             // SAFETY: the caller guarantees valid pointers, as this function's safety section requires.
-            let (named, out) = unsafe { (named(settings, count)?, guard::out(set)) };
+            let (pairs, out) = unsafe { (pairs(settings, count)?, guard::out(set)) };
             let out = out.map_err(|fail| fail.about("set"))?;
-            let adjust = named.for_test_set().map_err(wrong_setting)?;
+            let adjust = bindings::for_test_set(pairs).map_err(wrong_setting)?;
             let members = u8::try_from(members).ok().filter(|members| (1..255).contains(members));
             let members = members.ok_or_else(|| Fail::argument("a test set has 1 to 254 members"))?;
             let caller = Caller::start(&table)?;

@@ -84,7 +84,8 @@ public static class ReplicatedServices
             (settings.LoggerFactory, settings.MeterFactory) = (provider.GetService<ILoggerFactory>(), provider.GetService<IMeterFactory>());
             IHostApplicationLifetime? lifetime = provider.GetService<IHostApplicationLifetime>();
             // The variable overrides the configuration, as it does in the library, which also reports wrong values.
-            bool stopsHost = ParseSwitch(Environment.GetEnvironmentVariable("RSL_STOP_HOST")) ?? ParseSwitch(settings["StopHost"]) ?? false;
+            string? variable = ParseSwitch(settings["IgnoreEnvironment"]) is true ? null : Environment.GetEnvironmentVariable("RSL_STOP_HOST");
+            bool stopsHost = ParseSwitch(variable) ?? ParseSwitch(settings["StopHost"]) ?? false;
             IHostApplicationLifetime? host = stopsHost ? lifetime : null;
             if (host is not null)
             {

@@ -51,6 +51,10 @@ impl SettingArgs {
                 setup = setup.set(name, value)?;
             }
         }
+        // A host takes no other variable. Unlike its flag, this one can be set before an upgrade.
+        if let Some(value) = std::env::var_os("RSL_TRUST_NETWORK").filter(|value| !value.is_empty()) {
+            setup = setup.set("trust_network", value)?;
+        }
         for (flag, value) in &self.0 {
             setup = setup.set(flag, value)?;
         }

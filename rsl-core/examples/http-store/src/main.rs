@@ -163,9 +163,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let mut stop = std::pin::pin!(stop_signal());
     // Variables such as RSL_ADMIN change the settings.
-    let settings = Settings::new("data", &id, &members)?
-        .wait_for_all_founders()
-        .setup(rsl_core::replica::Setup::environment);
+    let settings = Settings::new("data", &id, &members)?;
     let store = tokio::select! {
         started = Replicated::start(settings, Store::default) => started?,
         stopped = &mut stop => return Ok(stopped?),

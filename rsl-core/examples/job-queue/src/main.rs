@@ -22,8 +22,7 @@ async fn main() {
 async fn run() -> StoreResult<()> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
     let member = |id: &str| Member::new(id, &format!("127.0.0.1:44{id}0"));
-    let settings = Settings::new("queue-data", &id, &[member("1")?, member("2")?, member("3")?])?
-        .wait_for_all_founders();
+    let settings = Settings::new("queue-data", &id, &[member("1")?, member("2")?, member("3")?])?;
     let store = Queue::open(format!("queue-data/store-{id}").as_ref())?;
     let queue = Replicated::start_on_disk(settings, store).await?;
     serve(&queue, console(&queue)).await

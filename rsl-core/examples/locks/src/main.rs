@@ -114,7 +114,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
     let member = |id: &str| Member::new(id, &format!("127.0.0.1:42{id}0"));
     let members = [member("1")?, member("2")?, member("3")?];
-    let settings = Settings::new("locks-data", &id, &members)?.wait_for_all_founders();
+    let settings = Settings::new("locks-data", &id, &members)?;
     let mut stop = std::pin::pin!(stop_signal());
     let locks = tokio::select! {
         started = Replicated::start(settings, Locks::default) => started?,

@@ -28,7 +28,7 @@ async fn run() -> StoreResult<()> {
     let id = std::env::args().nth(1).ok_or("which member: 1, 2 or 3?")?;
     let member = |id: &str| Member::new(id, &format!("127.0.0.1:43{id}0"));
     let members = [member("1")?, member("2")?, member("3")?];
-    let settings = Settings::new("sqlite-data", &id, &members)?.wait_for_all_founders();
+    let settings = Settings::new("sqlite-data", &id, &members)?;
     // The log has a file, so that a script gets exactly one line for each statement.
     let log = fs::File::options().create(true).append(true).open(format!("sqlite-{id}.log"))?;
     rsl_core::log::to(log, rsl_core::log::Level::INFO)?;

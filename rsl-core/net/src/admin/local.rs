@@ -1,6 +1,7 @@
 //! Serves requests from administration tools on this machine, through a Unix domain socket or a Windows named
 //! pipe.
 
+use std::fmt::Debug;
 use std::io::{self, Read, Write as _};
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -11,11 +12,12 @@ use super::system::{self, Entrance, Listener, Stream};
 use super::{Caller, Requester};
 use crate::learn::{LearnSource, is_query, spawn};
 use crate::limits;
+use crate::threads::event_loop::Place;
 use crate::wire::admin::MAX_REQUEST;
 use crate::wire::admin::{Answer, Request, read_frame};
 
 /// How long the server waits for an administration tool to send or read data.
-const IO_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const IO_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of open connections. Further connections are closed at once.
 pub(super) const MAX_CONNECTIONS: usize = 16;
 /// The pause after a connection could not be accepted, for example because no file descriptors are left.
@@ -26,34 +28,51 @@ pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// On Windows the socket is a named pipe, and the file at its path holds the name of that pipe.
 #[derive(Debug)]
 pub struct LocalServer {
-    entrance: Entrance,
-    thread: Option<JoinHandle<()>>,
+    _acceptor: Box<dyn Debug + Send + Sync>,
 }
 
 impl LocalServer {
-    /// Listens at `path`. A socket that an earlier process has left there is replaced.
+    /// Listens at `path`. A socket that an earlier process has left there is replaced. On Unix, an event loop
+    /// accepts the connections if `beside` names a place on one, so that an idle socket needs no thread.
     ///
     /// # Errors
     /// When the path is too long, another file or a running replica occupies the path, or its directory
     /// cannot be written.
-    pub fn start(path: &Path, source: Arc<dyn LearnSource>) -> io::Result<LocalServer> {
+    pub fn start(
+        path: &Path,
+        source: Arc<dyn LearnSource>,
+        beside: Option<&Place>,
+    ) -> io::Result<LocalServer> {
+        #[cfg(unix)]
+        if let Some(beside) = beside {
+            let socket = super::shared::SharedSocket::start(path, Connections::new(source), beside)?;
+            return Ok(LocalServer { _acceptor: Box::new(socket) });
+        }
+        #[cfg(not(unix))]
+        let _ = beside;
         LocalServer::with_timeout(path, source, IO_TIMEOUT)
     }
 
-    /// Like [`start`](Self::start). `timeout` is the longest wait for a tool to send or read data.
+    /// Listens with a thread of its own. `timeout` is the longest wait for a tool to send or read data.
     pub(super) fn with_timeout(
         path: &Path,
         source: Arc<dyn LearnSource>,
         timeout: Duration,
     ) -> io::Result<LocalServer> {
         let (listener, entrance) = system::listen(path)?;
-        let for_thread = Arc::clone(&source);
-        let thread = spawn("rsl admin", source, move || accept(listener, &for_thread, timeout), ())?;
-        Ok(LocalServer { entrance, thread: Some(thread) })
+        let connections = Connections::new(Arc::clone(&source));
+        let thread = spawn("rsl admin", source, move || accept(listener, connections, timeout), ())?;
+        Ok(LocalServer { _acceptor: Box::new(AcceptingThread { entrance, thread: Some(thread) }) })
     }
 }
 
-impl Drop for LocalServer {
+#[derive(Debug)]
+struct AcceptingThread {
+    entrance: Entrance,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Drop for AcceptingThread {
     fn drop(&mut self) {
         // Wait for the thread only if it was told to stop.
         if self.entrance.close().is_ok() {
@@ -63,33 +82,61 @@ impl Drop for LocalServer {
     }
 }
 
-fn accept(mut listener: Listener, source: &Arc<dyn LearnSource>, timeout: Duration) {
-    // Hold only weak references, so that a connection closes when its thread exits. A tool that reads from a
-    // pipe sees end-of-file only after the pipe is closed.
-    let mut open: Vec<(Weak<Stream>, JoinHandle<()>)> = Vec::new();
+fn accept(mut listener: Listener, mut connections: Connections, timeout: Duration) {
     while let Some(stream) = listener.next(timeout) {
-        for (_, thread) in open.extract_if(.., |(_, thread)| thread.is_finished()) {
-            drop(thread.join());
-        }
-        if open.len() >= MAX_CONNECTIONS {
-            continue;
-        }
         let stream = Arc::new(stream);
-        let source_for_thread = Arc::clone(source);
-        let stream_for_thread = Arc::clone(&stream);
-        let body = move || serve(&stream_for_thread, &*source_for_thread, None);
-        match spawn("rsl admin", Arc::clone(source), body, ()) {
-            Ok(thread) => open.push((Arc::downgrade(&stream), thread)),
-            Err(error) => serve(&stream, &**source, Some(limits::explain_thread(error))),
+        if let Err(error) = connections.admit(&stream) {
+            serve(&stream, &*connections.source, Some(error));
         }
+    }
+}
+
+/// The open connections, each with the thread that answers it. Dropping this ends them.
+pub(super) struct Connections {
+    pub(super) source: Arc<dyn LearnSource>,
+    /// The references are weak, so that a connection closes when its thread exits. A tool that reads from a
+    /// pipe sees end-of-file only after the pipe is closed.
+    open: Vec<(Weak<Stream>, JoinHandle<()>)>,
+}
+
+impl Connections {
+    const fn new(source: Arc<dyn LearnSource>) -> Connections {
+        Connections { source, open: Vec::new() }
     }
 
-    for (stream, thread) in open {
-        if let Some(stream) = stream.upgrade() {
-            let _ = stream.shutdown();
+    /// Starts a thread that answers the connection, unless too many are open. Fails if there is no thread.
+    pub(super) fn admit(&mut self, stream: &Arc<Stream>) -> io::Result<()> {
+        for (_, thread) in self.open.extract_if(.., |(_, thread)| thread.is_finished()) {
+            drop(thread.join());
         }
-        let _ = thread.join();
+        if self.open.len() >= MAX_CONNECTIONS {
+            return Ok(());
+        }
+        let source = Arc::clone(&self.source);
+        let for_thread = Arc::clone(stream);
+        let body = move || serve(&for_thread, &*source, None);
+        let thread =
+            spawn("rsl admin", Arc::clone(&self.source), body, ()).map_err(limits::explain_thread)?;
+        self.open.push((Arc::downgrade(stream), thread));
+        Ok(())
     }
+}
+
+impl Drop for Connections {
+    fn drop(&mut self) {
+        for (stream, thread) in self.open.drain(..) {
+            if let Some(stream) = stream.upgrade() {
+                let _ = stream.shutdown();
+            }
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Tells the tool that no thread can carry out its command.
+pub(super) fn refuse(mut stream: &Stream, no_thread: &io::Error) -> io::Result<()> {
+    let refusal = Answer::Failed(format!("the replica has no thread for this command: {no_thread}"));
+    stream.write_all(&refusal.encode().map_err(io::Error::other)?)
 }
 
 /// Answers one connection. With `no_thread`, this is the accepting thread, which serves only queries.
@@ -105,8 +152,7 @@ fn answer(mut stream: &Stream, source: &dyn LearnSource, no_thread: Option<io::E
     if let Some(error) = no_thread
         && !is_query(&request)
     {
-        let refusal = Answer::Failed(format!("the replica has no thread for this command: {error}"));
-        return stream.write_all(&refusal.encode().map_err(io::Error::other)?);
+        return refuse(stream, &error);
     }
     let user = system::user(stream).map_or_else(|| "a user".to_owned(), |user| format!("user {user}"));
     let sender = Requester { caller: Caller::Local, name: format!("{user} at the local socket") };

@@ -59,7 +59,7 @@ fn place() -> (tempfile::TempDir, PathBuf) {
 }
 
 fn start(path: &Path) -> io::Result<LocalServer> {
-    LocalServer::start(path, Arc::new(Source))
+    LocalServer::start(path, Arc::new(Source), None)
 }
 
 fn reach(path: &Path) -> io::Result<()> {
@@ -200,4 +200,27 @@ fn a_path_that_is_too_long_is_named_as_that() {
     for error in [start(&path).unwrap_err(), asked.err().unwrap()] {
         assert!(error.to_string().starts_with("the path is too long for a socket"), "{error}");
     }
+}
+
+/// [DEC-32]
+#[cfg(unix)]
+#[test]
+fn an_event_loop_can_accept_for_many_sockets() {
+    let loops = crate::threads::event_loop::EventLoops::new(&Arc::default());
+    let beside = loops.place().unwrap();
+    let source = Arc::new(Source);
+    let places = [place(), place()];
+    let start = |path| LocalServer::start(path, Arc::clone(&source) as _, Some(&beside)).unwrap();
+    let [first, second] = places.each_ref().map(|(_, path)| start(path));
+    let idle = system::connect(&places[0].1, TEST_TIMEOUT).unwrap();
+    for (_, path) in places.iter().cycle().take(10) {
+        reach(path).unwrap();
+    }
+
+    drop(first);
+    assert_eq!((&idle).read(&mut [0]).unwrap(), 0);
+    assert!(!places[0].1.exists());
+    reach(&places[1].1).unwrap();
+    drop(second);
+    assert_eq!(Arc::strong_count(&source), 1, "a source keeps its member directory locked");
 }

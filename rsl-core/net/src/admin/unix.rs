@@ -20,8 +20,8 @@ use crate::socket::{read_in_time, write_in_time};
 
 const STOP: Token = Token(0);
 
-/// Listens at `path`, and replaces a socket that an earlier process has left there.
-pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
+/// Opens a socket at `path`, and replaces one that an earlier process has left there.
+pub(super) fn bind(path: &Path) -> io::Result<UnixListener> {
     let address = address(path)?;
     if is_left_over(path) {
         fs::remove_file(path)?;
@@ -32,7 +32,12 @@ pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
     fs::set_permissions(path, Permissions::from_mode(0o600))?;
     socket.listen(16)?;
     socket.set_nonblocking(true)?;
-    let mut socket = UnixListener::from_std(socket.into());
+    Ok(UnixListener::from_std(socket.into()))
+}
+
+/// Listens at `path`, for a thread that waits for this socket alone.
+pub(super) fn listen(path: &Path) -> io::Result<(Listener, Entrance)> {
+    let mut socket = bind(path)?;
     let poll = Poll::new()?;
     poll.registry().register(&mut socket, Token(1), Interest::READABLE)?;
     let entrance = Entrance { path: path.to_owned(), stop: Waker::new(poll.registry(), STOP)? };
@@ -132,7 +137,7 @@ pub(super) fn connect(path: &Path, timeout: Duration) -> io::Result<Stream> {
 pub(super) struct Stream(UnixStream);
 
 impl Stream {
-    fn accepted(stream: UnixStream, timeout: Duration) -> io::Result<Stream> {
+    pub(super) fn accepted(stream: UnixStream, timeout: Duration) -> io::Result<Stream> {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;

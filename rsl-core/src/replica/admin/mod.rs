@@ -12,7 +12,7 @@ pub(crate) use keep_alive::RECONNECT_TIMEOUT;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -62,6 +62,8 @@ pub(crate) struct Administration {
     answer_lock: RwLock<()>,
     audit: Audit,
     last_transfer: keep_alive::LastTransfer,
+    /// The path of the local socket, once it is open.
+    open_socket: OnceLock<PathBuf>,
 }
 
 /// Identifies one period in which a replica is primary.
@@ -92,6 +94,7 @@ impl Administration {
             answer_lock: RwLock::default(),
             audit: Audit::default(),
             last_transfer: keep_alive::LastTransfer::default(),
+            open_socket: OnceLock::new(),
         }
     }
 
@@ -99,11 +102,16 @@ impl Administration {
     /// socket.
     pub(crate) fn socket(&self) -> Option<PathBuf> {
         let path = match self.replica.shared().config.admin.as_ref()? {
-            Admin::Socket => self.files.directory().path().join(SOCKET),
+            Admin::Auto | Admin::Socket => self.files.directory().path().join(SOCKET),
             Admin::SocketAt(path) => path.clone(),
             Admin::Tls => return None,
         };
         Some(std::path::absolute(&path).unwrap_or(path))
+    }
+
+    /// Records that the socket is open, so that descriptions send the tools there.
+    pub(crate) fn note_open_socket(&self, path: PathBuf) {
+        self.open_socket.get_or_init(|| path);
     }
 
     /// Waits until all commands in progress are answered. This matters for a command such as `TakeState`,
@@ -154,7 +162,7 @@ impl Administration {
         sender: &Requester,
         into: &mut dyn Write,
     ) -> io::Result<()> {
-        if let Err(why) = permit(shared.config.admin.as_ref(), sender.caller) {
+        if let Err(why) = permit(shared.config.admin.as_ref(), shared.tls.has_secret(), sender.caller) {
             self.audit.not_permitted(shared.clock.now(), sender, request, why);
             return send(&failed(why), into);
         }
@@ -299,8 +307,8 @@ impl Administration {
             }
         }
 
-        let is_tls = shared.config.admin == Some(Admin::Tls);
-        let socket = self.socket().map(|path| path.to_string_lossy().into_owned());
+        let is_tls = permit(shared.config.admin.as_ref(), shared.tls.has_secret(), Caller::Certified).is_ok();
+        let socket = self.open_socket.get().map(|path| path.to_string_lossy().into_owned());
 
         let mut unready_reasons = Vec::new();
         unready_reasons.extend(Reading::at_once(&shared).stall());
@@ -442,12 +450,12 @@ fn failed(why: impl std::fmt::Display) -> Answer {
 }
 
 /// Checks whether the setting `admin` allows this caller to send administrative commands. Queries need no
-/// permission.
-const fn permit(setting: Option<&Admin>, caller: Caller) -> Result<(), &'static str> {
+/// permission. In a set with a secret, the certified callers are the holders of that secret [DEC-32].
+const fn permit(setting: Option<&Admin>, has_secret: bool, caller: Caller) -> Result<(), &'static str> {
     match (setting, caller) {
-        (Some(Admin::Socket | Admin::SocketAt(_)), Caller::Local) | (Some(Admin::Tls), Caller::Certified) => {
-            Ok(())
-        }
+        (Some(Admin::Auto | Admin::Socket | Admin::SocketAt(_)), Caller::Local)
+        | (Some(Admin::Tls), Caller::Certified) => Ok(()),
+        (Some(Admin::Auto), Caller::Certified) if has_secret => Ok(()),
         (Some(Admin::Tls), _) => {
             Err("administration needs TLS and a certificate with the alternative name URI:rsl:admin")
         }
@@ -460,14 +468,18 @@ const fn permit(setting: Option<&Admin>, caller: Caller) -> Result<(), &'static 
 mod tests {
     use super::*;
 
+    /// [DEC-32]
     #[test]
     fn only_the_chosen_way_is_open() {
-        let allowed = |setting: Option<Admin>| {
+        let allowed = |setting: Option<Admin>, has_secret| {
             [Caller::Local, Caller::Certified, Caller::Other]
-                .map(|caller| permit(setting.as_ref(), caller).is_ok())
+                .map(|caller| permit(setting.as_ref(), has_secret, caller).is_ok())
         };
-        assert_eq!(allowed(None), [false; 3]);
-        assert_eq!(allowed(Some(Admin::Socket)), [true, false, false]);
-        assert_eq!(allowed(Some(Admin::Tls)), [false, true, false]);
+        for has_secret in [false, true] {
+            assert_eq!(allowed(None, has_secret), [false; 3]);
+            assert_eq!(allowed(Some(Admin::Auto), has_secret), [true, has_secret, false]);
+            assert_eq!(allowed(Some(Admin::Socket), has_secret), [true, false, false]);
+            assert_eq!(allowed(Some(Admin::Tls), has_secret), [false, true, false]);
+        }
     }
 }

@@ -84,10 +84,8 @@ impl Administration {
     }
 
     fn permit_move(&self, request: &Request, moved: &Node) -> Result<(), &'static str> {
-        // With `Admin::Tls` the operator reaches this member from any machine.
-        if !matches!(self.replica.shared().config.admin, Some(Admin::Socket | Admin::SocketAt(_))) {
-            return Err("this member is not administered through a local socket");
-        }
+        let shared = self.replica.shared();
+        takes_own_moves(shared.config.admin.as_ref(), shared.tls.is_enabled())?;
         if !matches!(request, Request::OwnMove { sender, .. } if *sender == moved.id) {
             return Err("a member passes on only its own move");
         }
@@ -115,5 +113,32 @@ impl Administration {
         let ask =
             |server| ask_member(server, &shared.tls, request, (CONTACT_TIMEOUT, timeout), &canceller).ok();
         learn_addresses(to).find_map(ask).map(|(answer, _)| answer)
+    }
+}
+
+/// Whether a member with this setting acts on another member's word that an operator has moved it.
+const fn takes_own_moves(setting: Option<&Admin>, has_tls: bool) -> Result<(), &'static str> {
+    match setting {
+        Some(Admin::Socket | Admin::SocketAt(_)) => Ok(()),
+        Some(Admin::Auto) if has_tls => Ok(()),
+        // Anybody could claim to be a dead member, and confirm that claim at their own address [DEC-32].
+        Some(Admin::Auto) => Err("without TLS or a secret, that needs the setting admin = socket"),
+        // With `Admin::Tls` the operator reaches this member from any machine.
+        Some(Admin::Tls) | None => Err("this member is not administered through a local socket"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [DEC-32]
+    #[test]
+    fn without_tls_only_a_chosen_socket_takes_a_members_own_move() {
+        let takes =
+            |setting: Option<Admin>| [false, true].map(|tls| takes_own_moves(setting.as_ref(), tls).is_ok());
+        assert_eq!(takes(Some(Admin::Auto)), [false, true]);
+        assert_eq!(takes(Some(Admin::Socket)), [true, true]);
+        assert_eq!([takes(Some(Admin::Tls)), takes(None)], [[false; 2]; 2]);
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -19,7 +18,7 @@ use crate::replica::admin::Administration;
 use crate::replica::api::{Replica, ReplicaHost};
 use crate::replica::files::Files;
 use crate::replica::shared::{LoopMessage, Shared};
-use crate::settings::Setup;
+use crate::settings::{Admin, Setup};
 use crate::threads::event_loop::Place;
 use crate::types::MemberId;
 use crate::wire::admin::Request;
@@ -53,8 +52,7 @@ pub(crate) enum ServerFailure {
 }
 
 impl Servers {
-    /// Starts the servers. If `place` is given, that shared event loop accepts the connections of the learn
-    /// port.
+    /// Starts the servers. If `place` is given, that shared event loop accepts their connections.
     pub(crate) fn start(
         setup: &Setup,
         replica: &Replica,
@@ -71,7 +69,6 @@ impl Servers {
         };
         let shared = &replica.current_run();
         let administration = Administration::new(replica, machine, files);
-        let socket = administration.socket();
         let handler = Arc::new(RequestHandler {
             files: Arc::clone(files),
             shared: Arc::clone(shared),
@@ -80,9 +77,16 @@ impl Servers {
             next_connection: AtomicU64::new(FIRST_LEARN_CONNECTION),
         });
 
-        let local = match socket {
-            Some(path) => Some(start_local_server(&path, &handler).map_err(ServerFailure::Socket)?),
-            None => None,
+        let local = match start_local_server(&handler, place.as_ref()) {
+            Ok(local) => local,
+            // Nobody has asked for this socket, so the member must not fail for it [DEC-32].
+            Err(error) if setup.config.admin == Some(Admin::Auto) => {
+                if !shared.is_reload {
+                    tracing::warn!("the member runs without {error}");
+                }
+                None
+            }
+            Err(error) => return Err(ServerFailure::Socket(error)),
         };
 
         let shared_threads = place.map(|place| (place, Arc::clone(&setup.runtime.resources.answers)));
@@ -103,11 +107,20 @@ impl Servers {
     }
 }
 
-fn start_local_server(path: &Path, handler: &Arc<RequestHandler>) -> io::Result<LocalServer> {
-    LocalServer::start(path, Arc::<RequestHandler>::clone(handler)).map_err(|error| {
-        let text = format!("the socket {} of the setting admin: {error}; name another path", path.display());
-        io::Error::new(error.kind(), text)
-    })
+/// Opens the local socket, if the settings have one.
+fn start_local_server(
+    handler: &Arc<RequestHandler>,
+    beside: Option<&Place>,
+) -> io::Result<Option<LocalServer>> {
+    let Some(path) = handler.administration.socket() else { return Ok(None) };
+    let server =
+        LocalServer::start(&path, Arc::<RequestHandler>::clone(handler), beside).map_err(|error| {
+            let text =
+                format!("the socket {} of the setting admin: {error}; name another path", path.display());
+            io::Error::new(error.kind(), text)
+        })?;
+    handler.administration.note_open_socket(path);
+    Ok(Some(server))
 }
 
 /// Answers the requests that arrive on the learn port and on the local socket.

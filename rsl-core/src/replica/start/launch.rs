@@ -67,10 +67,7 @@ impl Replica {
         attach: impl FnOnce(&Replica) -> Arc<dyn ReplicaHost>,
         core: CoreChoice,
     ) -> Result<Replica, StartError> {
-        if let Some(error) = &setup.refused_variable {
-            return Err(error.clone().into());
-        }
-        let setup = setup.with_absolute_paths().with_named_tls()?;
+        let setup = setup.resolve()?;
         setup.check()?;
         let _starting = setup.runtime.admit().ok_or(StartError::Closed)?;
         let shared = Arc::new(Shared::new(&setup));

@@ -99,7 +99,7 @@ impl<A: Replicable> Replicated<A> {
             let reads = Reads::new(replica.clone(), run.config.read_timeout, helper_runtime);
             let members = Mutex::new(replica.configuration().1);
             let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request())
-                .within_memory(run.config.memory_for_writes(crate::limits::memory()));
+                .within_memory(run.config.memory_for_writes);
             let inner = Inner { replica, machine, reads, budget, members };
 
             inner.machine.freshness.start(

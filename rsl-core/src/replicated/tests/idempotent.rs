@@ -81,11 +81,17 @@ async fn every_member_knows_exactly_which_request_is_a_retry() {
 async fn the_first_key_of_a_set_needs_only_a_majority() {
     let place = Place::new();
     let all = members(3);
-    let set = [start(&place.0, 1, &all).await, start(&place.0, 2, &all).await];
+    let found = async |id| {
+        let settings = Settings::new(&place.0, id, &all).unwrap();
+        Replicated::start(settings.setup(|setup| setup.wait_for_all_founders(false)), Texts::default)
+            .await
+            .unwrap()
+    };
+    let set = [found("1").await, found("2").await];
     write(&set, "a=0").await;
     assert_eq!(send(&set[0], "k", "first", "a=1").await.unwrap(), "0");
 
-    let never_heard = start(&place.0, 3, &all).await;
+    let never_heard = found("3").await;
     assert_eq!(send(&never_heard, "k", "first", "a=2").await.unwrap(), "0");
 }
 

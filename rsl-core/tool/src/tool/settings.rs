@@ -15,8 +15,9 @@ const HOW_TO_SET: &str = r#"## How to set them
 
 | where | how |
 |---|---|
-| environment | Set `RSL_ELECTION_DELAY=3s`. A Rust program must call `Setup::environment` to read such variables. The other languages always read them. A variable overrides the program's value, except for TLS settings. |
-| Rust | Call `setup.set("election_delay", "3 s")?`. Most settings also have their own method in `ConfigBuilder` or `Setup`. |
+| environment | Set `RSL_ELECTION_DELAY=3s`. A variable overrides the program's value. A ported service in Rust reads the variables only if it calls `Setup::environment`. `rsl replica` reads only `RSL_TRUST_NETWORK`. |
+| `Replicated` in Rust | Pass `("election_delay", "3 s")` to `Settings::named`, or write `election_delay = "3 s"` into your own TOML or YAML, because `Settings` implements `Deserialize`. Both also take [the member's own settings](FFI.md#settings-and-the-log), such as `id`. |
+| Rust | Call `setup.set("election_delay", "3 s")?`. Most settings also have their own method in `ConfigBuilder` or `Setup`, which `Settings::config` and `Settings::setup` reach. |
 | `Replicated` in C++ | Call `settings.set("election_delay", "3 s")`. C++ has [extra settings](FFI.md#settings-and-the-log), such as `id`. |
 | `Replicated` in C# | Write `"ElectionDelay": "3 s"` into the configuration section that you pass to `AddReplicated`. |
 | C | Call `rsl_machine_set(machine, "election_delay", "3 s")` before `rsl_machine_initialize`. |
@@ -27,10 +28,13 @@ const HOW_TO_SET: &str = r#"## How to set them
 - A time needs a unit, as in `500 ms`, `3s` or `1 h`. A size is in bytes unless it has a unit, as in `100 MiB`. `MB` means `MiB`.
 - A switch is `on` or `off`. You can also write `off` to disable any setting whose default is "not set" or zero. For a directory that is
   named `off`, write `./off`.
-- An unknown variable that begins with `RSL_` causes a warning. If a variable has an invalid value, the replica logs an error and ignores
-  the variable. If a TLS variable is invalid, the replica refuses to start.
-- A variable never overrides a `tls_` setting that the program has set. If the program itself turns TLS on, the replica ignores the
-  variables of all `tls_` settings and logs a warning."#;
+- An invalid value fails the start. That includes a path in quotes, and a comment after a number. A line end after a value does not count.
+- An unknown variable that begins with `RSL_` causes a warning. One that begins with `RSL_TLS_` or `RSL_SECRET` fails the start of a member that
+  has neither TLS nor a secret.
+- No variable weakens the TLS or the secret of a program. If the program turns one of them on, the replica ignores its variables and
+  `RSL_TRUST_RDMA_NETWORK`, with a warning. Nor does a variable override a `tls_` setting that the program has set.
+- A process with members of several sets can ignore the variables: call `ignore_environment` on `Settings` or `Setup`. `Replicated` in C++ and
+  C# has a setting of that name. `TestSet` always ignores them."#;
 
 const PORTED: &str = "A ported service is one that was written for the legacy library. It keeps that library's defaults. In Rust,
 `Setup::new` selects those defaults too. The defaults for new services require a set without legacy members. To select them in Rust, call

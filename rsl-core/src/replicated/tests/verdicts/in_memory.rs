@@ -35,8 +35,7 @@ impl InMemory {
     async fn install(&mut self, member: usize, build: Build) {
         self.stop(member).await;
         let settings = Settings::new(&self.place.0, &(member + 1).to_string(), &self.members).unwrap();
-        let settings =
-            settings.wait_for_all_founders().config(|config| config.max_checkpoints(1).max_logs(1));
+        let settings = settings.config(|config| config.max_checkpoints(1).max_logs(1));
         self.running[member] = Some(Replicated::start(settings, move || Sum(0, build)).await.unwrap());
     }
 

@@ -203,7 +203,7 @@ fn set_members(set: &mut Set, arguments: &[String], force: bool) -> Result<Done,
     let wanted = set.primary()?.wanted().and_then(|report| report.wanted).unwrap_or_default();
     let is_id = |text: &str| known_node(set, text, &wanted).is_ok();
     let mut nodes = Vec::new();
-    for entry in &member_entries(&arguments.join(","), is_id) {
+    for entry in &member_entries(&arguments.join(","), is_id)? {
         nodes.push(parse_list_entry(set, entry, &wanted)?);
     }
     check_list(&nodes)?;

@@ -1,0 +1,132 @@
+//! A service in a process of its own, which has environment variables and no subscriber.
+
+#![cfg(feature = "testing")]
+
+use std::io::{self, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+
+use rsl_core::replicated::{Application, Member, Replicated, Settings};
+use rsl_core::testing::TestSet;
+
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Nothing;
+
+impl Application for Nothing {
+    type Command = u64;
+    type Answer = ();
+
+    fn apply(&mut self, _: u64) {}
+
+    rsl_core::serde_state!(Nothing);
+}
+
+/// Runs `body` in a child process with these variables. Returns the child's standard error, and `None` in the
+/// child itself.
+fn in_child(variables: &[(&str, &str)], body: impl Future<Output = ()>) -> Option<String> {
+    const IS_CHILD: &str = "RSL_TEST_IS_CHILD";
+    if std::env::var_os(IS_CHILD).is_some() {
+        tokio::runtime::Runtime::new().unwrap().block_on(body);
+        return None;
+    }
+    let name = std::thread::current().name().unwrap().to_owned();
+    // A program for another processor starts only through its emulator.
+    let runner = std::env::var("RSL_TEST_RUNNER").unwrap_or_default();
+    let mut words = runner.split_whitespace().map(Into::into).chain([std::env::current_exe().unwrap()]);
+    let mut child = Command::new(words.next().unwrap());
+    child.args(words).args(["--exact", &name]).env(IS_CHILD, "1").envs(variables.iter().copied());
+    let output = child.output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+    Some(String::from_utf8(output.stderr).unwrap())
+}
+
+/// The only member of a set, on two free ports.
+fn member() -> Member {
+    let free_port = || TcpListener::bind("127.0.0.1:0").unwrap();
+    let ports = [free_port(), free_port()].map(|listener| listener.local_addr().unwrap().port());
+    Member::new("1", &format!("127.0.0.1:{}:{}", ports[0], ports[1])).unwrap()
+}
+
+fn alone(directory: &Path) -> Settings {
+    Settings::new(directory, "1", &[member()]).unwrap()
+}
+
+async fn start(settings: Settings) -> Result<Replicated<Nothing>, String> {
+    Replicated::start(settings, Nothing::default).await.map_err(|error| error.to_string())
+}
+
+/// [DEC-30]
+#[test]
+fn every_constructor_reads_the_environment_unless_it_is_told_not_to() {
+    in_child(&[("RSL_MAX_SET_VERSION", "1 # until Friday")], async {
+        let place = tempfile::tempdir().unwrap();
+        let directory = place.path();
+        let pairs = [("directory", directory.to_str().unwrap()), ("id", "1"), ("address", "127.0.0.1:4000")];
+        for settings in
+            [alone(directory), Settings::joining(directory, member()), Settings::named(pairs).unwrap()]
+        {
+            let refusal = start(settings).await.unwrap_err();
+            assert!(refusal.starts_with("RSL_MAX_SET_VERSION is \"1 # until Friday\""), "{refusal}");
+        }
+        assert_eq!(std::fs::read_dir(directory).unwrap().count(), 0);
+
+        let ignoring = alone(directory).ignore_environment().setup(rsl_core::replica::Setup::environment);
+        start(ignoring).await.unwrap().shutdown().await;
+        TestSet::start(1, Nothing::default).await.write(&1).await;
+    });
+}
+
+/// Marks each line of a subscriber.
+struct Marked;
+
+impl Write for Marked {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        write!(io::stderr(), "subscriber: {}", String::from_utf8_lossy(line))?;
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// [DEC-33]
+#[test]
+fn warnings_reach_standard_error_until_the_program_has_a_subscriber() {
+    let variables = [("RSL_JURNAL", "j"), ("RSL_MAX_LOGS", "7"), ("RSL_MAX_CHECKPOINTS", "2")];
+    let Some(said) = in_child(&variables, async {
+        let place = tempfile::tempdir().unwrap();
+        let settings = |name| alone(&place.path().join(name)).config(|config| config.max_logs(3));
+        start(settings("before")).await.unwrap().shutdown().await;
+        assert!(!tracing::dispatcher::has_been_set());
+
+        tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(|| Marked).init();
+        start(settings("after")).await.unwrap().shutdown().await;
+    }) else {
+        return;
+    };
+    for warning in ["\"RSL_JURNAL\" is ignored", "RSL_MAX_LOGS overrides the value that the program has set"]
+    {
+        let lines = said.lines().filter(|line| line.contains(warning));
+        let first_words: Vec<_> = lines.filter_map(|line| line.split(' ').next()).collect();
+        assert_eq!(first_words, ["WARN", "subscriber:"], "{said}");
+    }
+    assert!(said.contains("has set old=3 new=7\n") && !said.contains("RSL_MAX_CHECKPOINTS"), "{said}");
+}
+
+/// [DEC-32]
+#[cfg(unix)]
+#[tokio::test]
+async fn only_a_socket_that_was_asked_for_can_fail_the_start() {
+    let place = tempfile::tempdir().unwrap();
+    let short = start(alone(place.path())).await.unwrap();
+    assert!(place.path().join("1/admin.sock").exists());
+    short.shutdown().await;
+
+    let long = place.path().join("x".repeat(110));
+    start(alone(&long)).await.unwrap().shutdown().await;
+    let asked = alone(&long).setup(|setup| setup.set("admin", "socket").unwrap());
+    let refusal = start(asked).await.unwrap_err();
+    assert!(refusal.contains("too long for a socket"), "{refusal}");
+}
