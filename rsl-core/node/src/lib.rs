@@ -46,8 +46,8 @@ pub use node::{
 use rsl_core_protocol::{engine, format, types, wire};
 use rsl_core_storage as storage;
 pub use shared::{
-    CLOCK_TOLERANCE, CallbackLock, Checks, Cookie, Due, ExecutionOrder, Grouping, Inside, NextVote,
-    NodeState, Notification, Progress, Refused, RequestQueue, ServiceState, Step, Stopwatch, Stored,
+    CallbackLock, Checks, Cookie, Due, ExecutionOrder, Grouping, Inside, NextVote, NodeState, Notification,
+    Progress, Refused, RequestQueue, ServiceState, Step, Stopwatch, Stored,
 };
 pub use state_check::samples_differ;
 

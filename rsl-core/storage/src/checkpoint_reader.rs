@@ -73,7 +73,7 @@ impl CheckpointError {
     /// Returns the id of the `HARD` clause in the specification that requires this error. There is such a
     /// clause only if the legacy library would accept the file or crash on it.
     #[must_use]
-    pub const fn clause(&self) -> Option<&'static str> {
+    pub(crate) const fn clause(&self) -> Option<&'static str> {
         match self {
             CheckpointError::Decree { .. } | CheckpointError::NextVote { .. } => Some("HARD-48"),
             CheckpointError::Field { .. } => Some("HARD-68"),
@@ -241,22 +241,11 @@ impl CheckpointReader {
         self.length == 0
     }
 
-    /// The offset of the next read within the application's state, in bytes.
-    #[must_use]
-    pub const fn position(&self) -> u64 {
-        self.position
-    }
-
     /// Whether a read has failed. If so, the loaded state must not be used, even if the application accepted
     /// it.
     #[must_use]
     pub const fn has_failed(&self) -> bool {
         self.failed
-    }
-
-    /// Skips `count` bytes of state. A position after the end counts as the end [STOR-77] [HARD-56].
-    pub fn skip(&mut self, count: u64) {
-        self.position = self.position.saturating_add(count);
     }
 
     /// Reads the rest of the state and verifies each block.

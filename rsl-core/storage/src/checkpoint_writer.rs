@@ -382,7 +382,7 @@ impl<'a> CheckpointWriter<'a> {
 
     /// The version of the header.
     #[must_use]
-    pub const fn version(&self) -> ProtocolVersion {
+    pub(crate) const fn version(&self) -> ProtocolVersion {
         self.header.version
     }
 

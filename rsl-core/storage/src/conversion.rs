@@ -141,7 +141,7 @@ impl<'a> Conversion<'a> {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn plan(&self) -> io::Result<ConversionPlan> {
+    pub(crate) fn plan(&self) -> io::Result<ConversionPlan> {
         let mut plan = ConversionPlan::default();
         if read_journal_mark(&**self.disk, self.dir)?.is_some() {
             // Detach the journal first. Otherwise a replica that starts later would repeat the journal's
@@ -410,7 +410,7 @@ impl<'a> Conversion<'a> {
     ///
     /// # Errors
     /// When the disk fails, or a replica would not start with the expected history.
-    pub fn perform(&self, plan: &ConversionPlan) -> io::Result<()> {
+    pub(crate) fn perform(&self, plan: &ConversionPlan) -> io::Result<()> {
         let disk = &**self.disk;
         let directory =
             Directory::locked_by_caller(Arc::clone(self.disk), self.dir).map_err(io::Error::other)?;

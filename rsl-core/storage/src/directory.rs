@@ -343,7 +343,7 @@ impl Directory {
     ///
     /// # Errors
     /// When the disk fails or the file is damaged. Then the file stays unchanged.
-    pub fn remember(&self, promise: Promise) -> io::Result<()> {
+    pub(crate) fn remember(&self, promise: Promise) -> io::Result<()> {
         let _changing = self.lock_changes();
         let stored = read_promise(&*self.disk, &self.path)?;
         let merged = stored.merge(promise);

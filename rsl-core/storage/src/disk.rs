@@ -102,7 +102,7 @@ pub trait DiskFile: ReadAt + Send + Sync {
 }
 
 /// [`DiskFile::rewrite`] for files that need no special handling of the page cache.
-pub fn write_anew<F: DiskFile + ?Sized>(file: &F, from: u64) -> io::Result<()> {
+pub(crate) fn write_anew<F: DiskFile + ?Sized>(file: &F, from: u64) -> io::Result<()> {
     let size = file.size()?;
     let mut piece = vec![0; to_length(size.saturating_sub(from)).min(REWRITTEN_AT_ONCE)];
     let mut offset = from;

@@ -230,7 +230,7 @@ impl Directory {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn update_guard(&self) -> io::Result<()> {
+    pub(crate) fn update_guard(&self) -> io::Result<()> {
         self.update_guard_on(&*self.disk)
     }
 

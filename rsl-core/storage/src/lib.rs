@@ -124,14 +124,14 @@ pub use checkpoint_writer::{
 };
 pub use conversion::{Conversion, ConversionPlan};
 pub use directory::{Directory, DirectoryError, Listing, data_directory, read_defunct, read_promise};
-pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, OpenMode, read_file, write_anew};
+pub use disk::{DirEntry, DirLock, Disk, DiskFile, LockError, LockPlace, OpenMode, read_file};
 pub use guard::LegacyBarrier;
 pub use journal::{
-    EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal, give_up_damaged_journal,
-    journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal, set_damaged_journal_aside,
+    EarlierRuns, FullJournal, JOURNAL_SIZE, Journal, SpareJournal, give_up_damaged_journal,
+    journal_path_from, set_damaged_journal_aside,
 };
 pub use log_index::{IndexedLog, LogIndex, Place, ReadBackError, Segment};
-pub use log_update::{LogUpdateError, cut_log, log_end, update_log};
+pub use log_update::LogUpdateError;
 pub use log_writer::{AppendLog, LogWriteError, LogWriter};
 pub use mem::MemDisk;
 pub use new_set::Survivor;
@@ -141,18 +141,15 @@ pub use os::OsDisk;
 pub use outcome::{Note, RestoreError, RestoreReason};
 pub use partial_copy::{PartialCopy, continuation};
 pub use place::Whereabouts;
-pub use plan::{Plan, PlannedStart, plan};
+pub use plan::{Plan, PlannedStart};
 pub use preallocation::Preallocation;
 pub use repairs::{read_execution, read_repairs};
 pub use restore::{
     Restore, RestoreSettings, RestoreTarget, Restored, SaveAnswer, restore, restore_or_learn,
     restore_or_repair,
 };
-pub use retention::{DeleteError, Retention, superfluous};
-pub use rewrite::{
-    CheckpointRewrite, RewriteError, change_checkpoint, change_set, changed_header, made_header,
-    make_checkpoint,
-};
+pub use retention::{DeleteError, Retention};
+pub use rewrite::{CheckpointRewrite, RewriteError, change_checkpoint, made_header, make_checkpoint};
 pub use right_to_vote::founder::{has_had_history, holds_history};
 pub use right_to_vote::identity::{IdentityAtStart, difference, read_identity, read_lineage, read_record};
 pub use right_to_vote::progress::vouch;

@@ -266,7 +266,7 @@ impl LogIndex {
 
     /// The directory of the log files.
     #[must_use]
-    pub fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         &self.directory
     }
 

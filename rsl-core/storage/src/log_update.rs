@@ -64,7 +64,7 @@ pub enum LogUpdateError {
 ///
 /// # Errors
 /// When the log cannot be read, or is damaged before its end.
-pub fn log_end(disk: &dyn Disk, path: &Path) -> Result<LogEnd, LogUpdateError> {
+pub(crate) fn log_end(disk: &dyn Disk, path: &Path) -> Result<LogEnd, LogUpdateError> {
     let file = disk.open(path, OpenMode::Read)?;
     scan(&*file, path, &mut |_| Ok(()))
 }
@@ -96,7 +96,7 @@ fn scan(
 /// # Errors
 /// When the disk fails or the log is damaged. A damaged last record is also an error, because it may have
 /// been acknowledged [HARD-34].
-pub fn cut_log(disk: &dyn Disk, path: &Path) -> Result<u64, LogUpdateError> {
+pub(crate) fn cut_log(disk: &dyn Disk, path: &Path) -> Result<u64, LogUpdateError> {
     let end = log_end(disk, path)?;
     if let Tail::Damaged(_) = end.tail {
         return Err(LogUpdateError::LastRecord { path: path.to_owned(), offset: end.offset });
@@ -116,7 +116,7 @@ pub fn cut_log(disk: &dyn Disk, path: &Path) -> Result<u64, LogUpdateError> {
 ///
 /// # Errors
 /// When the log is damaged, the members cannot be used, or the disk fails. The log then stays unchanged.
-pub fn update_log(
+pub(crate) fn update_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     log: Decree,

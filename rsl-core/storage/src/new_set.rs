@@ -33,12 +33,12 @@ impl Survivor {
     ///
     /// # Errors
     /// When no replica would start there, or a journal has records that the logs lack.
-    pub fn examine(
+    pub(crate) fn examine(
         disk: &Arc<dyn Disk>,
         path: &Path,
         usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
     ) -> io::Result<Survivor> {
-        if super::missing_from_logs(&**disk, path)? > 0 {
+        if super::journal::missing_from_logs(&**disk, path)? > 0 {
             return Err(io::Error::other("the newest records are only in the journal"));
         }
         let member = owner(&**disk, path);
@@ -68,7 +68,7 @@ impl Survivor {
     /// configuration, so their ballots can be compared. The one with the newest vote wins, as in an
     /// election [V7-16].
     #[must_use]
-    pub fn best(survivors: &[Survivor]) -> Option<&Survivor> {
+    pub(crate) fn best(survivors: &[Survivor]) -> Option<&Survivor> {
         let highest_executed = survivors.iter().map(|survivor| survivor.start().executed).max()?;
         let next = highest_executed.next();
         // The votes that are known to follow the most advanced state.
@@ -112,7 +112,7 @@ impl Survivor {
     /// # Errors
     /// When the disk fails, the verification fails, or (as `InvalidInput`) [`problem`](Self::problem) finds a
     /// problem.
-    pub fn make_member(&self, disk: &Arc<dyn Disk>, to: &Path, members: &[Node]) -> io::Result<()> {
+    pub(crate) fn make_member(&self, disk: &Arc<dyn Disk>, to: &Path, members: &[Node]) -> io::Result<()> {
         if let Some(problem) = self.problem(members) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, problem));
         }

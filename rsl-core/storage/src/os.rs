@@ -403,7 +403,7 @@ impl OsDisk {
     ///
     /// # Errors
     /// Like [`Disk::lock`].
-    pub fn lock_with(
+    pub(crate) fn lock_with(
         directory: &Path,
         open: impl Fn(&Path) -> io::Result<File>,
     ) -> Result<Box<dyn DirLock>, LockError> {

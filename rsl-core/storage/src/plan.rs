@@ -73,26 +73,8 @@ impl RestoreTarget for SimulatedApplication<'_> {
     }
 }
 
-/// Simulates a restart without writing. `usable` decides whether the application can load a state. A caller
-/// that cannot ask the application can verify the checkpoint's checksums instead:
-/// `|state| state.verify_rest().is_ok()`.
-///
-/// # Errors
-/// Never: if the directory cannot be read, the returned plan says so.
-pub fn plan(
-    disk: &Arc<dyn Disk>,
-    directory: &Path,
-    settings: &RestoreSettings,
-    usable: &mut dyn FnMut(&mut CheckpointReader) -> bool,
-) -> io::Result<Plan> {
-    let mut target = SimulatedApplication { usable };
-    let (plan, _) =
-        plan_with_target(disk, directory, settings, PeerRepair::None, Progress::default(), &mut target);
-    Ok(plan)
-}
-
-/// Like [`plan`], but replays into the application `target`. Also returns the votes between the last executed
-/// decree and the newest vote.
+/// Simulates a restart of the application `target`, without writing. Also returns the votes between the last
+/// executed decree and the newest vote.
 pub(super) fn plan_with_target(
     disk: &Arc<dyn Disk>,
     directory: &Path,

@@ -125,12 +125,6 @@ impl Restored {
         votes.retain(|vote| vote.decree() < newest);
         Ok(votes)
     }
-
-    /// Whether the log was damaged, so that the replica does not know what it has promised and accepted.
-    #[must_use]
-    pub fn is_repaired(&self) -> bool {
-        self.notes.iter().any(|note| matches!(note, Note::LogDamaged { .. }))
-    }
 }
 
 /// A function that restarts from a directory: [`restore`], or its counterpart for another implementation of

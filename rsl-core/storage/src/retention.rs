@@ -42,7 +42,7 @@ pub struct DeleteError {
 
 /// Selects the files that can be deleted. The decrees of all files are given in ascending order.
 #[must_use]
-pub fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention) -> Vec<FileName> {
+pub(crate) fn superfluous(checkpoints: &[Decree], logs: &[Decree], retention: Retention) -> Vec<FileName> {
     let surplus = checkpoints.len().saturating_sub(retention.max_checkpoints.max(1));
     let mut names: Vec<_> = checkpoints[..surplus].iter().copied().map(FileName::Checkpoint).collect();
     // This is the oldest checkpoint before the deletions, because a restart from it must find its log.
@@ -72,7 +72,8 @@ fn oldest_log_to_keep(listing: &Listing, needed: Decree) -> Decree {
 impl Directory {
     /// Like [`retain_from`](Self::retain_from), for use when nothing reads the logs that the checkpoints
     /// cover.
-    pub fn retain(&self, retention: Retention) -> Vec<DeleteError> {
+    #[cfg(test)]
+    pub(crate) fn retain(&self, retention: Retention) -> Vec<DeleteError> {
         self.retain_from(retention, Decree(u64::MAX))
     }
 
@@ -83,12 +84,12 @@ impl Directory {
     /// # Errors
     /// This function does not fail. It returns the files that could not be deleted or
     /// listed [STOR-58] [HARD-362].
-    pub fn retain_from(&self, retention: Retention, needed: Decree) -> Vec<DeleteError> {
+    pub(crate) fn retain_from(&self, retention: Retention, needed: Decree) -> Vec<DeleteError> {
         self.retain_slowly(retention, needed, &mut || {})
     }
 
     /// Like [`retain_from`](Self::retain_from), and calls `pause` after each file.
-    pub fn retain_slowly(
+    pub(crate) fn retain_slowly(
         &self,
         retention: Retention,
         needed: Decree,

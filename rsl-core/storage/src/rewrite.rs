@@ -283,7 +283,7 @@ pub(super) fn is_made(header: &CheckpointHeader) -> bool {
 ///
 /// # Errors
 /// When the members, or the ids in the header, cannot be used in that version.
-pub fn changed_header(
+pub(crate) fn changed_header(
     old: &CheckpointHeader,
     version: Option<ProtocolVersion>,
     members: MemberSet,
@@ -332,7 +332,7 @@ pub fn change_checkpoint(
 ///
 /// # Errors
 /// Like [`change_checkpoint`].
-pub fn change_set(
+pub(crate) fn change_set(
     disk: &Arc<dyn Disk>,
     path: &Path,
     version: Option<ProtocolVersion>,

@@ -189,20 +189,6 @@ pub struct Resume {
 }
 
 impl Resume {
-    /// Like [`of`](Self::of), but assumes that the directory belongs to `set` and that a replica has already
-    /// voted from it.
-    ///
-    /// # Errors
-    /// When the checkpoint is damaged.
-    pub fn new(
-        stored: StoredPosition,
-        set: Option<SetId>,
-        checkpoint: Option<&mut CheckpointReader>,
-    ) -> io::Result<Resume> {
-        let lineage = set.map(|set| Lineage { set, forks: Vec::new() });
-        Resume::of(stored, &Provenance { lineage, ..Provenance::default() }, checkpoint)
-    }
-
     /// Compares the application's state on disk with the checkpoint that the replica restarts from.
     ///
     /// # Errors

@@ -8,7 +8,6 @@
 mod cluster;
 mod contract;
 mod control;
-mod loopback;
 mod named;
 mod network;
 pub mod ports;

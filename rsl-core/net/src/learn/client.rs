@@ -393,21 +393,10 @@ fn send_on(mut socket: impl Read + Write, tls: Option<&mut Session>, mut bytes: 
 
 /// Asks a replica for its status. `query` is a `StatusQuery` in the caller's protocol version. The answer
 /// uses the replica's protocol version and contains the replica's member id [WIRE-34].
+/// Also returns the replica's `Announcement`. A legacy replica sends none [V7-1].
 ///
 /// # Errors
 /// When no answer arrives within the timeouts, or the answer is not a StatusResponse.
-pub fn status(
-    server: SocketAddrV4,
-    query: &Message,
-    timeouts: LearnTimeouts,
-) -> Result<StatusResponse, LearnError> {
-    status_announced(server, query, timeouts).map(|(response, _)| response)
-}
-
-/// Like [`status`], but also returns the replica's `Announcement`. A legacy replica sends none [V7-1].
-///
-/// # Errors
-/// Like [`status`].
 pub fn status_announced(
     server: SocketAddrV4,
     query: &Message,
@@ -419,7 +408,7 @@ pub fn status_announced(
 /// Like [`status_announced`], but uses the given TLS settings instead of the process-wide ones.
 ///
 /// # Errors
-/// Like [`status`].
+/// Like [`status_announced`].
 pub fn status_with(
     server: SocketAddrV4,
     query: &Message,

@@ -8,7 +8,7 @@
 //! | `server.rs` | [`LearnServer`], its settings, and the [`LearnSource`] of its answers |
 //! | `acceptor.rs` | the accept thread: limits connections, reads requests, and decides their order |
 //! | `answer.rs` | answers StatusQuery, FetchVotes, FetchCheckpoint and the requests of tools |
-//! | `client.rs` | [`open`] a stream, ask for a [`status`], or cancel |
+//! | `client.rs` | [`open`] a stream, ask for a [status](status_with), or cancel |
 //! | `transfer_limit.rs` | the time limit of a transfer |
 //!
 //! [`RecordStream`](rsl_core_protocol::format::RecordStream) reads the records of a FetchVotes answer.
@@ -22,8 +22,7 @@ mod transfer_limit;
 pub(crate) use answer::is_query;
 pub use client::open_through;
 pub use client::{
-    LearnCanceller, LearnError, LearnStream, LearnTimeouts, open, open_with, status, status_announced,
-    status_with,
+    LearnCanceller, LearnError, LearnStream, LearnTimeouts, open, open_with, status_announced, status_with,
 };
 pub(crate) use client::{open_stream, refuse_tls_alert};
 pub(crate) use server::spawn;

@@ -298,7 +298,8 @@ impl LearnServer {
 
     /// The number of open connections.
     #[must_use]
-    pub fn connections(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn connections(&self) -> usize {
         self.shared.served.lock().len() + self.shared.waiting.load(Ordering::Acquire)
     }
 }

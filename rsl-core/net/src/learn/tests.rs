@@ -25,6 +25,14 @@ use crate::wire::{
 use rsl_core_protocol::format::{Record, RecordStream};
 use test_support::until;
 
+fn status(
+    server: SocketAddrV4,
+    query: &Message,
+    timeouts: LearnTimeouts,
+) -> Result<StatusResponse, LearnError> {
+    status_announced(server, query, timeouts).map(|(response, _)| response)
+}
+
 /// The longest wait in these tests.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A timeout that must not expire in a test.

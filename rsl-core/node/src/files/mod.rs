@@ -37,7 +37,7 @@ pub(crate) use pacing::Yielding;
 pub use pacing::{Pacer, StoppedTimer, Timer};
 pub use presence::{DirectoryCheck, check_directory};
 pub use room::reserve_for;
-pub use scrub::Schedule;
+pub(crate) use scrub::Schedule;
 pub use state_stream::{receive_state, send_state};
 pub use watch::Watch;
 
@@ -45,9 +45,7 @@ use pacing::{LogTime, RateLimited};
 use read_once::ReadOnce;
 use rsl_core_protocol::engine::{CheckpointInfo, SaveRequest};
 use rsl_core_protocol::format::FileName;
-use rsl_core_protocol::types::{
-    Ballot, Configuration, Decree, MemberId, MemberSet, Position, ProtocolVersion,
-};
+use rsl_core_protocol::types::{Ballot, Configuration, Decree, MemberId, MemberSet, ProtocolVersion};
 use rsl_core_protocol::wire::{Header, Vote, VoteContent};
 use rsl_core_storage::{
     CheckpointReader, CheckpointWriter, Directory, Listing, LogIndex, NewCheckpoint, PublishError, Retention,
@@ -313,16 +311,10 @@ impl Files {
 
     /// Persists the number of the highest defunct (superseded) configuration. A failed write is logged and
     /// otherwise ignored, because the number is only a hint.
-    pub fn write_defunct(&self, number: u32) {
+    pub(crate) fn write_defunct(&self, number: u32) {
         if let Err(error) = self.directory.write_defunct(number) {
             tracing::error!(number, %error, "cannot write the defunct configuration number");
         }
-    }
-
-    /// Writes or removes the on-disk marker which says that this replica has lost log entries and must fetch
-    /// them again.
-    pub fn keep_return_mark(&self, mark: Option<Position>) -> io::Result<()> {
-        self.directory.keep_return_mark(mark)
     }
 
     /// Deletes the files that the retention settings do not require. Logs in the index are kept, because the
@@ -376,7 +368,7 @@ impl Files {
     }
 
     /// Keeps the state of another member in a file until the application has loaded it.
-    pub fn keep_copy(
+    pub(crate) fn keep_copy(
         &self,
         executed: Decree,
         configuration: Configuration,
@@ -426,7 +418,7 @@ impl Files {
     }
 
     /// Writes the checkpoint of a bootstrap, which has no application state. Returns false if that fails.
-    pub fn persist_members(&self, request: &SaveRequest) -> bool {
+    pub(crate) fn persist_members(&self, request: &SaveRequest) -> bool {
         let Some(next_vote) = &request.next_vote else { return false };
         let state_saved = false;
         let written = self.writer(request, next_vote, state_saved).and_then(CheckpointWriter::finish);
@@ -453,7 +445,7 @@ impl Files {
 
     /// Saves a checkpoint with `next_vote` in its header. After a failure the previous checkpoint
     /// stays [HARD-575] [HARD-362].
-    pub fn save(
+    pub(crate) fn save(
         &self,
         request: &SaveRequest,
         next_vote: &Vote,

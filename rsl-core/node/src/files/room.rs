@@ -18,7 +18,7 @@ pub fn reserve_for(max_log_len: u64) -> u64 {
 impl Files {
     /// Deletes old files until `bytes` are free in addition to the reserve. Returns false if that is
     /// impossible.
-    pub fn make_room(&self, bytes: u64) -> bool {
+    pub(crate) fn make_room(&self, bytes: u64) -> bool {
         let wanted = self.settings.reserve + bytes;
         let is_short = self.directory().free_space().is_ok_and(|free| free < wanted);
         if !is_short {

@@ -17,19 +17,19 @@ const SCRUB_RATE: u64 = 8 << 20;
 
 /// The schedule for the periodic check of all files for damage.
 #[derive(Debug)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     interval: Duration,
     next: Instant,
 }
 
 impl Schedule {
     /// Creates a schedule in which the first check for damaged files is due after `interval`.
-    pub fn new(interval: Duration, now: Instant) -> Schedule {
+    pub(crate) fn new(interval: Duration, now: Instant) -> Schedule {
         Schedule { interval, next: now + interval }
     }
 
     /// Whether a scrub is due. If so, the next interval begins.
-    pub fn is_due(&mut self, now: Instant) -> bool {
+    pub(crate) fn is_due(&mut self, now: Instant) -> bool {
         let is_due = self.next <= now;
         if is_due {
             self.next = now + self.interval;

@@ -27,7 +27,7 @@ impl Watch {
 
     /// Returns true if this attempt is only a fallback, because another source is already preparing a copy. A
     /// source does not have to pause the set in order to serve a fallback request.
-    pub const fn is_spare(&self) -> bool {
+    pub(crate) const fn is_spare(&self) -> bool {
         self.is_spare
     }
 
@@ -59,7 +59,7 @@ impl Watch {
     }
 
     /// The amount of data that has arrived, in units of 16 KiB. Keep-alives are not counted.
-    pub fn steps(&self) -> u64 {
+    pub(crate) fn steps(&self) -> u64 {
         let keep_alives = self.keep_alives.load(SeqCst) * KEEP_ALIVE.len() as u64;
         self.arrived().saturating_sub(keep_alives) / PROGRESS_STEP_BYTES
     }

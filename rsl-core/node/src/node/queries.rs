@@ -20,60 +20,60 @@ impl ReplicaNode {
     }
 
     /// Whether any appended log records or metadata writes are not durable yet.
-    pub fn is_writing(&self) -> bool {
+    pub(crate) fn is_writing(&self) -> bool {
         self.dispatcher.appends.are_pending() || self.cx.metadata.is_unwritten()
     }
 
     /// Returns whether outgoing replies may be held back until a metadata write is durable.
-    pub const fn holds_messages(&self) -> bool {
+    pub(crate) const fn holds_messages(&self) -> bool {
         self.cx.metadata.is_unwritten()
     }
 
     /// Returns the connections for which the node keeps any state. Used by the simulator.
-    pub fn known_connections(&self) -> Vec<ConnectionId> {
+    pub(crate) fn known_connections(&self) -> Vec<ConnectionId> {
         self.member.identity.machine.connections().collect()
     }
 
     /// Whether the next iteration of the event loop would read messages from the sockets.
-    pub const fn takes_messages(&self) -> bool {
+    pub(crate) const fn takes_messages(&self) -> bool {
         !self.dispatcher.is_persisting
     }
 
     /// Returns why this replica is not ready, or `None` if it is ready. A ready replica can vote, and could
     /// lead within an election delay.
-    pub fn unready(&self, now: Instant) -> Option<String> {
+    pub(crate) fn unready(&self, now: Instant) -> Option<String> {
         readiness::unready(&self.cx, self.member.trouble(&self.cx), now)
     }
 
     /// Describes how this replica has diverged from other members. `None` if no divergence is known, or a
     /// majority agrees with this replica [V7-47].
-    pub fn difference(&self) -> Option<String> {
+    pub(crate) fn difference(&self) -> Option<String> {
         self.member.trouble(&self.cx).difference
     }
 
     /// Returns true if this replica's executed requests differ from another member's, and no majority agrees
     /// with this replica.
-    pub fn has_other_history(&self) -> bool {
+    pub(crate) fn has_other_history(&self) -> bool {
         self.member.trouble(&self.cx).has_other_history
     }
 
     /// Whether any file that is needed for a restart is missing.
-    pub fn has_lost_files(&self) -> bool {
+    pub(crate) fn has_lost_files(&self) -> bool {
         self.member.trouble(&self.cx).has_lost_files
     }
 
     /// Returns the time since the commit of the oldest decree that is not fully executed yet.
-    pub fn execution_lag(&self, now: Instant) -> Duration {
+    pub(crate) fn execution_lag(&self, now: Instant) -> Duration {
         self.cx.lag.waited(now, self.cx.state.progress.finished())
     }
 
     /// The timeout for receiving data from the source of a transfer.
-    pub const fn receive_timeout(&self) -> Duration {
+    pub(crate) const fn receive_timeout(&self) -> Duration {
         self.cx.settings.engine.receive_timeout
     }
 
     /// Collects the diagnostic data that `rsl check` requests from this replica.
-    pub fn findings(&self, now: Instant) -> Findings {
+    pub(crate) fn findings(&self, now: Instant) -> Findings {
         let mut findings = Findings::default();
         findings.requests = self.cx.state.history.lock().sample();
         self.member.add_findings(&self.cx, now, &mut findings);
@@ -81,7 +81,7 @@ impl ReplicaNode {
     }
 
     /// The status of the service. `None` unless the application is a `Replicated`.
-    pub fn service_status(&self, now: Instant) -> Option<ServiceStatus> {
+    pub(crate) fn service_status(&self, now: Instant) -> Option<ServiceStatus> {
         self.member.service_status(&self.cx, now)
     }
 
@@ -89,7 +89,7 @@ impl ReplicaNode {
     ///
     /// # Errors
     /// When the order is refused, with the reason.
-    pub fn obey(&mut self, now: Instant, order: Order) -> Result<(), String> {
+    pub(crate) fn obey(&mut self, now: Instant, order: Order) -> Result<(), String> {
         self.member.take_order(&mut self.cx, now, order)
     }
 
@@ -98,29 +98,34 @@ impl ReplicaNode {
     ///
     /// # Errors
     /// When the edit would be invalid for any set.
-    pub fn questions_for(&self, now: Instant, edit: &Edit, is_forced: bool) -> Result<Change, ChangeRefused> {
+    pub(crate) fn questions_for(
+        &self,
+        now: Instant,
+        edit: &Edit,
+        is_forced: bool,
+    ) -> Result<Change, ChangeRefused> {
         questions_for(self.wanted(now), self.cx.core.version(), edit, is_forced)
     }
 
     /// Accepts an operator's request to change the members. The caller must first query the members that
     /// [`questions_for`](Self::questions_for) names, and check their answers.
-    pub fn wish(&mut self, now: Instant, wish: Wish) {
+    pub(crate) fn wish(&mut self, now: Instant, wish: Wish) {
         self.member.wishes.add(now, wish);
     }
 
     /// Whether any caller waits at this member for a change of the members.
-    pub fn has_open_wishes(&self) -> bool {
+    pub(crate) fn has_open_wishes(&self) -> bool {
         self.member.wishes.are_open()
     }
 
     /// Returns the current members. During a membership change, also returns the requested members and what
     /// the change is waiting for.
-    pub fn wanted(&self, now: Instant) -> Wanted {
+    pub(crate) fn wanted(&self, now: Instant) -> Wanted {
         self.member.wanted(&self.cx, now)
     }
 
     /// Returns the learn ports to try in the next round of attempts to copy a state on disk.
-    pub fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
+    pub(crate) fn state_sources(&mut self, mut links: Vec<PeerLink>) -> Vec<SocketAddrV4> {
         let additional = self.member.state_sources(&self.cx, &mut links);
         let peers = self.learn_ports(links);
         peers.iter().copied().chain(additional.into_iter().filter(|port| !peers.contains(port))).collect()
@@ -133,7 +138,7 @@ impl ReplicaNode {
     }
 
     /// Returns the peers to ask when the application requests a copy of a checkpoint.
-    pub fn checkpoint_sources(&self, links: Vec<PeerLink>) -> Sources {
+    pub(crate) fn checkpoint_sources(&self, links: Vec<PeerLink>) -> Sources {
         let peers = self.learn_ports(links);
         checkpoint_sources(&self.cx.state, self.cx.settings.engine.member, &self.cx.core.status(), peers)
     }
@@ -207,7 +212,7 @@ impl ReplicaNode {
     /// Returns the messages that grant the right to vote to proposed members that have a new directory. The
     /// caller must send the messages before the membership change. If the result is `None`, the caller
     /// retries after the next iteration of the event loop.
-    pub fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
+    pub(crate) fn introductions(&self) -> Option<Vec<(MemberId, Message)>> {
         let has_answers = self.cx.events.iter().any(|event| matches!(event, Event::Newcomer(_)));
         if has_answers { None } else { self.cx.core.introductions() }
     }

@@ -92,7 +92,11 @@ impl ReplicaNode {
     ///
     /// # Panics
     /// If a skipped step has an effect.
-    pub fn checked_turn(&mut self, environment: &mut impl Environment, actions: &mut Vec<Action>) -> Instant {
+    pub(crate) fn checked_turn(
+        &mut self,
+        environment: &mut impl Environment,
+        actions: &mut Vec<Action>,
+    ) -> Instant {
         let checks_skipped_steps = true;
         self.run_turn(environment, actions, checks_skipped_steps)
     }

@@ -16,7 +16,7 @@ use crate::types::Instant;
 
 /// A clock counts as right if it is this close to the majority's. The margin covers the network delay of the
 /// other clocks' readings.
-pub const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
+const CLOCK_TOLERANCE: Duration = Duration::from_millis(500);
 
 /// A correct wall clock may drift ahead of the monotonic clock by the elapsed time divided by this. That
 /// allows for a monotonic clock that runs 10 % slow.

@@ -24,7 +24,6 @@ use parking_lot::Mutex;
 
 pub(crate) use self::apply_totals::{ApplyTotals, BatchTime};
 pub use self::callbacks::{CallbackLock, Inside};
-pub use self::clocks::CLOCK_TOLERANCE;
 pub(crate) use self::clocks::{LatestClock, MajorityClock, Offset};
 pub use self::execution_order::{Due, ExecutionOrder, NextVote, Step};
 pub(crate) use self::execution_record::ExecutionRecord;

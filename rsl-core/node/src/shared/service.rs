@@ -98,7 +98,7 @@ pub struct ServiceState {
 
 impl ServiceState {
     /// Whether the application is a `Replicated`.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.traits.get().is_some()
     }
 
@@ -187,7 +187,7 @@ impl ServiceState {
 
     /// Whether the replica may give its checkpoints to others. It may not while it replaces its state with
     /// another member's.
-    pub fn serves_checkpoints(&self) -> bool {
+    pub(crate) fn serves_checkpoints(&self) -> bool {
         !matches!(self.repairs.lock().pending, Some(Repair::TakeState(_)))
     }
 

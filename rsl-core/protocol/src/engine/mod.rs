@@ -230,9 +230,7 @@ pub use prng::Prng;
 pub use reads::ReadToken;
 pub use recovered::{CheckpointInfo, LogFileInfo, Recovered, Restart};
 pub use report::Report;
-pub use right_to_vote::{
-    Caller, Founding, FoundingSigns, IdentityAlert, Sender, SetIdentity, Step, View, Wait,
-};
+pub use right_to_vote::{Caller, Founding, FoundingSigns, IdentityAlert, SetIdentity, Step, View, Wait};
 pub use settings::Parameters;
 pub use status::{PeerVote, Status};
 pub use window::Window;

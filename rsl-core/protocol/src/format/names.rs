@@ -67,14 +67,6 @@ impl FileName {
         };
         number(LOG).map(FileName::Log).or_else(|| number(CHECKPOINT).map(FileName::Checkpoint))
     }
-
-    /// The decree in the name.
-    #[must_use]
-    pub const fn decree(self) -> Decree {
-        match self {
-            FileName::Log(decree) | FileName::Checkpoint(decree) => decree,
-        }
-    }
 }
 
 impl std::fmt::Display for FileName {

@@ -147,7 +147,7 @@ impl Record {
     ///
     /// # Errors
     /// If the record is invalid, incomplete or damaged.
-    pub fn decode(bytes: &Bytes) -> Result<Record, RecordError> {
+    pub(crate) fn decode(bytes: &Bytes) -> Result<Record, RecordError> {
         Record::decode_from(bytes, Source::Peer)
     }
 

@@ -48,7 +48,7 @@ impl<V> MemberMap<V> {
     }
 
     /// Whether the member has a value.
-    pub fn contains_key(&self, id: &MemberId) -> bool {
+    pub(crate) fn contains_key(&self, id: &MemberId) -> bool {
         find(&self.ids, id).is_ok()
     }
 

@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
 
     /// The number of remaining bytes.
     #[must_use]
-    pub const fn remaining(&self) -> usize {
+    pub(crate) const fn remaining(&self) -> usize {
         self.end - self.offset
     }
 
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If fewer remain. This applies to all other reads too.
-    pub fn take(&mut self, what: &'static str, length: u64) -> Result<Bytes, DecodeError> {
+    pub(crate) fn take(&mut self, what: &'static str, length: u64) -> Result<Bytes, DecodeError> {
         Ok(self.bytes.slice(self.advance(what, length)?))
     }
 
@@ -93,7 +93,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If fewer remain.
-    pub fn skip(&mut self, what: &'static str, length: u64) -> Result<(), DecodeError> {
+    pub(crate) fn skip(&mut self, what: &'static str, length: u64) -> Result<(), DecodeError> {
         self.advance(what, length).map(drop)
     }
 
@@ -102,7 +102,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// If no byte remains.
     #[inline]
-    pub fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
+    pub(crate) fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
         Ok(u8::from_le_bytes(self.array(what)?))
     }
 
@@ -111,7 +111,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// If fewer than two bytes remain.
     #[inline]
-    pub fn u16(&mut self, what: &'static str) -> Result<u16, DecodeError> {
+    pub(crate) fn u16(&mut self, what: &'static str) -> Result<u16, DecodeError> {
         Ok(u16::from_le_bytes(self.array(what)?))
     }
 
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// If fewer than four bytes remain.
     #[inline]
-    pub fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
+    pub(crate) fn u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
         Ok(u32::from_le_bytes(self.array(what)?))
     }
 
@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// If fewer than eight bytes remain.
     #[inline]
-    pub fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
+    pub(crate) fn u64(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         Ok(u64::from_le_bytes(self.array(what)?))
     }
 
@@ -158,7 +158,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If the cookie is longer than the remaining bytes.
-    pub fn primary_cookie(&mut self, version: ProtocolVersion) -> Result<Bytes, DecodeError> {
+    pub(crate) fn primary_cookie(&mut self, version: ProtocolVersion) -> Result<Bytes, DecodeError> {
         if !version.has_primary_cookie() {
             return Ok(Bytes::new());
         }
@@ -234,7 +234,7 @@ pub fn put_ballot(ballot: Ballot, version: ProtocolVersion, out: &mut BytesMut) 
 ///
 /// # Errors
 /// If the cookie's length does not fit into 32 bits.
-pub fn put_primary_cookie(
+pub(crate) fn put_primary_cookie(
     cookie: &[u8],
     version: ProtocolVersion,
     out: &mut BytesMut,
@@ -250,7 +250,7 @@ pub fn put_primary_cookie(
 ///
 /// # Errors
 /// If it is too large.
-pub fn length_u32(what: &'static str, length: u64) -> Result<u32, EncodeError> {
+pub(crate) fn length_u32(what: &'static str, length: u64) -> Result<u32, EncodeError> {
     u32::try_from(length).map_err(|_| EncodeError::TooLong { what, length })
 }
 

@@ -24,7 +24,7 @@ impl Header {
     /// The header as it would be after encoding and decoding: without the fields that its protocol version
     /// lacks [WIRE-111].
     #[must_use]
-    pub fn as_read(&self) -> Header {
+    pub(crate) fn as_read(&self) -> Header {
         let mut header = *self;
         if !self.version.has_configuration() {
             header.configuration = 1;

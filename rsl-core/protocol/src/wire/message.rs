@@ -199,7 +199,7 @@ impl Join {
     /// Returns this invitation with the random id of the invited member's process
     /// ([`known_run`](Self::known_run)) set to `run`.
     #[must_use]
-    pub const fn with_known_run(self, run: u64) -> Join {
+    pub(crate) const fn with_known_run(self, run: u64) -> Join {
         Join { header: Header { checksum: run, ..self.header }, ..self }
     }
 }

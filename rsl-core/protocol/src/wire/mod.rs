@@ -56,7 +56,7 @@ pub use bodies::{
     StateReport, Summary, WishOffer,
 };
 pub use checked::Checked;
-pub use checksum::{Checksum, EMPTY as EMPTY_CHECKSUM, checksum, combine};
+pub use checksum::{Checksum, checksum, combine};
 pub use codec::{CookieLimit, encode_member_set, member_set_size};
 pub use encode::message_checksum;
 pub use error::{DecodeError, EncodeError};

@@ -299,7 +299,7 @@ impl Named {
     /// The properties of messages of this kind.
     #[must_use]
     #[inline]
-    pub const fn traits(&self) -> MessageTraits {
+    pub(crate) const fn traits(&self) -> MessageTraits {
         self.kind().traits()
     }
 }

@@ -69,7 +69,7 @@ impl Message {
     /// A [`Named::Inquiry`] without a sender, packed into the legacy message that carries it. Usable in
     /// `const` functions.
     #[must_use]
-    pub const fn inquiry(version: ProtocolVersion, number: u64) -> Message {
+    pub(crate) const fn inquiry(version: ProtocolVersion, number: u64) -> Message {
         Numbered::Inquiry(number).pack(Header::anonymous(version))
     }
 }

@@ -9,7 +9,7 @@ use super::{Checksum, DecodeError, EncodeError, checksum};
 /// Size of the packet header [WIRE-45].
 pub const PACKET_HEADER_SIZE: usize = 20;
 /// The highest message limit, in MiB. Larger settings are capped at this value [HARD-2].
-pub const MAX_MESSAGE_MIB: u64 = 2047;
+pub(crate) const MAX_MESSAGE_MIB: u64 = 2047;
 /// From this size on, combining checksums is faster than computing the checksum of the bytes again.
 const COMBINE_FROM: usize = 32 * 1024;
 /// The position of the checksum in the packet header.
@@ -88,9 +88,9 @@ impl PacketDecoder {
         }
     }
 
-    /// Returns the buffer of received bytes. The caller may append to it instead of calling
-    /// [`PacketDecoder::feed`], but must not change it in any other way.
-    pub fn buffer(&mut self) -> &mut BytesMut {
+    /// The buffer of received bytes.
+    #[cfg(test)]
+    pub(super) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 

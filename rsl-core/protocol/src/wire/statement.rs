@@ -80,7 +80,7 @@ impl Reach {
     /// A number that orders the ballots of a set. The upper half is the ballot's own number, and the lower
     /// half is the index of the ballot's owner among the members.
     #[must_use]
-    pub fn rank(ballot: Ballot, members: &MemberSet) -> u64 {
+    pub(crate) fn rank(ballot: Ballot, members: &MemberSet) -> u64 {
         let owner_index = members.nodes.iter().filter(|node| node.id < ballot.member).count();
         (u64::from(ballot.id) << 32) | owner_index as u64
     }
@@ -130,7 +130,7 @@ impl ListHash {
     /// Whether `member` is probably in the list, according to the Bloom filter. With seven members, about one
     /// in 700 other ids is a false positive.
     #[must_use]
-    pub fn has(self, member: MemberId) -> bool {
+    pub(crate) fn has(self, member: MemberId) -> bool {
         let (low, high) = bits_of(member);
         self.filter.0 & low == low && self.filter.1 & high == high
     }

@@ -49,7 +49,7 @@ pub(super) const PARCEL: MessageTraits = MessageTraits { is_from_member: true, .
 impl MessageId {
     /// The properties of the legacy message with this id.
     #[must_use]
-    pub const fn traits(self) -> MessageTraits {
+    pub(crate) const fn traits(self) -> MessageTraits {
         match self {
             MessageId::Vote | MessageId::Prepare => {
                 MessageTraits { is_from_member: true, sets_ballot: true, ..NONE }

@@ -22,9 +22,7 @@ mod writer;
 pub(super) use journaled_log::JournaledLog;
 #[cfg(all(feature = "os", windows))]
 pub(super) use reader::name_of;
-pub(super) use recovery::recover;
-pub use recovery::{
-    EarlierRuns, journal_path_from, missing_from_logs, read_journal_mark, recover_from_journal,
-};
+pub use recovery::{EarlierRuns, journal_path_from};
+pub(super) use recovery::{missing_from_logs, read_journal_mark, recover, recover_from_journal};
 pub use repair::{give_up_damaged_journal, set_damaged_journal_aside};
-pub use writer::{FullJournal, JOURNAL_SIZE, Journal, JournaledLogs, SpareJournal};
+pub use writer::{FullJournal, JOURNAL_SIZE, Journal, SpareJournal};

@@ -128,7 +128,7 @@ fn journal_at(directory: &Path, path: &str) -> PathBuf {
 ///
 /// # Errors
 /// When the disk fails, or (as `InvalidData`) when the file is damaged.
-pub fn read_journal_mark(disk: &dyn Disk, directory: &Path) -> io::Result<Option<JournalMark>> {
+pub(crate) fn read_journal_mark(disk: &dyn Disk, directory: &Path) -> io::Result<Option<JournalMark>> {
     let path = directory.join(JOURNAL_FILE);
     match read_file(disk, &path, MAX_MARK) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -216,7 +216,7 @@ fn open_log(
 ///
 /// # Errors
 /// When the journal cannot be read, or the disk fails.
-pub fn missing_from_logs(disk: &dyn Disk, directory: &Path) -> io::Result<usize> {
+pub(crate) fn missing_from_logs(disk: &dyn Disk, directory: &Path) -> io::Result<usize> {
     let mut missing = 0;
     let Some((_, logs)) = entries_of(disk, directory, None)? else { return Ok(0) };
     for (log, entries) in logs {
@@ -235,7 +235,7 @@ pub fn missing_from_logs(disk: &dyn Disk, directory: &Path) -> io::Result<usize>
 ///
 /// # Errors
 /// When the journal cannot be read, or the disk fails. The records stay in the journal.
-pub fn recover_from_journal(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
+pub(crate) fn recover_from_journal(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     recover(disk, directory, None)
 }
 

@@ -24,7 +24,7 @@ const MAX_NUMBER_AT_OPEN: u64 = u64::MAX - (1 << 31);
 pub const JOURNAL_SIZE: u64 = 32 * 1024 * 1024;
 
 /// The logs that have records in a journal file.
-pub type JournaledLogs = BTreeMap<(JournalKey, Decree), Arc<dyn DiskFile>>;
+type JournaledLogs = BTreeMap<(JournalKey, Decree), Arc<dyn DiskFile>>;
 
 /// Writes a journal. One thread owns it.
 pub struct Journal {

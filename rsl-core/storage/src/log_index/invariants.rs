@@ -11,7 +11,7 @@ const CHECKED_OFFSETS: usize = 16;
 impl LogIndex {
     /// Checks the index of a running replica. Touches no file.
     #[doc(hidden)]
-    pub fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         let files = self.read();
         let older = self.older();
         let newest = files.back().expect("at least one log stays [STOR-57]");

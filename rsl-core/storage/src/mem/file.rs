@@ -7,8 +7,9 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use super::{MemDisk, PowerFailure, State};
+use crate::DiskFile;
+use crate::disk::write_anew;
 use crate::format::ReadAt;
-use crate::{DiskFile, write_anew};
 
 /// One file.
 #[derive(Clone, Debug, Default)]

@@ -28,7 +28,8 @@ impl Directory {
     ///
     /// # Errors
     /// When the disk fails. The file may then be the old or the new one.
-    pub fn write_identity(&self, identity: &Identity) -> io::Result<()> {
+    #[cfg(test)]
+    pub(crate) fn write_identity(&self, identity: &Identity) -> io::Result<()> {
         self.replace(IDENTITY_FILE, &identity.encode())
     }
 

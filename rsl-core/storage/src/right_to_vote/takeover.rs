@@ -115,7 +115,7 @@ impl Takeover {
 
     /// Whether this kind of outside change to the directory invalidates the progress file.
     #[must_use]
-    pub fn voids_progress(self) -> bool {
+    pub(crate) fn voids_progress(self) -> bool {
         matches!(self, Takeover::Legacy | Takeover::MadeCheckpoint(_))
     }
 

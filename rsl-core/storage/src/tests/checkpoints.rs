@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::format::{BLOCK_SIZE, CheckpointHeader, LOCK_FILE, OWNER_FILE};
+use crate::retention::superfluous;
 
 const FULL: usize = BLOCK_SIZE as usize - 8;
 
@@ -115,7 +116,7 @@ fn skip_and_seek_are_exact() {
             assert_eq!(buffer, state[position..position + 7], "v{version} at {position}");
         }
         reader.seek(SeekFrom::Start(3)).unwrap();
-        reader.skip(5_242_888);
+        reader.seek(SeekFrom::Current(5_242_888)).unwrap();
         reader.read_exact(&mut buffer).unwrap();
         assert_eq!(buffer, state[5_242_891..5_242_898]);
         reader.seek(SeekFrom::End(-7)).unwrap();
@@ -126,8 +127,6 @@ fn skip_and_seek_are_exact() {
             reader.seek(SeekFrom::Start(beyond)).unwrap();
             assert_eq!(reader.read(&mut buffer).unwrap(), 0);
         }
-        reader.skip(u64::MAX);
-        assert_eq!(reader.read(&mut buffer).unwrap(), 0);
         reader.seek(SeekFrom::Start(3)).unwrap();
         assert!(reader.seek(SeekFrom::Current(-4)).is_err());
         assert_eq!(reader.read(&mut []).unwrap(), 0);

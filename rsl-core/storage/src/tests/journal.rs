@@ -5,6 +5,7 @@ mod repair;
 
 use super::*;
 use crate::format::JournalKey;
+use crate::journal::{missing_from_logs, read_journal_mark};
 
 const SIZE: u64 = 64 * 1024;
 

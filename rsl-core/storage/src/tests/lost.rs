@@ -2,6 +2,7 @@
 //! before it relies on them.
 
 use super::*;
+use crate::log_update::cut_log;
 
 /// Restarts a replica after its process has died. The page cache survives.
 fn accepted(disk: &MemDisk) -> Option<u64> {

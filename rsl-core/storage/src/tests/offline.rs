@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::format::{LogScanner, Step};
+use crate::log_update::{cut_log, update_log};
 use crate::types::ProtocolVersion as Version;
 
 fn arc(disk: &MemDisk) -> Arc<dyn Disk> {

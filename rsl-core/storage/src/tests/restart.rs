@@ -1,6 +1,9 @@
 //! Restart: the tables in sections 3 and 5 of storage.md.
 
 use super::*;
+use crate::format::Progress;
+use crate::plan::{SimulatedApplication, plan_with_target};
+use crate::replay::PeerRepair;
 use crate::types::Position;
 
 /// The executed decree, accepted decree and promise after a successful start.
@@ -574,7 +577,11 @@ fn a_plan_is_what_a_restart_does() {
     disk.put(&log_name(0), &[log(&votes(0..=5)), vec![0; 512]].concat());
     let before = disk.get(&log_name(0));
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    let made = plan(&shared, &root(), &settings(), &mut |state| state.verify_rest().is_ok()).unwrap();
+    let plan = |usable: tools::Usable<'_>| {
+        let mut target = SimulatedApplication { usable };
+        plan_with_target(&shared, &root(), &settings(), PeerRepair::None, Progress::default(), &mut target).0
+    };
+    let made = plan(&mut |state| state.verify_rest().is_ok());
     let planned = made.outcome.unwrap();
     assert_eq!(disk.get(&log_name(0)), before);
     let recovered = start(&disk).0.unwrap().recovered;
@@ -583,6 +590,6 @@ fn a_plan_is_what_a_restart_does() {
     assert_eq!((planned.logs, planned.checkpoint), (recovered.logs, recovered.checkpoint));
     assert_eq!(planned.new_log, None);
 
-    let refusing = plan(&shared, &root(), &settings(), &mut |_| false).unwrap();
+    let refusing = plan(&mut |_| false);
     assert_eq!(refusing.outcome.unwrap().checkpoint, None, "no checkpoint is usable");
 }

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use super::{UNFINISHED_RESTORE, Usable};
 use crate::format::{JOURNAL_FILE, Progress, RESTORING_FILE, TEMP_DIRECTORY};
 use crate::history::{owner, settings};
+use crate::journal::missing_from_logs;
 use crate::plan::{SimulatedApplication, plan_with_target};
 use crate::replay::PeerRepair;
 use crate::right_to_vote::progress::read_progress;
 use crate::types::{MemberId, MemberSet, ProtocolVersion};
-use crate::{Disk, IdentityAtStart, Listing, Note, Plan, RestoreSettings, Takeover, missing_from_logs};
+use crate::{Disk, IdentityAtStart, Listing, Note, Plan, RestoreSettings, Takeover};
 
 /// Returns an error message if the logs may be incomplete, because the journal holds further writes or cannot
 /// be read.

@@ -34,7 +34,8 @@ pub use skip::{cancel_skip, order_skip};
 
 use crate::directory::sync_name;
 use crate::format::FileName;
-use crate::{CheckpointReader, Conversion, ConversionPlan, Disk, Listing, missing_from_logs, read_promise};
+use crate::journal::missing_from_logs;
+use crate::{CheckpointReader, Conversion, ConversionPlan, Disk, Listing, read_promise};
 
 /// A callback that returns whether the application can load the state in a checkpoint; see
 /// [`plan()`](crate::plan()).

@@ -22,13 +22,14 @@ use crate::format::{
     CheckpointHeader, DirectoryRecord, FileName, Identity, Lineage, MAX_SKIPS, Promise, Record, Repairs,
 };
 use crate::history::{require_equal, wrong_result};
+use crate::rewrite::changed_header;
 use crate::rewrite::{publish, with_suffix};
 use crate::right_to_vote::identity::checksum_of_ids;
 use crate::types::{Ballot, CommandPosition, Decree, DirectoryId, MemberId, MemberSet, Node, SetId};
 use crate::wire::{Checksum, EncodeError, Header, Vote, VoteContent, checksum};
 use crate::{
     CheckpointReader, CheckpointRewrite, Directory, Disk, DiskFile, Listing, OpenMode, RewriteError,
-    changed_header, difference, read_record, read_repairs,
+    difference, read_record, read_repairs,
 };
 
 /// The number of bytes of the log that are written at a time.

@@ -355,7 +355,7 @@ impl Task {
     }
 
     /// Wakes the task at this time, unless it is woken earlier.
-    pub fn wake_at(self: &Arc<Self>, at: Instant) {
+    pub(crate) fn wake_at(self: &Arc<Self>, at: Instant) {
         let workers = &self.workers;
         let mut state = workers.state.lock();
         let mut timer = self.timer.lock();

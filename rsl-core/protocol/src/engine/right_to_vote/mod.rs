@@ -63,4 +63,4 @@ mod identity;
 
 pub(super) use self::admission::{Admission, Circumstances};
 pub use self::admission::{Founding, FoundingSigns, Wait};
-pub use self::identity::{Caller, IdentityAlert, Sender, SetIdentity, Step, View};
+pub use self::identity::{Caller, IdentityAlert, SetIdentity, Step, View};

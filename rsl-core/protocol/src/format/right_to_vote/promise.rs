@@ -50,7 +50,7 @@ impl Promise {
 
     /// Extracts the configuration number from a [`lost_before`](Self::lost_before) marker. Returns `None` for
     /// any other value.
-    pub fn known_from(relearn: Position) -> Option<u32> {
+    pub(crate) fn known_from(relearn: Position) -> Option<u32> {
         Promise::lost_in(relearn).filter(|number| relearn == Promise::lost_before(*number))
     }
 

@@ -249,8 +249,8 @@ fn the_message_checksum_covers_what_follows_it() {
             }
         }
     }
-    assert_eq!(message_checksum(&[0; 14]), super::super::EMPTY_CHECKSUM);
-    assert_eq!(message_checksum(&[]), super::super::EMPTY_CHECKSUM);
+    assert_eq!(message_checksum(&[0; 14]), crate::wire::checksum::EMPTY);
+    assert_eq!(message_checksum(&[]), crate::wire::checksum::EMPTY);
 }
 
 /// The age is signed milliseconds, and a reader accepts any state [WIRE-58] [WIRE-95] [WIRE-96].

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rsl_core::types::Decree;
 use rsl_core_protocol::format::{
-    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, TEMP_DIRECTORY, decode_defunct,
+    DEFUNCT_FILE, FileName, IDENTITY_FILE, JOURNAL_FILE, LEGACY_GUARD_FILE, TEMP_DIRECTORY,
 };
 use rsl_core_storage::ToolDisk;
 use rsl_core_storage::tools::without_history;
@@ -111,12 +111,6 @@ impl WorkingDir {
     #[must_use]
     pub fn checkpoint(&self, decree: u64) -> PathBuf {
         self.path.join(format!("{decree}.codex"))
-    }
-
-    /// The highest defunct configuration number [STOR-7].
-    #[must_use]
-    pub fn defunct_number(&self) -> u32 {
-        fs::read(self.path.join(DEFUNCT_FILE)).map_or(0, |bytes| decode_defunct(&bytes))
     }
 
     /// Every file that a replica may read, in display order: by decree, with a checkpoint before a

@@ -60,18 +60,6 @@ pub enum Step {
     Ask,
 }
 
-/// The result of checking the identity of a message's sender.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sender {
-    /// The sender has passed the identity check.
-    Member,
-    /// The sender has failed the identity check, but its message is a status query. The query is answered, so
-    /// that the sender learns why it is refused [PROTO-48].
-    Asker,
-    /// A sender that has failed the identity check. The message is dropped.
-    Stranger,
-}
-
 /// The identity of a replica and of its set [V7-26] [V7-27].
 #[derive(Debug)]
 pub struct SetIdentity {
@@ -179,7 +167,7 @@ impl SetIdentity {
     /// Returns true if the directory is empty or has lost its set identity, and no identity has been adopted
     /// since. This replica must then not fetch log entries from a member that has an identity.
     #[must_use]
-    pub const fn is_adrift(&self) -> bool {
+    pub(crate) const fn is_adrift(&self) -> bool {
         self.belongs_to_no_set && self.settled().is_none()
     }
 
@@ -287,36 +275,7 @@ impl SetIdentity {
         self.addresses.extend(links.iter().map(|link| (link.member, link.ip)));
     }
 
-    /// Inspects a message and its sender's `Announcement`. Returns whether the engine may get the message.
-    pub fn admits(
-        &mut self,
-        now: Instant,
-        view: View,
-        from: &Origin,
-        message: &Message,
-        announcement: Option<&Announcement>,
-    ) -> bool {
-        self.judge(now, view, from, message, announcement) != Sender::Stranger
-    }
-
-    /// Like [`admits`](Self::admits), but also says whether a status query comes from a member or from a
-    /// refused sender.
-    pub fn judge(
-        &mut self,
-        now: Instant,
-        view: View,
-        from: &Origin,
-        message: &Message,
-        announcement: Option<&Announcement>,
-    ) -> Sender {
-        match self.check(now, view, from, message, announcement) {
-            Ok(()) => Sender::Member,
-            Err(_) if matches!(message, Message::StatusQuery(_)) => Sender::Asker,
-            Err(_) => Sender::Stranger,
-        }
-    }
-
-    /// Like [`admits`](Self::admits), but returns the reason for a refusal.
+    /// Inspects a message and its sender's `Announcement`.
     ///
     /// # Errors
     /// If the sender is not the member that it claims to be.
@@ -445,7 +404,7 @@ impl SetIdentity {
 
     /// Whether all other members of the configuration have announced this feature.
     #[must_use]
-    pub fn all_have(&self, feature: u64) -> bool {
+    pub(crate) fn all_have(&self, feature: u64) -> bool {
         self.features().all(|(_, features)| features.is_some_and(|features| features & feature != 0))
     }
 

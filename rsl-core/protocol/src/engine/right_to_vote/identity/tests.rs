@@ -9,6 +9,21 @@ use crate::engine::{Founding, Prng};
 use crate::types::{Decree, DirectoryId, MemberSet, Node, Position, ProtocolVersion};
 use crate::wire::{Header, Join, ListHash, LogRange, Statement, StatusResponse};
 
+impl SetIdentity {
+    /// Whether the engine gets the message. Anybody may ask for the status.
+    fn admits(
+        &mut self,
+        now: Instant,
+        view: View,
+        from: &Origin,
+        message: &Message,
+        announcement: Option<&Announcement>,
+    ) -> bool {
+        self.check(now, view, from, message, announcement).is_ok()
+            || matches!(message, Message::StatusQuery(_))
+    }
+}
+
 fn id(number: usize) -> MemberId {
     MemberId::from_number(number as u64)
 }
