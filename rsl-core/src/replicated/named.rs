@@ -10,6 +10,7 @@ use super::settings::members_of;
 use super::{Member, Settings};
 use crate::settings::forms::{is_quoted, switch};
 use crate::settings::{ConfigError, Group, Setting, Setup, check, normalized};
+use crate::storage::OsDisk;
 use crate::types::MemberId;
 
 /// The names that are no rows of the table of settings, and have no environment variable. A test set chooses
@@ -111,7 +112,8 @@ fn founding_or_joining(pairs: &Pairs) -> Result<Settings, String> {
     }
 }
 
-/// Creates the directory of the application's store if it does not exist, and returns its path.
+/// Creates the directory of the application's store if it does not exist, and returns its path. Other users
+/// lose their rights to an existing store, unless a setting names it [STOR-84].
 ///
 /// # Errors
 /// When the parent directory of the store or of the data directory is missing, for example because a volume
@@ -121,11 +123,14 @@ pub fn make_store(settings: &Settings) -> Result<PathBuf, String> {
     let id = settings.setup.node.id;
     let store = settings.store.clone().unwrap_or_else(|| directory.join(format!("{id}.store")));
     for path in [directory, &store] {
-        if let Err(error) = std::fs::create_dir(path)
+        if let Err(error) = OsDisk::directory_builder().create(path)
             && !path.is_dir()
         {
             return Err(format!("{}: {error}", path.display()));
         }
+    }
+    if settings.store.is_none() {
+        settings.setup.close_to_others(&store);
     }
     Ok(store)
 }
@@ -191,6 +196,28 @@ mod tests {
         };
         assert!(make("volume/data").unwrap_err().contains("volume"));
         assert_eq!([make("data"), make("data")], [(); 2].map(|()| Ok(place.path().join("data/1.store"))));
+    }
+
+    /// [STOR-84]
+    #[cfg(unix)]
+    #[test]
+    fn a_store_is_closed_to_others_unless_it_exists_and_a_setting_names_it() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        let place = tempfile::tempdir().unwrap();
+        let paths = ["data", "data/1.store"].map(|name| place.path().join(name));
+        let [directory, store] = paths.each_ref().map(|path| path.to_str().unwrap());
+        let rights_of_others = |named: &[(&str, &str)]| {
+            make_store(&settings(named).unwrap()).unwrap();
+            paths.each_ref().map(|path| path.metadata().unwrap().permissions().mode() & 0o007)
+        };
+        let both = [("directory", directory), ("store", store)];
+        assert_eq!(rights_of_others(&both), [0, 0]);
+        for path in &paths {
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        assert_eq!(rights_of_others(&both), [5, 5]);
+        assert_eq!(rights_of_others(&both[..1]), [5, 0]);
     }
 
     #[test]

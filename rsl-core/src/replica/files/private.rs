@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 #[cfg(unix)]
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use crate::settings::Setup;
@@ -96,10 +96,8 @@ impl Setup {
     /// A new service closes its member directory to the other users. Any service logs a warning if all users
     /// can change its files.
     pub(crate) fn protect(&self, member_directory: &Path) {
-        let config = &self.config;
-        if config.is_new_service {
-            let journals = [&config.journal, &config.memory_journal].into_iter().flatten();
-            close_to_others(member_directory, config.working_dir(), journals.map(PathBuf::as_path));
+        if self.config.is_new_service {
+            self.close_to_others(member_directory);
         }
         #[cfg(unix)]
         if member_directory.metadata().is_ok_and(|found| found.mode() & 0o002 != 0) {
@@ -109,43 +107,40 @@ impl Setup {
             );
         }
     }
-}
 
-/// Takes the rights of others from a directory whose name the library has chosen within `working`. A link or
-/// an odd member id may lead to `working` or to another directory that a setting has `named`. Those belong to
-/// the operator, and stay as they are [STOR-84].
-#[cfg(unix)]
-pub(crate) fn close_to_others<'a>(
-    directory: &Path,
-    working: &Path,
-    mut named: impl Iterator<Item = &'a Path>,
-) {
-    let Ok(real) = directory.canonicalize() else { return };
-    let is_operators = working.canonicalize().is_ok_and(|working| working.starts_with(&real))
-        || named.any(|path| path.canonicalize().is_ok_and(|path| path == real));
-    if is_operators {
-        return;
-    }
-    let closed = open_directory(&real).and_then(|open| {
-        let mode = open.metadata()?.mode() & 0o7777;
-        if mode & 0o007 == 0 {
-            Ok(())
-        } else {
-            open.set_permissions(fs::Permissions::from_mode(mode & !0o007))
+    /// Takes the rights of others from a directory whose name the library has chosen. A link or an odd member
+    /// id may lead to a directory that a setting names, or above the data directory. Those belong to the
+    /// operator, and stay as they are [STOR-84].
+    #[cfg(unix)]
+    pub(crate) fn close_to_others(&self, directory: &Path) {
+        let Ok(real) = directory.canonicalize() else { return };
+        let config = &self.config;
+        let mut journals = [&config.journal, &config.memory_journal].into_iter().flatten();
+        let is_named = config.working_dir().canonicalize().is_ok_and(|working| working.starts_with(&real))
+            || journals.any(|journal| journal.canonicalize().is_ok_and(|journal| journal == real));
+        if is_named {
+            return;
         }
-    });
-    if let Err(error) = closed {
-        tracing::warn!(
-            %error,
-            directory = %directory.display(),
-            "other users of this machine keep their rights to this directory: run `chmod o-rwx` on it"
-        );
+        let closed = open_directory(&real).and_then(|open| {
+            let mode = open.metadata()?.mode() & 0o7777;
+            if mode & 0o007 == 0 {
+                return Ok(());
+            }
+            open.set_permissions(fs::Permissions::from_mode(mode & !0o007))
+        });
+        if let Err(error) = closed {
+            tracing::warn!(
+                %error,
+                directory = %directory.display(),
+                "other users of this machine keep their rights to this directory: run `chmod o-rwx` on it"
+            );
+        }
     }
-}
 
-/// Does nothing, because a directory of Windows inherits its rights.
-#[cfg(not(unix))]
-pub(crate) fn close_to_others<'a>(_: &Path, _: &Path, _: impl Iterator<Item = &'a Path>) {}
+    /// Does nothing, because a directory of Windows inherits its rights.
+    #[cfg(not(unix))]
+    pub(crate) const fn close_to_others(&self, _: &Path) {}
+}
 
 /// Makes a member directory inaccessible to other users, so that the files which its replica writes later are
 /// private too.

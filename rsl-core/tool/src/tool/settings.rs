@@ -54,7 +54,7 @@ const GROUPS: [(Group, &str, &str); 8] = [
     (
         Group::Tls,
         "TLS",
-        "[Run a set](ADMINISTRATION.md#tls) has the details. The tool `rsl` takes the `tls_` settings as flags or environment variables.",
+        "[Run a set](ADMINISTRATION.md#tls) has the details. The tool `rsl` takes `secret_file` and the `tls_` settings as flags or environment variables.",
     ),
     (Group::Replicated, "Only for `Replicated`", "In Rust, their methods belong to `Settings`."),
     (Group::Tuning, "Timeouts, limits and alerts", "The defaults suit nearly every service."),
