@@ -379,9 +379,7 @@ fn declarations(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let (mut depth, mut current) = (0_i32, String::new());
     for line in text.lines() {
-        // Version 1.0 left the calling convention to the compiler, whose default it is.
-        let line = line.split("//").next().unwrap_or_default().replace("RSL_CALL ", "");
-        let line = line.trim();
+        let line = line.split("//").next().unwrap_or_default().trim();
         // What surrounds all of it for C++.
         if line.starts_with("extern \"C\"") || (depth == 0 && line == "}") {
             continue;
@@ -401,31 +399,40 @@ fn declarations(text: &str) -> Vec<String> {
     found
 }
 
-/// [CABI-8] Whatever version 1.0 declared is still there: functions and constants as they were, structs with
-/// more fields at their end at most. A program compiled for 1.0 runs on this library.
+/// [CABI-8] Whatever release 1.5.0 declared is still there: functions and constants as they were, structs with
+/// more fields at their end at most.
 #[test]
 fn the_interface_only_grows() {
-    let old = root().join("compat-tests/c/abi-1.0.h");
-    let new = declarations(&std::fs::read_to_string(compat_tests::c_header::path()).unwrap());
-    let minor = |line: &str| line.starts_with("#define RSL_ABI_MINOR");
-    let known = declarations(&std::fs::read_to_string(&old).unwrap());
-    assert!(known.iter().filter(|declaration| declaration.ends_with(");")).count() > 60, "{known:?}");
-    for declaration in known {
-        let same = new.contains(&declaration) || minor(&declaration);
-        let longer =
-            declaration.strip_suffix("}").or_else(|| declaration.rsplit_once("} ").map(|(body, _)| body));
-        let grown = longer.is_some_and(|fields| {
-            fields.contains("uint32_t struct_size;") && new.iter().any(|line| line.starts_with(fields))
-        });
-        assert!(same || grown, "gone or changed: {declaration}");
+    for header in ["rsl_c.h", "rsl_replicated_c.h"] {
+        let read =
+            |directory: PathBuf| declarations(&std::fs::read_to_string(directory.join(header)).unwrap());
+        let (known, new) = (read(source("abi-1.5")), read(root().join("include")));
+        assert!(known.iter().filter(|declaration| declaration.ends_with(");")).count() > 40, "{known:?}");
+        for declaration in known {
+            let same = new.contains(&declaration) || declaration.starts_with("#define RSL_ABI_MINOR");
+            let grown = declaration.rsplit_once("} ").is_some_and(|(fields, _)| {
+                fields.contains("uint32_t struct_size;") && new.iter().any(|line| line.starts_with(fields))
+            });
+            assert!(same || grown, "gone or changed: {declaration}");
+        }
     }
-    let (dir, bin) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let program = bin.path().join("single-1.0");
-    // As check.c asks for, before the first header.
-    let build = Build::new(Language::C).arg("-D_POSIX_C_SOURCE=200809L").arg("-include").arg(&old);
-    build.program(&[source("single.c"), source("check.c")], debug_library().unwrap(), &program).unwrap();
-    let (data, copy) = (dir.path().join("data"), dir.path().join("copy.codex"));
-    let words = [data.to_str().unwrap(), copy.to_str().unwrap(), &free_port()];
-    let (done, text) = output(&program, &words);
-    assert!(done.status.success() && done.stdout == b"done\n", "{text}");
+}
+
+/// [CABI-8] A ported service and a new one.
+#[test]
+fn programs_with_the_headers_of_the_release_run_on_this_library() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
+    // As check.c asks for, before the first header. That header's guard keeps today's one out.
+    let build = Build::new(Language::C).arg("-D_POSIX_C_SOURCE=200809L");
+    let build = build.arg("-include").arg(source("abi-1.5/rsl_c.h"));
+    for (name, words) in [
+        ("single.c", vec![path("ported"), path("copy.codex"), free_port()]),
+        ("abi-1.5/service.c", vec![path("new"), format!("1@127.0.0.1:{}", free_port())]),
+    ] {
+        let program = directory.path().join("program");
+        build.program(&[source(name), source("check.c")], debug_library().unwrap(), &program).unwrap();
+        let (done, text) = output(&program, &words.iter().map(String::as_str).collect::<Vec<_>>());
+        assert!(done.status.success() && done.stdout == b"done\n", "{name}: {text}");
+    }
 }
