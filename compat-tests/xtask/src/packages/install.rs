@@ -59,6 +59,10 @@ pub(crate) fn check(steps: &mut Steps) {
         ensure!(fs::read_to_string(prefix.join(ARCHIVE_UNIT))?.contains(&start), "the unit lacks `{start}`");
         steps::command(Command::new(prefix.join("bin/rsl")).arg("--version"))
     });
+    steps.run("installed library: versions for cmake", || {
+        ensure!(installed, "nothing is installed");
+        ask_for_versions(&prefix, &place.join("versions"))
+    });
     for way in [Way::PkgConfig, Way::CMake] {
         steps.run(&format!("installed library: {}", way.tool()), || {
             ensure!(installed, "nothing is installed");
@@ -72,6 +76,35 @@ pub(crate) fn check(steps: &mut Steps) {
             Ok(Outcome::check(true))
         });
     }
+}
+
+/// A service that asks for a version with the same C ABI configures, unless it excludes this version.
+fn ask_for_versions(prefix: &Path, out: &Path) -> Result<Outcome> {
+    let project = format!(
+        r#"cmake_minimum_required(VERSION 3.19)
+project(versions C)
+function(ask is_served)
+  find_package(rsl ${{ARGN}} QUIET)
+  if(NOT rsl_FOUND EQUAL is_served)
+    message(SEND_ERROR "find_package(rsl ${{ARGN}}) gives ${{rsl_FOUND}}")
+  endif()
+endfunction()
+ask(1)
+ask(1 1)
+ask(1 1.5)
+ask(1 1.5...{version})
+ask(1 {version} EXACT)
+ask(0 1.5 EXACT)
+ask(0 1...<2)
+ask(0 99)
+"#,
+        version = contents::VERSION
+    );
+    fs::create_dir_all(out)?;
+    fs::write(out.join("CMakeLists.txt"), project)?;
+    let mut configure = Command::new("cmake");
+    configure.arg("-S").arg(out).arg("-B").arg(out.join("build"));
+    steps::command(configure.arg(format!("-DCMAKE_PREFIX_PATH={}", prefix.display())))
 }
 
 /// Flags with which `cc` takes the linker that comes with Rust, or none if there is none. GNU's linker needs
