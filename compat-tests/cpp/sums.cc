@@ -104,7 +104,7 @@ static std::uint64_t disconnect() {
     return count;
 }
 
-static void say(const std::string& tag, const rsl::Result<std::uint64_t>& result) {
+template <class T = std::uint64_t> static void say(const std::string& tag, const std::type_identity_t<rsl::Result<T>>& result) {
     static std::mutex output;
     const std::lock_guard<std::mutex> lock(output);
     if (result) {
@@ -123,6 +123,24 @@ template <class T> static Detached answer(std::string tag, rsl::Call<T> call) {
     }
 }
 
+static Detached subscribe(const Member& member, std::string tag, rsl::Position from) {
+    const auto sums = [](const Sums& state) { return state.sums; };
+    auto call = member.subscribe(from.decree == 0 ? std::nullopt : std::optional(from), sums, 1s);
+    const auto update = co_await rsl::as_result(call);
+    if (!update) co_return say(tag, update.error());
+    std::ostringstream text;
+    text << update->next.decree << ' ' << update->next.index << (update->state ? " state" : " changes");
+    if (update->state) {
+        for (std::uint64_t sum : *update->state) text << ' ' << sum;
+    }
+    for (const auto& change : update->changes) {
+        if (!change.command) continue;
+        const std::string_view command = *change.command;
+        text << ' ' << int{command.at(0)} << ' ' << Number::decode(command.substr(1, 8)) << ' ' << change.answer.value();
+    }
+    say<std::string>(tag, text.str());
+}
+
 static void begin(const Member& member, const std::string& line) {
     std::istringstream words(line);
     std::string tag, verb, rest;
@@ -138,6 +156,8 @@ static void begin(const Member& member, const std::string& line) {
         answer(tag, number == 0 ? member.write(command, 1s) : member.write_once({client, number}, command, 1s));
     } else if (verb == "read") {
         answer(tag, member.read([key = numbers[0]](const Sums& state) { return state.sums.at(key); }));
+    } else if (verb == "subscribe") {
+        subscribe(member, tag, {numbers[0], static_cast<std::uint32_t>(numbers[1])});
     } else if (verb == "run") {
         say(tag, member.progress()->run);
     } else if (verb == "lead") {

@@ -1,4 +1,4 @@
-// A ledger that is written against the interface of release 1.1.0. ../rust/main.rs describes its settings and lines.
+// A ledger whose lines ../rust/ledger.rs describes. RSL_1_5 is defined for release 1.5.0.
 #include <iostream>
 #include <map>
 #include <optional>
@@ -91,7 +91,11 @@ static std::string answer(const Member& member, const std::string& line) {
     }
     std::string word;
     words >> word;
+#ifdef RSL_1_5
     if (verb == "keyed") return std::to_string(member.write_with_key(word, std::chrono::hours(1), read_payment(words)).get());
+#else
+    if (verb == "keyed") return std::to_string(member.write_idempotent(word, line, std::chrono::hours(1), read_payment(words)).get());
+#endif
     if (verb == "once") return std::to_string(member.write_once({1, std::stoull(word)}, read_payment(words)).get());
     if (verb == "find") return member.read([word](const Ledger& ledger) { return ledger.find(word); }).get() ? "true" : "false";
     throw std::invalid_argument("no such request: " + line);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use rsl_core::replicated::Application;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::{Ledger, Payment};
+use crate::ledger::{Ledger, Payment};
 
 /// It is saved as a list of pairs. The conversion builds the index again.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -118,7 +118,7 @@ struct Report {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct State {
+pub(crate) struct State {
     balances: Balances,
     recent: Recent,
     turnover: Money,
@@ -151,7 +151,7 @@ impl Application for State {
         names.first().map_or(0, |name| self.balances.by_name[name])
     }
 
-    rsl_core::json_state!(State);
+    state_helper!(State);
 }
 
 impl Ledger for State {

@@ -1,5 +1,4 @@
-//! Three builds of a shop that removes fields as the guide of release 1.3.0 says. It is written against the
-//! interface of that release, for the release check "earlier releases".
+//! Three builds of a shop that removes fields as the guide says.
 //!
 //! | build | its change |
 //! |---|---|
@@ -7,8 +6,7 @@
 //! | 2 | It deletes `trace`, which nothing has read. The digest stays. |
 //! | 3 | It deletes `note` from orders, saved receipts and answers. That changes the digest. |
 //!
-//! The first argument is the build. The others are settings, as `NAME=VALUE`. The shop in C# takes the same
-//! arguments and lines.
+//! The shop in C# takes the same arguments and lines.
 //!
 //! | line | what it does |
 //! |---|---|
@@ -17,17 +15,13 @@
 //! | `version` | gives the version of the set |
 //! | `checkpoint` | takes a checkpoint, if this member leads |
 
-use std::io;
-use std::time::Duration;
-
-use rsl_core::replicated::{Application, Replicated, Settings, StoreResult, WriteError};
+use rsl_core::replicated::{Application, Replicated, StoreResult, WriteError};
 use serde::{Deserialize, Serialize};
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-const RETENTION: Duration = Duration::from_secs(3600);
+use crate::{RETENTION, TIMEOUT, helpers};
 
 #[derive(Serialize, Deserialize)]
-struct TracedOrder {
+pub(crate) struct TracedOrder {
     item: String,
     #[serde(default)]
     note: String,
@@ -36,19 +30,19 @@ struct TracedOrder {
 }
 
 #[derive(Serialize, Deserialize)]
-struct NotedOrder {
+pub(crate) struct NotedOrder {
     item: String,
     #[serde(default)]
     note: String,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Order {
+pub(crate) struct Order {
     item: String,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct NotedReceipt {
+pub(crate) struct NotedReceipt {
     number: usize,
     item: String,
     #[serde(default)]
@@ -56,14 +50,15 @@ struct NotedReceipt {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Receipt {
+pub(crate) struct Receipt {
     number: usize,
     item: String,
 }
 
-rsl_core::json_codec!(TracedOrder, NotedOrder, Order, NotedReceipt, Receipt);
+rsl_core::json_codec!(TracedOrder, NotedOrder, NotedReceipt, Receipt);
+rsl_core::json_codec!(Order, removed: ["note", "trace"]);
 
-trait Shop: Application + Default {
+pub(crate) trait Shop: Application {
     fn order(item: String) -> Self::Command;
     fn describe(receipt: &Self::Answer) -> String;
     fn receipts(&self) -> &[Self::Answer];
@@ -72,11 +67,12 @@ trait Shop: Application + Default {
 /// One build, which copies the fields in `keeps` from each order into its receipt.
 macro_rules! build {
     (
-        $shop:ident, version $version:literal, $order:ident { $($field:ident: $value:literal),* },
+        $shop:ident, version $version:literal, digest changed in $changed:literal,
+        $order:ident { $($field:ident: $value:literal),* },
         $receipt:ident keeps [$($kept:ident),*], removed [$($removed:literal),*]
     ) => {
         #[derive(Default, Serialize, Deserialize)]
-        struct $shop {
+        pub(crate) struct $shop {
             receipts: Vec<$receipt>,
         }
 
@@ -92,6 +88,10 @@ macro_rules! build {
 
             fn service_version(&self) -> u32 {
                 $version
+            }
+
+            fn digest_changed_in_service_version(&self) -> u32 {
+                if helpers::HAS_DIGEST_SETTING { 0 } else { $changed }
             }
 
             rsl_core::serde_state!($shop, removed: [$($removed),*]);
@@ -114,11 +114,14 @@ macro_rules! build {
 }
 
 build!(
-    First, version 1, TracedOrder { note: "gift", trace: "web" },
-    NotedReceipt keeps [item, note], removed []
+    First, version 1, digest changed in 0,
+    TracedOrder { note: "gift", trace: "web" }, NotedReceipt keeps [item, note], removed []
 );
-build!(Second, version 2, NotedOrder { note: "gift" }, NotedReceipt keeps [item, note], removed []);
-build!(Third, version 3, Order {}, Receipt keeps [item], removed ["note"]);
+build!(
+    Second, version 2, digest changed in 0,
+    NotedOrder { note: "gift" }, NotedReceipt keeps [item, note], removed []
+);
+build!(Third, version 3, digest changed in 3, Order {}, Receipt keeps [item], removed ["note"]);
 
 fn outcome(result: Result<String, WriteError>) -> String {
     match result {
@@ -129,7 +132,7 @@ fn outcome(result: Result<String, WriteError>) -> String {
     }
 }
 
-async fn answer<S: Shop>(member: &Replicated<S>, words: &[&str]) -> StoreResult<String> {
+pub(crate) async fn answer<S: Shop>(member: &Replicated<S>, words: &[&str]) -> StoreResult<String> {
     let show =
         |shop: &S| format!("[{}]", shop.receipts().iter().map(S::describe).collect::<Vec<_>>().join(", "));
     Ok(match words {
@@ -143,29 +146,4 @@ async fn answer<S: Shop>(member: &Replicated<S>, words: &[&str]) -> StoreResult<
         ["checkpoint"] => outcome(member.checkpoint().await.map(|_| "0".to_owned())),
         _ => return Err(format!("no such request: {words:?}").into()),
     })
-}
-
-async fn serve<S: Shop>(settings: Settings) -> StoreResult<()> {
-    let member = Replicated::start(settings, S::default).await?;
-    for line in io::stdin().lines() {
-        let line = line?;
-        let words: Vec<&str> = line.split(' ').collect();
-        println!("{}", answer(&member, &words).await?);
-    }
-    member.shutdown().await;
-    Ok(())
-}
-
-#[tokio::main]
-async fn main() -> StoreResult<()> {
-    tracing_subscriber::fmt().with_writer(io::stderr).init();
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let (build, settings) = arguments.split_first().ok_or("which build?")?;
-    let settings = settings.iter().filter_map(|setting| setting.split_once('='));
-    match build.as_str() {
-        "1" => serve::<First>(Settings::named(settings)?).await,
-        "2" => serve::<Second>(Settings::named(settings)?).await,
-        "3" => serve::<Third>(Settings::named(settings.chain([("digest_since_version", "3")]))?).await,
-        _ => Err("the builds are 1, 2 and 3".into()),
-    }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rsl_core::replicated::Application;
 use serde::{Deserialize, Serialize};
 
-use crate::{Ledger, Payment};
+use crate::ledger::{Ledger, Payment};
 
 #[derive(Serialize, Deserialize)]
 struct Account {
@@ -35,12 +35,12 @@ impl Account {
 struct Journal(Vec<u64>, #[serde(skip)] Option<usize>);
 
 #[derive(Serialize, Deserialize)]
-pub struct State {
+pub(crate) struct State {
     accounts: BTreeMap<String, Account>,
-    /// The names of the accounts. Only `find` depends on it.
+    /// The names of the accounts. Only `find` depends on it. `json_state!` leaves the factory's value here.
     #[serde(skip)]
     index: Option<BTreeSet<String>>,
-    // `json_state!` promises to reset a skipped field inside each of these.
+    // Both helpers reset a skipped field inside each of these.
     in_list: Vec<Account>,
     in_option: Option<Account>,
     in_box: Box<Account>,
@@ -68,7 +68,7 @@ impl Application for State {
         names.first().map_or(0, |name| self.accounts[name].balance())
     }
 
-    rsl_core::json_state!(State);
+    state_helper!(State);
 }
 
 impl Ledger for State {

@@ -18,14 +18,12 @@ use crate::base::{optimised, prerequisites};
 use crate::languages;
 use crate::packages::{dist, nuget};
 use crate::platforms::{arm, guest, macos, windows};
-use crate::suites::{dotnet, instructions, mutants, sanitize};
+use crate::suites::{dotnet, earlier, instructions, mutants, sanitize};
 
 /// Simulated clusters of each profile, without a budget.
 const SEEDS: u64 = 20_000;
 /// With these for each minute of a budget, the simulator takes about a quarter of it on two processors.
 const SEEDS_PER_MINUTE: u64 = 16;
-/// The commit whose Rust API every release of this major version still offers.
-const BASELINE: &str = "67b4d860";
 
 /// What to run, and for how long.
 #[derive(clap::Args)]
@@ -82,7 +80,7 @@ pub(crate) fn release(only: Vec<String>) -> Result<bool> {
     prerequisites::for_tests(false)?;
     let mut steps = Steps::only(only);
     steps.run("get .NET", get_dotnet);
-    crate::suites::earlier::add_steps(&mut steps);
+    earlier::add_steps(&mut steps);
     windows::add_steps(&mut steps, true);
     steps.run("managed bindings, everywhere", || Ok(Outcome::check(dotnet::run(dotnet::Args::thorough())?)));
     arm::add_steps(&mut steps);
@@ -96,12 +94,7 @@ pub(crate) fn release(only: Vec<String>) -> Result<bool> {
             prerequisites::cargo_tool("deny", "0.22.3")?.args(["check", "licenses", "bans", "sources"]),
         )
     });
-    steps.run("semver: the API of rsl-core", || {
-        let mut check = prerequisites::cargo_tool("semver-checks", "0.51.0")?;
-        // The feature `sim` is outside of the promise in docs/GUARANTEES.md.
-        check.args(["--package", "rsl-core", "--default-features", "--release-type", "minor"]);
-        steps::command(check.args(["--baseline-rev", BASELINE]))
-    });
+    steps.run("semver: the API of rsl-core", earlier::compare_rust_api);
     Ok(steps.summary())
 }
 

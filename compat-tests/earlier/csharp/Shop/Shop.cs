@@ -1,4 +1,4 @@
-// Three builds of a shop that removes fields, written against the interface of release 1.3.0. ../../rust/shop.rs describes them.
+// Three builds of a shop that removes fields. ../../rust/shop.rs describes them. RSL_1_5 is defined for release 1.5.0.
 using System.Text;
 using Rsl;
 
@@ -17,7 +17,9 @@ switch (args[0])
         await Serve<NotedOrder, NotedReceipt>();
         break;
     case "3":
+#if RSL_1_5
         settings["digest_since_version"] = "3";
+#endif
         await Serve<Order, Receipt>();
         break;
     default:
@@ -90,7 +92,7 @@ sealed record NotedOrder(string Item, string Note = "") : IOrder<NotedOrder, Not
     public NotedReceipt ToReceipt(int number) => new(number, Item, Note);
 }
 
-/// <summary>In release 1.3.0, [RemovedFields] counts only for checkpoints, so a command lacks it.</summary>
+[RemovedFields("Note", "Trace")]
 sealed record Order(string Item) : IOrder<Order, Receipt>
 {
     public static uint Build => 3;
@@ -111,10 +113,16 @@ sealed record Receipt(int Number, string Item)
     public override string ToString() => $"receipt {Number} for {Item}";
 }
 
-sealed class Shop<TOrder, TReceipt> : RecordState<List<TReceipt>>, IReplicatedState<TOrder, TReceipt>, IVersionedState<Shop<TOrder, TReceipt>, TOrder>
+sealed class Shop<TOrder, TReceipt> : RecordState<List<TReceipt>>, IReplicatedState<TOrder, TReceipt>, IChangedDigestState<Shop<TOrder, TReceipt>, TOrder>
     where TOrder : IOrder<TOrder, TReceipt>
 {
     public static uint ServiceVersion => TOrder.Build;
+
+#if RSL_1_5
+    public static uint DigestChangedInServiceVersion => 0;
+#else
+    public static uint DigestChangedInServiceVersion => TOrder.Build == 3 ? 3u : 0u;
+#endif
 
     public static uint RequiredVersion(TOrder order) => 0;
 

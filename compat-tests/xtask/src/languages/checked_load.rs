@@ -14,7 +14,7 @@ use super::member::{Failure, PAUSE, STEP_TIMEOUT};
 use super::store::{Add, KEYS};
 
 /// Logs are deleted soon, and a member that differs stops.
-const SETTINGS: [&str; 6] = [
+pub(crate) const SETTINGS: [&str; 6] = [
     "max_checkpoints=1",
     "max_logs=1",
     "max_log_len=1 MiB",
@@ -29,16 +29,16 @@ const CALLS: u64 = 15;
 
 /// How the clients call.
 #[derive(Clone, Copy)]
-pub(super) struct Load {
-    pub(super) first_writer: u16,
+pub(crate) struct Load {
+    pub(crate) first_writer: u16,
     /// Between two calls of a client.
-    pub(super) pause: Duration,
+    pub(crate) pause: Duration,
 }
 
 const LOAD: Load = Load { first_writer: 0, pause: PAUSE };
 
 /// The writers and readers of a cluster, which record their calls.
-pub(super) struct Clients<'a> {
+pub(crate) struct Clients<'a> {
     cluster: &'a Cluster<'a>,
     load: Load,
     history: &'a History,
@@ -50,7 +50,7 @@ pub(super) struct Clients<'a> {
 }
 
 impl<'a> Clients<'a> {
-    pub(super) fn new(
+    pub(crate) fn new(
         cluster: &'a Cluster<'a>,
         load: Load,
         history: &'a History,
@@ -103,7 +103,7 @@ impl<'a> Clients<'a> {
     }
 
     /// Waits until all members but one have answered more writes and more reads.
-    pub(super) fn progress(&self, without: Option<usize>) -> Result<()> {
+    pub(crate) fn progress(&self, without: Option<usize>) -> Result<()> {
         let counts = (0..3).filter(|id| Some(*id) != without).flat_map(|id| &self.answered[id]);
         let goals: Vec<_> = counts.map(|count| (count, count.load(Ordering::SeqCst) + CALLS)).collect();
         let end = Instant::now() + STEP_TIMEOUT;
@@ -116,7 +116,7 @@ impl<'a> Clients<'a> {
 
     /// Runs the clients beside these faults. Then every member reads every key, so that a lost last write
     /// shows too.
-    pub(super) fn under_load(&self, faults: impl FnOnce() -> Result<()>) -> Result<()> {
+    pub(crate) fn under_load(&self, faults: impl FnOnce() -> Result<()>) -> Result<()> {
         std::thread::scope(|scope| {
             for client in self.load.first_writer..WRITERS {
                 scope.spawn(move || self.write_all(client));
@@ -144,8 +144,12 @@ impl<'a> Clients<'a> {
         self.progress(Some(id))?;
         self.cluster.restart(id)?;
         self.progress(None)?;
+        self.copy_state(id)
+    }
 
-        println!("it stays away until it has to copy a state");
+    /// Keeps a member away until it has to copy the state of another one.
+    pub(crate) fn copy_state(&self, id: usize) -> Result<()> {
+        println!("member {id} stays away until it has to copy a state");
         for _ in 0..5 {
             self.cluster.member(id).kill()?;
             let leader = self.cluster.lead((id + 1) % 3)?;

@@ -10,10 +10,11 @@ use super::Program;
 use super::member::{Member, locked};
 
 /// Its members are killed when it is dropped.
-pub(super) struct Cluster<'a> {
-    pub(super) programs: [&'a Program; 3],
-    pub(super) directory: PathBuf,
-    pub(super) settings: &'a [&'a str],
+pub(crate) struct Cluster<'a> {
+    pub(crate) programs: [&'a Program; 3],
+    pub(crate) directory: PathBuf,
+    pub(crate) settings: &'a [&'a str],
+    hosts: [&'a str; 3],
     /// They end before their ports are given back.
     running: Mutex<Vec<Arc<Member>>>,
     ports: Vec<PortLease>,
@@ -21,14 +22,26 @@ pub(super) struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// With `restore`, each member first restores that backup.
-    pub(super) fn start(
+    pub(crate) fn start(
+        programs: [&'a Program; 3],
+        directory: &Path,
+        settings: &'a [&'a str],
+        restore: Option<&Path>,
+    ) -> Result<Cluster<'a>> {
+        Cluster::start_at(["127.0.0.1"; 3], programs, directory, settings, restore)
+    }
+
+    /// The same with these IP addresses.
+    pub(crate) fn start_at(
+        hosts: [&'a str; 3],
         programs: [&'a Program; 3],
         directory: &Path,
         settings: &'a [&'a str],
         restore: Option<&Path>,
     ) -> Result<Cluster<'a>> {
         let directory = directory.to_owned();
-        let cluster = Cluster { programs, directory, settings, running: Mutex::default(), ports: lease(3)? };
+        let cluster =
+            Cluster { programs, directory, settings, hosts, running: Mutex::default(), ports: lease(3)? };
         for id in 0..3 {
             let member = cluster.spawn(id, restore)?;
             locked(&cluster.running).push(member);
@@ -42,38 +55,40 @@ impl<'a> Cluster<'a> {
     }
 
     /// The members, as the setting `members` has them.
-    pub(super) fn list(&self) -> String {
-        let members: Vec<_> =
-            (0..).zip(&self.ports).map(|(id, port)| format!("{id}@127.0.0.1:{}", port.first())).collect();
-        members.join(",")
+    pub(crate) fn list(&self) -> String {
+        [0, 1, 2].map(|id| format!("{id}@{}", self.address_of(id))).join(",")
     }
 
-    pub(super) fn member(&self, id: usize) -> Arc<Member> {
+    pub(crate) fn address_of(&self, id: usize) -> String {
+        format!("{}:{}", self.hosts[id], self.ports[id].first())
+    }
+
+    pub(crate) fn member(&self, id: usize) -> Arc<Member> {
         Arc::clone(&locked(&self.running)[id])
     }
 
-    pub(super) fn members(&self) -> Vec<Arc<Member>> {
+    pub(crate) fn members(&self) -> Vec<Arc<Member>> {
         locked(&self.running).clone()
     }
 
-    pub(super) fn directory_of(&self, id: usize) -> PathBuf {
+    pub(crate) fn directory_of(&self, id: usize) -> PathBuf {
         self.directory.join(id.to_string())
     }
 
     /// Starts a member again, whose process has ended.
-    pub(super) fn restart(&self, id: usize) -> Result<()> {
+    pub(crate) fn restart(&self, id: usize) -> Result<()> {
         let member = self.spawn(id, None)?;
         locked(&self.running)[id] = member;
         Ok(())
     }
 
-    pub(super) fn lead(&self, id: usize) -> Result<Arc<Member>> {
+    pub(crate) fn lead(&self, id: usize) -> Result<Arc<Member>> {
         let member = self.member(id);
         member.insist(&format!("lead {id}")).map(|_| member)
     }
 
     /// Ends all members in order.
-    pub(super) fn end(&self) -> Result<()> {
+    pub(crate) fn end(&self) -> Result<()> {
         (0..3).try_for_each(|id| self.member(id).end())
     }
 }

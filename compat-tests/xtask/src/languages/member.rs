@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
+use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
@@ -14,18 +15,18 @@ use anyhow::{Context as _, Result, bail, ensure};
 use super::Program;
 
 /// What takes longer has failed.
-pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two calls of a client.
-pub(super) const PAUSE: Duration = Duration::from_millis(5);
+pub(crate) const PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// Nothing was executed.
     Refused(String),
     Unknown(String),
 }
 
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -33,7 +34,7 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 type Waiting = Mutex<Option<HashMap<u64, mpsc::Sender<String>>>>;
 
 /// It is killed when it is dropped.
-pub(super) struct Member {
+pub(crate) struct Member {
     child: Mutex<Child>,
     waiting: Arc<Waiting>,
     tags: AtomicU64,
@@ -48,7 +49,7 @@ impl Drop for Member {
 
 impl Member {
     /// `place` is the setting `members` of a founder, or the `address` of a member that joins.
-    pub(super) fn spawn(
+    pub(crate) fn spawn(
         program: &Program,
         (id, place): (usize, String),
         directory: &Path,
@@ -79,7 +80,11 @@ impl Member {
         Ok(Member { child: Mutex::new(child), waiting, tags: AtomicU64::new(0), log })
     }
 
-    pub(super) fn call(&self, line: &str) -> Result<u64, Failure> {
+    pub(crate) fn call(&self, line: &str) -> Result<u64, Failure> {
+        self.call_for(line)
+    }
+
+    fn call_for<T: FromStr>(&self, line: &str) -> Result<T, Failure> {
         let (tag, (sender, answer)) = (self.tags.fetch_add(1, Ordering::Relaxed), mpsc::channel());
         let ended = || "the process has ended".to_owned();
         locked(&self.waiting).as_mut().ok_or_else(|| Failure::Refused(ended()))?.insert(tag, sender);
@@ -96,10 +101,15 @@ impl Member {
     }
 
     /// Repeats a call until it succeeds.
-    pub(super) fn insist(&self, line: &str) -> Result<u64> {
+    pub(crate) fn insist(&self, line: &str) -> Result<u64> {
+        self.insist_for(line)
+    }
+
+    /// The same for a call with another value than a number.
+    pub(crate) fn insist_for<T: FromStr>(&self, line: &str) -> Result<T> {
         let end = Instant::now() + STEP_TIMEOUT;
         loop {
-            match self.call(line) {
+            match self.call_for(line) {
                 Ok(value) => return Ok(value),
                 Err(Failure::Refused(why) | Failure::Unknown(why))
                     if Instant::now() > end || self.has_ended() =>
@@ -112,16 +122,16 @@ impl Member {
     }
 
     /// Where Linux describes the process.
-    pub(super) fn process_directory(&self) -> PathBuf {
+    pub(crate) fn process_directory(&self) -> PathBuf {
         format!("/proc/{}", locked(&self.child).id()).into()
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         locked(&self.waiting).is_none()
     }
 
     /// Fails if it has ended by itself, as it does at a finding of a sanitizer.
-    pub(super) fn kill(&self) -> Result<()> {
+    pub(crate) fn kill(&self) -> Result<()> {
         let mut child = locked(&self.child);
         let ended = child.try_wait()?;
         child.kill().and_then(|()| child.wait())?;
@@ -130,7 +140,7 @@ impl Member {
     }
 
     /// Ends it in order. A leak shows only then.
-    pub(super) fn end(&self) -> Result<()> {
+    pub(crate) fn end(&self) -> Result<()> {
         drop(locked(&self.child).stdin.take());
         let end = Instant::now() + STEP_TIMEOUT;
         while !self.has_ended() {

@@ -15,17 +15,18 @@
 //! | `load TASKS MILLISECONDS` | awaited writes of 100 bytes per second |
 //! | `cancel`, in Rust and C++: begins one call of each kind, and gives it up | 0 |
 //! | `disconnect`, in C++: breaks the connections of its own process | their number |
+//! | `subscribe DECREE INDEX`, in C++, from the state if the decree is 0 | the next position, and then `state` with the sums, or `changes` with the key, amount and answer of each |
 //! | `members LIST`, in Rust | 0 |
 //!
 //! It answers with the tag and `ok VALUE`, `refused WHY` if nothing was executed, or `unknown WHY`.
 
 mod ageing;
-mod checked_load;
-mod cluster;
+pub(crate) mod checked_load;
+pub(crate) mod cluster;
 #[path = "../../../../rsl-core/tests/checked_load/history.rs"]
-mod history;
+pub(crate) mod history;
 mod large;
-mod member;
+pub(crate) mod member;
 mod speed;
 pub(crate) mod workload;
 
@@ -44,7 +45,7 @@ use crate::base::sources::root;
 use crate::base::steps::{Outcome, Steps};
 
 /// What the history needs to know of the application.
-mod store {
+pub(crate) mod store {
     pub(crate) const KEYS: u8 = 4;
 
     #[derive(Clone, Copy, Debug)]
@@ -55,10 +56,10 @@ mod store {
 }
 
 /// How the member of one language is started.
-struct Program {
-    language: &'static str,
-    words: Vec<OsString>,
-    variables: Vec<(OsString, OsString)>,
+pub(crate) struct Program {
+    pub(crate) language: &'static str,
+    pub(crate) words: Vec<OsString>,
+    pub(crate) variables: Vec<(OsString, OsString)>,
 }
 
 impl Program {

@@ -1,4 +1,4 @@
-//! An archive that an earlier `rsl` has begun, and that this one continues and restores.
+//! An archive that the `rsl` of 1.5.0 has begun, and that this one continues and restores.
 //!
 //! Each restore ends before a round. The restored set plays that round, and must answer as the original did.
 
@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::releases::{CURRENT, Release};
-use super::rust_build;
+use super::releases::Release::{self, Current, Previous};
 use super::services::{CONVERSIONS, member_list};
 use super::set::{self, Exchange, Program, Set};
 
@@ -39,11 +38,9 @@ impl Cut {
     }
 }
 
-pub(super) fn run(old: Release) -> Result<Vec<Restore>> {
-    let on_old = CONVERSIONS.build(old, old)?;
-    let on_new = CONVERSIONS.build(old, CURRENT)?;
-    rust_build::build_tool(old)?;
-    rust_build::build_tool(CURRENT)?;
+pub(super) fn run() -> Result<Vec<Restore>> {
+    let on_old = CONVERSIONS.build(Previous)?;
+    let on_new = CONVERSIONS.build(Current)?;
     set::attempt(|files| {
         let archive = files.join("archive");
         let cuts = fill(&archive, &files.join("original"), &on_old, &on_new)?;
@@ -55,13 +52,12 @@ pub(super) fn run(old: Release) -> Result<Vec<Restore>> {
     })
 }
 
-/// Archives a set before and after the upgrade of its library. The only base is that of the earlier tool.
+/// Archives a set before and after the upgrade of its library. The only base is that of the old tool.
 fn fill(archive: &Path, files: &Path, old: &Program, new: &Program) -> Result<[Cut; 3]> {
     let mut set = Set::new(&CONVERSIONS, files)?;
     let addresses: Vec<_> = set.ports().iter().map(|port| format!("127.0.0.1:{port}")).collect();
-    let catch_up = |release: Release| {
-        output(rust_build::tool(release).args(["archive", "--once"]).args(&addresses).arg(archive))
-    };
+    let catch_up =
+        |release: Release| output(release.tool().args(["archive", "--once"]).args(&addresses).arg(archive));
     set.start_all(old)?;
     set.play_round_and_checkpoint("at the start")?;
     catch_up(old.library)?;
@@ -72,11 +68,11 @@ fn fill(archive: &Path, files: &Path, old: &Program, new: &Program) -> Result<[C
     catch_up(old.library)?;
 
     set.roll(new, "upgrade")?;
-    catch_up(CURRENT)?;
+    catch_up(Current)?;
     let at_end = Cut::before_round(&mut set, "restore of everything", None)?;
 
     // After a gap, a new base would hide whether the two parts fit together.
-    let faults = output(rust_build::tool(CURRENT).arg("verify").arg(archive))?;
+    let faults = output(Current.tool().arg("verify").arg(archive))?;
     ensure!(faults.is_empty(), "`rsl verify` says: {faults}");
     at_position.until = Some(position_of_round(archive, at_position.next_round)?);
     Ok([at_time, at_position, at_end])
@@ -92,7 +88,7 @@ fn quiet_second() -> Result<String> {
 
 /// The first command of a round that changes the ledger is the only one with the name of that round.
 fn position_of_round(archive: &Path, round: usize) -> Result<String> {
-    let commands = output(rust_build::tool(CURRENT).args(["inspect", "--commands"]).arg(archive))?;
+    let commands = output(Current.tool().args(["inspect", "--commands"]).arg(archive))?;
     let line = commands.lines().find(|line| line.contains(&format!("name{round}")));
     let position = line.and_then(|line| line.split_whitespace().next());
     Ok(position.with_context(|| format!("round {round} is not among these commands: {commands}"))?.to_owned())
@@ -101,7 +97,7 @@ fn position_of_round(archive: &Path, round: usize) -> Result<String> {
 fn restore(archive: &Path, files: &Path, cut: &Cut, program: &Program) -> Result<Vec<Exchange>> {
     let mut set = Set::new(&CONVERSIONS, files)?;
     for index in 0..CONVERSIONS.members {
-        let mut tool = rust_build::tool(CURRENT);
+        let mut tool = Current.tool();
         tool.arg("restore").arg(archive).args(["--members", &member_list(&set.ports())]);
         tool.args(["--id", &(index + 1).to_string(), "--into"]).arg(set.files_of(index).join("data"));
         output(tool.args(cut.until.iter().flat_map(|until| ["--until", until])))?;
@@ -112,7 +108,7 @@ fn restore(archive: &Path, files: &Path, cut: &Cut, program: &Program) -> Result
     Ok(set.exchanges)
 }
 
-fn output(command: &mut Command) -> Result<String> {
+pub(super) fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("{command:?}"))?;
     let [text, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     ensure!(output.status.success(), "{command:?} ended with {}\n{text}{errors}", output.status);

@@ -22,7 +22,7 @@ pub(super) fn run(service: &Service, old: &Program, new: &Program) -> Result<Vec
         }
         Ok(set.exchanges)
     });
-    exchanges.with_context(|| format!("from {} to {} and back", old.library.name, new.library.name))
+    exchanges.with_context(|| format!("from {} to {} and back", old.library, new.library))
 }
 
 fn begin(set: &mut Set<'_>, service: &Service, program: &Program) -> Result<()> {
@@ -56,7 +56,7 @@ fn roll_out_next_build(set: &mut Set<'_>, program: &Program) -> Result<()> {
 /// Follows "Upgrade your service" in `docs/SERVICES.md`. The library changes during the hold, so build 1
 /// comes back with the checkpoint and the logs that both libraries have kept for it.
 fn hold_and_take_back(set: &mut Set<'_>, first: &Program, second: &Program) -> Result<()> {
-    let stage = |step: &str| format!("hold that {} begins, {step}", first.library.name);
+    let stage = |step: &str| format!("hold that {} begins, {step}", first.library);
     set.play_round_and_checkpoint(&stage("before it"))?;
     (set.build, set.held_version) = (2, Some(1));
     for (program, step) in [(first, "build 2"), (second, "other library")] {

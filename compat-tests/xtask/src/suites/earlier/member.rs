@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -21,10 +21,6 @@ const REFUSALS: [&str; 6] =
     ["refused", "not done", "too old", "RSLNotPrimary", "not the leader", "no leader has taken"];
 /// How the lines begin with which a program says that it does not know whether a request was executed.
 const DOUBTS: [&str; 3] = ["perhaps done", "not known", "the outcome is unknown"];
-
-/// The beginning of a request that the program does not get. It asks whether the log of this process has the
-/// rest of the request.
-const LOG_HAS: &str = "log has ";
 
 /// How a program takes requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,9 +61,6 @@ pub(super) struct Member {
     process: Sample,
     interface: Interface,
     http_port: u16,
-    log: PathBuf,
-    /// The length that earlier processes have given the log.
-    log_start: usize,
 }
 
 impl Member {
@@ -79,13 +72,10 @@ impl Member {
         http_port: u16,
     ) -> Result<Member> {
         fs::create_dir_all(directory)?;
-        let log = directory.join("stderr.txt");
-        let file = File::options().create(true).append(true).open(&log)?;
-        let log_start = file.metadata()?.len().try_into()?;
-        command.stderr(file);
+        command.stderr(File::options().create(true).append(true).open(directory.join("stderr.txt"))?);
         // Cargo names its own directories there, where another librsl.so may be.
         command.current_dir(directory).env_remove("LD_LIBRARY_PATH");
-        Ok(Member { process: Sample::start(&mut command)?, interface, http_port, log, log_start })
+        Ok(Member { process: Sample::start(&mut command)?, interface, http_port })
     }
 
     /// Ends it in order, as an operator does.
@@ -97,12 +87,6 @@ impl Member {
     }
 
     pub(super) fn ask(&mut self, request: &str) -> Result<Reply> {
-        if let Some(words) = request.strip_prefix(LOG_HAS) {
-            let log = fs::read(&self.log)?;
-            return Ok(Reply::Answer(
-                String::from_utf8_lossy(&log[self.log_start..]).contains(words).to_string(),
-            ));
-        }
         match self.interface {
             Interface::Console => {
                 self.process.say(request)?;

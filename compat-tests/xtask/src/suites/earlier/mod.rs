@@ -1,28 +1,34 @@
-//! The release check "earlier releases": a program gives the same answers with this library as with its own.
+//! The check against release 1.5.0: a program gives the same answers with this library as with that one.
 //!
-//! For each service and each earlier release, three sets go through the same [`course`] with the same
-//! requests. The first has only the earlier library, and its answers are the reference. The second has only
-//! this library. The third is upgraded from the earlier library to this one, and goes back.
+//! For each service, three sets go through the same [`course`] with the same requests. The first has only
+//! 1.5.0, and its answers are the reference. The second has only this library. The third is upgraded from
+//! 1.5.0 to this library, and goes back.
 //!
-//! Sets that are restored from an [`archive`] of an earlier release are compared with their original.
+//! Sets that are restored from an [`archive`] of 1.5.0 are compared with their original. One more set is
+//! upgraded [`under_load`], while an operator works on it.
 
 mod archive;
 mod course;
 mod expected;
 mod member;
+mod network;
 mod other_builds;
-mod overload;
 mod releases;
-mod rust_build;
+mod rust_api;
+mod rust_examples;
 mod services;
 mod set;
+mod subscription;
+mod under_load;
 
 use std::thread;
 
 use anyhow::{Result, ensure};
 
-use self::expected::{Expected, REORDERED_COMMAND, STALE_INDEX};
-use self::releases::{CURRENT, EARLIER, Release, V1_1, V1_2, V1_4};
+use self::expected::{Expected, FRESH_INDEX, REORDERED_REQUEST};
+use self::network::Security;
+use self::releases::Release::{Current, Previous};
+pub(crate) use self::rust_api::compare_rust_api;
 use self::services::{SKIPPED_FIELDS, Service};
 use self::set::{Exchange, Program};
 use crate::base::steps::{Outcome, Steps};
@@ -47,56 +53,53 @@ impl Comparison {
     }
 }
 
-/// One step for each release and service, one for each release that has archives, and one which shows that
-/// the check finds the fault of 1.2.0.
+/// The names of the steps begin with "from 1.5.0".
 pub(crate) fn add_steps(steps: &mut Steps) {
-    steps.run("earlier releases: the fault of 1.2.0 is found", find_known_fault);
-    for release in EARLIER {
-        for service in services::ALL.iter().filter(|service| release.is_at_least(service.since)) {
-            let name = format!("earlier releases, {}: {}", release.name, service.name);
-            steps.run(&name, || check(service, release));
-        }
-        if release.is_at_least(V1_4) {
-            let name = format!("earlier releases, {}: Rust archive", release.name);
-            steps.run(&name, || check_archive(release));
-        }
+    let name = |step: &str| format!("from {Previous}: {step}");
+    for (step, security) in [("under load, plain", Security::Plain), ("under load, TLS", Security::Tls)] {
+        steps.run(&name(step), || under_load::run(security).map(|()| Outcome::check(true)));
     }
+    steps.run(&name("control"), find_known_fault);
+    for service in &services::ALL {
+        steps.run(&name(service.name), || check(service));
+    }
+    steps.run(&name("Rust archive"), check_archive);
 }
 
-/// The control: between 1.1.0 and 1.2.0, the check must fail unless the stale index is expected.
+/// The control: the check must fail at the stale index of `json_state!`, unless it expects that difference.
 fn find_known_fault() -> Result<Outcome> {
     let mut outcome = Outcome::none();
-    for comparison in compare(&SKIPPED_FIELDS, V1_1, V1_2)? {
-        let passes = judge(&comparison, &[REORDERED_COMMAND]);
-        let has_stale_index =
-            comparison.differences.iter().any(|difference| STALE_INDEX.covers(&difference.exchange));
-        outcome = outcome.and(Outcome::check(!passes && has_stale_index));
+    for comparison in compare(&SKIPPED_FIELDS)? {
+        let passes = judge(&comparison, &[REORDERED_REQUEST]);
+        let is_found =
+            comparison.differences.iter().any(|difference| FRESH_INDEX.covers(&difference.exchange));
+        outcome = outcome.and(Outcome::check(!passes && is_found));
     }
     Ok(outcome)
 }
 
-fn check(service: &Service, release: Release) -> Result<Outcome> {
+fn check(service: &Service) -> Result<Outcome> {
     let mut outcome = Outcome::none();
-    let expected = Expected::of(service, release);
-    for comparison in compare(service, release, CURRENT)? {
+    let expected = Expected::of(service);
+    for comparison in compare(service)? {
         outcome = outcome.and(Outcome::check(judge(&comparison, &expected)));
     }
     Ok(outcome)
 }
 
-fn check_archive(release: Release) -> Result<Outcome> {
+fn check_archive() -> Result<Outcome> {
     let mut outcome = Outcome::none();
-    for restore in archive::run(release)? {
+    for restore in archive::run()? {
         let comparison = Comparison::new(restore.name.to_owned(), &restore.original, restore.restored)?;
         outcome = outcome.and(Outcome::check(judge(&comparison, &[])));
     }
     Ok(outcome)
 }
 
-/// Runs the three sets for the service of the release `old`, beside each other.
-fn compare(service: &Service, old: Release, new: Release) -> Result<[Comparison; 2]> {
-    let on_old = service.build(old, old)?;
-    let on_new = service.build(old, new)?;
+/// Runs the three sets beside each other.
+fn compare(service: &Service) -> Result<[Comparison; 2]> {
+    let on_old = service.build(Previous)?;
+    let on_new = service.build(Current)?;
     let sets: [(&Program, &Program); 3] = [(&on_old, &on_old), (&on_new, &on_new), (&on_old, &on_new)];
     let [reference, only_new, upgraded] = thread::scope(|scope| {
         let threads = sets.map(|(first, second)| scope.spawn(move || course::run(service, first, second)));
@@ -104,8 +107,8 @@ fn compare(service: &Service, old: Release, new: Release) -> Result<[Comparison;
     });
     let reference = reference?;
     Ok([
-        Comparison::new(format!("{} in place of {}", new.name, old.name), &reference, only_new?)?,
-        Comparison::new(format!("from {} to {} and back", old.name, new.name), &reference, upgraded?)?,
+        Comparison::new(format!("{Current} in place of {Previous}"), &reference, only_new?)?,
+        Comparison::new(format!("from {Previous} to {Current} and back"), &reference, upgraded?)?,
     ])
 }
 
@@ -134,11 +137,9 @@ fn judge(comparison: &Comparison, expected: &[Expected]) -> bool {
         }
     }
     for Difference { exchange, reference_answer: reference } in differences {
-        let Exchange { stage, request, answer, library, .. } = exchange;
-        if expected.iter().any(|expected| expected.is_chance(exchange, reference)) {
-            println!("  {stage}: {} itself varies, and gives `{answer}`", library.name);
-        } else if !expected.iter().any(|expected| expected.covers(exchange)) {
-            println!("  {stage}: `{request}` at {} gives `{answer}`, and not `{reference}`", library.name);
+        let Exchange { stage, request, answer, library } = exchange;
+        if !expected.iter().any(|expected| expected.covers(exchange)) {
+            println!("  {stage}: `{request}` at {library} gives `{answer}`, and not `{reference}`");
             is_sound = false;
         }
     }
@@ -147,7 +148,7 @@ fn judge(comparison: &Comparison, expected: &[Expected]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::expected::{BUSY_BESIDE_IMPORT, NONE_IS_REFUSED};
+    use super::releases::Release;
     use super::*;
 
     fn comparison(answers: &[(&str, &str, Release)]) -> Comparison {
@@ -156,39 +157,21 @@ mod tests {
             request: request.to_owned(),
             answer: answer.to_owned(),
             library,
-            build: 1,
         };
         let reference: Vec<_> =
-            answers.iter().map(|(request, ..)| exchange(&(request, "true", V1_1))).collect();
+            answers.iter().map(|(request, ..)| exchange(&(request, "false", Previous))).collect();
         let differences = differences(&reference, answers.iter().map(exchange).collect());
         Comparison { set: String::new(), answers: answers.len(), differences }
     }
 
     #[test]
     fn only_the_expected_difference_passes_and_it_must_be_there() {
-        let expected = [STALE_INDEX];
-        let stale = ("find early", "false", CURRENT);
-        assert!(judge(&comparison(&[stale, ("show", "true", CURRENT)]), &expected));
-        assert!(!judge(&comparison(&[stale]), &[]));
-        assert!(!judge(&comparison(&[("find early", "true", CURRENT)]), &expected));
-        assert!(!judge(&comparison(&[stale, ("show", "false", CURRENT)]), &expected));
-        assert!(!judge(&comparison(&[stale, ("find early", "false", V1_1)]), &expected));
-    }
-
-    #[test]
-    fn only_the_earlier_release_may_vary_and_that_is_not_the_expected_difference() {
-        let passes = |answers: &[(&str, &str, Release)]| {
-            let mut comparison = comparison(answers);
-            for difference in &mut comparison.differences {
-                difference.reference_answer = "some writes are Busy".to_owned();
-            }
-            judge(&comparison, &[BUSY_BESIDE_IMPORT])
-        };
-        let cured = ("users", NONE_IS_REFUSED, CURRENT);
-        let lucky = ("users", NONE_IS_REFUSED, V1_4);
-        assert!(passes(&[cured, lucky]));
-        assert!(!passes(&[lucky]));
-        assert!(!passes(&[cured, ("users", "no write is answered", V1_4)]));
-        assert!(!passes(&[cured, ("users", "some writes are Busy", CURRENT)]));
+        let expected = [FRESH_INDEX];
+        let fresh = ("find early", "true", Current);
+        assert!(judge(&comparison(&[fresh, ("show", "false", Current)]), &expected));
+        assert!(!judge(&comparison(&[fresh]), &[]));
+        assert!(!judge(&comparison(&[("find early", "false", Current)]), &expected));
+        assert!(!judge(&comparison(&[fresh, ("show", "true", Current)]), &expected));
+        assert!(!judge(&comparison(&[fresh, ("find early", "true", Previous)]), &expected));
     }
 }

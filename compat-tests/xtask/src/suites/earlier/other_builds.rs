@@ -1,6 +1,6 @@
 //! Builds a program in C, C++ or C# with the headers or the bindings of one release.
 //!
-//! Warnings are no errors here, because a later release may deprecate what an earlier sample uses.
+//! Warnings are no errors here, because this library may deprecate what a sample of 1.5.0 uses.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,6 @@ use compat_support::managed::Sdk;
 use compat_support::native::{self, Language, root};
 
 use super::releases::Release;
-use super::rust_build;
 
 /// What to build, and for which library.
 #[derive(Clone, Copy)]
@@ -24,17 +23,18 @@ pub(super) struct Build<'a> {
 }
 
 impl Build<'_> {
-    /// C or C++, by the name of the file.
+    /// C or C++, by the name of the file. The program uses the `librsl.so` that lies beside it.
     pub(super) fn native(self) -> Result<Command> {
         let is_c = self.source.extension().is_some_and(|extension| extension == "c");
         let (language, standard) =
-            if is_c { (Language::C, "-std=c11") } else { (Language::Cpp(17), "-std=c++17") };
+            if is_c { (Language::C, "-std=c11") } else { (Language::Cpp(20), "-std=c++20") };
         let program = self.output.join("program");
         let mut compiler = Command::new(language.compilers().swap_remove(0));
         compiler.arg(standard).arg("-I").arg(self.library.sources().join("include"));
+        compiler.args(self.symbol().map(|symbol| format!("-D{symbol}")));
         compiler.arg(self.source).arg("-o").arg(&program);
         compiler.arg("-L").arg(self.output).args(["-Wl,-rpath,$ORIGIN", "-lrsl", "-lpthread"]);
-        self.add_native_library()?;
+        self.library.link_library(self.output)?;
         native::run(&mut compiler)?;
         Ok(Command::new(program))
     }
@@ -53,7 +53,7 @@ impl Build<'_> {
         };
         native::run(mcs(&self.bindings("ManagedRSLib"), &bindings).arg("-target:library"))?;
         native::run(mcs(self.source, &program).arg(format!("-r:{}", bindings.display())))?;
-        self.add_native_library()?;
+        self.library.link_library(self.output)?;
         let mut mono = Command::new("mono");
         mono.arg(program);
         Ok(mono)
@@ -70,7 +70,7 @@ impl Build<'_> {
         build.arg(format!("-p:RslOutput={}/dotnet/", self.library.output().display()));
         build.arg(format!("-p:RestoreConfigFile={}", package_sources.display()));
         native::run(build.arg("-o").arg(self.output.join("bin")))?;
-        rust_build::link(&self.native_library(), &self.output.join("bin"))?;
+        self.library.link_library(&self.output.join("bin"))?;
         let mut dotnet = sdk.dotnet();
         dotnet.arg(self.output.join("bin/Program.dll"));
         Ok(dotnet)
@@ -84,6 +84,7 @@ impl Build<'_> {
     <Nullable>enable</Nullable>
     <ImplicitUsings>enable</ImplicitUsings>
     <UseAppHost>false</UseAppHost>
+    <DefineConstants>{}</DefineConstants>
   </PropertyGroup>
   <ItemGroup>
     <Compile Include="{}/*.cs" />
@@ -91,20 +92,18 @@ impl Build<'_> {
   </ItemGroup>
 </Project>
 "#,
+            self.symbol().unwrap_or_default(),
             self.source.display(),
             self.bindings("Replicated/Library/Rsl.Replicated.csproj").display()
         )
     }
 
+    /// With this symbol, a program takes the helpers that only 1.5.0 has.
+    fn symbol(self) -> Option<&'static str> {
+        (self.library == Release::Previous).then_some("RSL_1_5")
+    }
+
     fn bindings(self, path: &str) -> PathBuf {
         self.library.sources().join("csharp-bindings").join(path)
-    }
-
-    fn native_library(self) -> PathBuf {
-        self.library.output().join("librsl.so")
-    }
-
-    fn add_native_library(self) -> Result<()> {
-        rust_build::link(&self.native_library(), self.output)
     }
 }

@@ -8,16 +8,16 @@ use compat_support::native::root;
 
 use super::member::Interface;
 use super::other_builds::Build;
-use super::releases::{Release, V1_1, V1_3, V1_4};
+use super::releases::Release;
+use super::rust_examples;
 use super::set::Program;
-use super::{overload, rust_build};
 
 /// Where the code of a service is. A path is below the top of the sources.
 #[derive(Clone, Copy)]
 enum Code {
     RustExample(&'static str),
-    /// The name of a program in `compat-tests/earlier/rust`, and its first arguments.
-    OwnRust(&'static str, &'static [&'static str]),
+    /// The program in `compat-tests/earlier/rust`, with its first arguments.
+    OwnRust(&'static [&'static str]),
     Native(&'static str),
     Mono(&'static str),
     Dotnet(&'static str),
@@ -63,10 +63,8 @@ pub(super) enum Builds {
 pub(super) struct Service {
     pub(super) name: &'static str,
     code: Code,
-    /// Whether each release has its own copy of the code. Otherwise the code is in the working tree.
+    /// Whether the code is that of 1.5.0, for both libraries. Otherwise it is in the working tree.
     is_sample: bool,
-    /// The first release that can build it.
-    pub(super) since: Release,
     pub(super) builds: Builds,
     /// Whether it uses the callbacks, and so has the slow elections of the legacy library.
     is_ported: bool,
@@ -87,21 +85,20 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Builds the code that the release `examples` has, against `library`.
-    pub(super) fn build(&self, examples: Release, library: Release) -> Result<Program> {
-        rust_build::build(library)?;
+    /// Builds it against `library`.
+    pub(super) fn build(&self, library: Release) -> Result<Program> {
+        library.build()?;
         let build_with = |path: &str, compile: fn(Build<'_>) -> Result<Command>| {
-            let top = if self.is_sample { examples.sources() } else { root().to_owned() };
-            let name =
-                format!("{}-{}", self.name, examples.name).replace('#', "sharp").replace([' ', ','], "-");
+            let top = if self.is_sample { Release::Previous.sources() } else { root().to_owned() };
+            let name = self.name.replace('#', "sharp").replace(' ', "-");
             let output = library.output().join(name);
             fs::create_dir_all(&output)?;
             compile(Build { source: &top.join(path), library, output: &output })
         };
         let command = match self.code {
-            Code::RustExample(name) => rust_build::example(name, examples, library),
-            Code::OwnRust(name, arguments) => {
-                let mut program = rust_build::own_program(name, library);
+            Code::RustExample(name) => rust_examples::build(name, library)?,
+            Code::OwnRust(arguments) => {
+                let mut program = library.rust_services();
                 program.args(arguments);
                 program
             }
@@ -152,7 +149,6 @@ const SAMPLE: Service = Service {
     name: "",
     code: Code::RustExample(""),
     is_sample: true,
-    since: V1_1,
     builds: Builds::One,
     is_ported: false,
     members: 3,
@@ -184,29 +180,15 @@ const LEDGER: Service = Service {
     ..SAMPLE
 };
 
-const OVERLOADED: Service = Service {
-    since: V1_3,
-    // Otherwise a leader whose `apply` stalls hands over, which hides the outcome of writes.
-    arguments: "directory=data id={id} members={members} watch_execution=off",
-    // Two members are overloaded in turn, so in a mixed set both libraries are.
-    writes: |round| [1, 2].map(|turn| format!("overload {}", 100 * (2 * round + turn))).into(),
-    reads: &["show"],
-    probe: Some("show"),
-    comparable: overload::comparable,
-    ..LEDGER
-};
-
 /// Repeats the first write. The first checkpoint stores its answer, which so keeps the fields of build 1.
-pub(super) const FIRST_ORDER_AGAIN: &str = "buy key0.0 item0";
-pub(super) const LOG_HAS_DROPPED_VALUE: &str = "log has no field for";
+const FIRST_ORDER_AGAIN: &str = "buy key0.0 item0";
 
 const SHOP: Service = Service {
-    since: V1_3,
     builds: Builds::UpTo(3),
     arguments: "{build} directory=data id={id} members={members}",
     // Each member takes a write, so during a rollout each build reads the commands of the other.
     writes: |round| (0..3).map(|turn| format!("buy key{round}.{turn} item{turn}")).collect(),
-    reads: &["show", FIRST_ORDER_AGAIN, LOG_HAS_DROPPED_VALUE],
+    reads: &["show", FIRST_ORDER_AGAIN],
     probe: Some("show"),
     ..LEDGER
 };
@@ -218,14 +200,11 @@ const HTTP_STORE: Service = Service {
     ..SAMPLE
 };
 
-pub(super) const SKIPPED_FIELDS: Service = Service {
-    name: "Rust ledger with skipped fields",
-    code: Code::OwnRust("ledger", &["skipped"]),
-    ..LEDGER
-};
+pub(super) const SKIPPED_FIELDS: Service =
+    Service { name: "Rust ledger with skipped fields", code: Code::OwnRust(&["skipped"]), ..LEDGER };
 
 pub(super) const CONVERSIONS: Service =
-    Service { name: "Rust ledger with conversions", code: Code::OwnRust("ledger", &["converted"]), ..LEDGER };
+    Service { name: "Rust ledger with conversions", code: Code::OwnRust(&["converted"]), ..LEDGER };
 
 pub(super) const CSHARP_LEDGER: Service = Service {
     name: "C# ledger",
@@ -234,46 +213,14 @@ pub(super) const CSHARP_LEDGER: Service = Service {
     ..LEDGER
 };
 
-pub(super) const RUST_OVERLOADED: Service =
-    Service { name: "Rust overloaded", code: Code::OwnRust("overloaded", &[]), ..OVERLOADED };
+const RUST_SHOP: Service = Service { name: "Rust shop", code: Code::OwnRust(&[]), ..SHOP };
 
-pub(super) const CPP_OVERLOADED: Service = Service {
-    name: "C++ overloaded",
-    code: Code::Native("compat-tests/earlier/cpp/overloaded.cc"),
-    ..OVERLOADED
-};
-
-pub(super) const CSHARP_OVERLOADED: Service = Service {
-    name: "C# overloaded",
-    code: Code::Dotnet("compat-tests/earlier/csharp/Overloaded"),
-    ..OVERLOADED
-};
-
-pub(super) const IMPORT: Service = Service {
-    name: "Rust import",
-    code: Code::OwnRust("import", &[]),
-    since: V1_3,
-    writes: |_| ["begin import", "users", "end import"].map(str::to_owned).into(),
-    // The number of commands depends on the speed, so only the members of one set must agree on it.
-    reads: &[],
-    probe: Some("show"),
-    ..LEDGER
-};
-
-pub(super) const RUST_SHOP: Service = Service { name: "Rust shop", code: Code::OwnRust("shop", &[]), ..SHOP };
-
-pub(super) const CSHARP_SHOP: Service =
-    Service { name: "C# shop", code: Code::Dotnet("compat-tests/earlier/csharp/Shop"), ..SHOP };
-
-pub(super) const ALL: [Service; 23] = [
+pub(super) const ALL: [Service; 19] = [
     SKIPPED_FIELDS,
     CONVERSIONS,
-    RUST_OVERLOADED,
-    IMPORT,
     RUST_SHOP,
     Service {
         name: "Rust shop with a held version",
-        since: V1_4,
         builds: Builds::SecondIsHeld,
         // With these limits, only the hold keeps the files that build 1 needs.
         arguments: "{build} directory=data id={id} members={members} max_checkpoints=1 max_logs=1",
@@ -326,7 +273,6 @@ pub(super) const ALL: [Service; 23] = [
         ..COUNTER
     },
     Service { name: "C++ ledger", code: Code::Native("compat-tests/earlier/cpp/ledger.cc"), ..LEDGER },
-    CPP_OVERLOADED,
     Service {
         name: "C++ store",
         code: Code::Native("compat-tests/cpp/samples/replicated/store.cc"),
@@ -362,8 +308,7 @@ pub(super) const ALL: [Service; 23] = [
         ..COUNTER
     },
     CSHARP_LEDGER,
-    CSHARP_OVERLOADED,
-    CSHARP_SHOP,
+    Service { name: "C# shop", code: Code::Dotnet("compat-tests/earlier/csharp/Shop"), ..SHOP },
     Service {
         name: "C# KeyValue over HTTP",
         code: Code::Dotnet("csharp-bindings/Replicated/Samples/KeyValue"),

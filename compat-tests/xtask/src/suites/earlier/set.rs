@@ -43,8 +43,6 @@ pub(super) struct Exchange {
     pub(super) answer: String,
     /// The library of the member that has answered.
     pub(super) library: Release,
-    /// The build of the service at that member.
-    pub(super) build: u32,
 }
 
 /// A correct set may lose its leader during a write. The later answers then cannot be compared.
@@ -77,7 +75,6 @@ pub(super) fn attempt<T>(course: impl Fn(&Path) -> Result<T>) -> Result<T> {
 struct Running {
     member: Member,
     library: Release,
-    build: u32,
 }
 
 pub(super) struct Set<'a> {
@@ -158,7 +155,7 @@ impl<'a> Set<'a> {
         command.args(self.held_version.map(|version| format!("max_set_version={version}")));
         command.envs(self.service.variables());
         let member = Member::start(command, &self.files_of(index), self.service.interface, http_port)?;
-        self.members.insert(index, Running { member, library: program.library, build: self.build });
+        self.members.insert(index, Running { member, library: program.library });
         Ok(())
     }
 
@@ -198,7 +195,6 @@ impl<'a> Set<'a> {
             request: request.to_owned(),
             answer: (self.service.comparable)(answer),
             library: self.members[index].library,
-            build: self.members[index].build,
         });
     }
 
