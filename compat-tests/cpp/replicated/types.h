@@ -222,9 +222,10 @@ struct Pantry {
 };
 
 // rsl-core/tests/directories/README.md says how the directory was made [V7-61].
-inline void kept_directory() {
-    fs::copy(fs::path(__FILE__).parent_path() / "../../../rsl-core/tests/directories/serialize", scratch / "1");
-    const auto member = rsl::Replicated<Pantry>::start(founder(1, 1, ".")).value();
+inline void open_kept(const char* name) {
+    fs::create_directory(scratch / name);
+    fs::copy(fs::path(__FILE__).parent_path() / "../../../rsl-core/tests/directories" / name, scratch / name / "1");
+    const auto member = rsl::Replicated<Pantry>::start(founder(1, 1, name)).value();
     member.ready().get();
     Basket basket;
     basket.items.reserve(1000);
@@ -234,4 +235,9 @@ inline void kept_directory() {
     FAILS(OtherCommand, "", member.write_idempotent("logged", "", 1h, Basket{{"tea"}}));
     member.checkpoint().get();
     CHECK(member.health()->is_ready && member.read([](const Pantry& pantry) { return pantry.stock.at("tea"); }).get() == 2);
+}
+
+inline void kept_directories() {
+    open_kept("serialize");
+    open_kept("serialize-1.5");
 }

@@ -74,7 +74,7 @@ tests! {
     usual_types_and_their_changes_work: "types",
     a_saved_copy_sees_no_later_command: "copies",
     the_deepest_state_fits_the_stack_of_a_callback: "deep",
-    a_directory_of_the_first_serialize_opens: "kept",
+    the_kept_directories_open_and_their_keys_stay_valid: "kept",
 }
 
 /// The tests use every member of the header, beside `rsl.h`. `cargo xtask windows --only headers` gives them

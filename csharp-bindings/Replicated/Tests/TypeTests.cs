@@ -327,11 +327,17 @@ static class TypeTests
         await set.ShakeAsync(1, 0, random => (long)(random % 1000), state => string.Join(' ', state.Data.OrderBy(one => one.Key)));
     }
 
-    /// <summary>rsl-core/tests/directories/README.md says how the directory was made [V7-61].</summary>
+    /// <summary>rsl-core/tests/directories/README.md says how the directories were made [V7-61].</summary>
     [Test]
-    static async Task ADirectoryOfTheFirstJsonStateOpens()
+    static async Task TheKeptJsonStatesOpenAndTheirKeysStayValid()
     {
-        using Place place = Place.WithKept("dotnet-json-state");
+        await OpenKept("dotnet-json-state");
+        await OpenKept("dotnet-json-state-1.5");
+    }
+
+    static async Task OpenKept(string name)
+    {
+        using Place place = Place.WithKept(name);
         await using var member = await Replicated.StartAsync<Archive>(place.Alone());
         await member.ReadyAsync();
         Equal(1, (await member.WriteIdempotentAsync("saved", default, TimeSpan.FromHours(1), new Archive.Order("a", ["y", "x"]))).Count);

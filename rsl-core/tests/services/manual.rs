@@ -107,7 +107,7 @@ type Service = Replicated<rsl_core::replicated::OnDisk<Stored>>;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Free addresses on loopback, in a part of it that is this process's own.
-fn addresses(count: u8) -> Vec<String> {
+pub(crate) fn addresses(count: u8) -> Vec<String> {
     let [low, high, ..] = std::process::id().to_le_bytes();
     let free = |last| {
         let ip = Ipv4Addr::new(127, 1 + high % 63, low, last);
