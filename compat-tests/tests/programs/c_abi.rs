@@ -399,8 +399,8 @@ fn declarations(text: &str) -> Vec<String> {
     found
 }
 
-/// [CABI-8] Whatever release 1.5.0 declared is still there: functions and constants as they were, structs with
-/// more fields at their end at most.
+/// [CABI-8] Whatever release 1.5.0 declared is still there: functions and constants as they were, structs
+/// with more fields at their end at most.
 #[test]
 fn the_interface_only_grows() {
     for header in ["rsl_c.h", "rsl_replicated_c.h"] {

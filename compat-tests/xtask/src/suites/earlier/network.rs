@@ -17,6 +17,9 @@ pub(super) const HOSTS: [&str; 3] = ["192.0.2.1", "192.0.2.2", "192.0.2.3"];
 /// The address of members that join.
 pub(super) const SPARE_HOST: &str = "192.0.2.4";
 
+/// The variable without which this library binds none of these addresses in plain text.
+pub(super) const TRUST_NETWORK: &str = "RSL_TRUST_NETWORK";
+
 /// The arguments with which `openssl req` makes a key.
 const NEW_KEY: [&str; 5] = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"];
 
@@ -66,7 +69,7 @@ impl Network {
     pub(super) fn member_variables(&self, id: usize) -> Result<Vec<(OsString, OsString)>> {
         let (mut variables, more) = match self.security {
             // Release 1.5.0 only warns of the first one, so the way back needs no other settings.
-            Security::Plain => (Vec::new(), [("RSL_TRUST_NETWORK", "on"), ("RSL_ADMIN", "socket")]),
+            Security::Plain => (Vec::new(), [(TRUST_NETWORK, "on"), ("RSL_ADMIN", "socket")]),
             Security::Tls => (
                 self.certify(&format!("member:{id}"))?,
                 [("RSL_TLS_MEMBER_NAMES", "on"), ("RSL_ADMIN", "tls")],

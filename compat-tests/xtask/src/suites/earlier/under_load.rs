@@ -17,7 +17,7 @@ use compat_support::native::root;
 use compat_support::ports::lease;
 
 use super::archive::output;
-use super::network::{HOSTS, Network, SPARE_HOST, Security};
+use super::network::{HOSTS, Network, SPARE_HOST, Security, TRUST_NETWORK};
 use super::other_builds::Build;
 use super::releases::Release::{self, Current, Previous};
 use super::releases::{directory, link};
@@ -108,6 +108,9 @@ impl Site<'_> {
             println!("member {id} leads, and is restarted with {release}");
             cluster.lead(id)?.end()?;
             self.give_library(id, release)?;
+            if id == 0 && release == Current && self.network.security == Security::Plain {
+                refuse_untrusted_network(cluster)?;
+            }
             clients.progress(Some(id))?;
             cluster.restart(id)?;
             clients.progress(None)?;
@@ -209,4 +212,17 @@ impl Site<'_> {
             Command::new(&words[0]).args(&words[1..]).args(arguments).envs(self.operator_variables.clone()),
         )
     }
+}
+
+/// Without the changelog's step, member 0 must not start with this library, and must name that step.
+fn refuse_untrusted_network(cluster: &Cluster<'_>) -> Result<()> {
+    let Program { language, words, variables } = cluster.programs[0];
+    let variables = variables.iter().filter(|(name, _)| name != TRUST_NETWORK).cloned().collect();
+    let program = Program { language, words: words.clone(), variables };
+    let place = (0, format!("members={}", cluster.list()));
+    let member = Member::spawn(&program, place, &cluster.directory, &SETTINGS, None)?;
+    ensure!(member.insist("read 0").is_err(), "member 0 serves without {TRUST_NETWORK}");
+    let log = fs::read_to_string(cluster.directory.join("0.txt"))?;
+    ensure!(log.contains("trust_network"), "member 0 does not name the setting that it lacks");
+    Ok(())
 }
