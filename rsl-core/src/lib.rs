@@ -102,7 +102,7 @@ pub use rsl_core_protocol::{types, wire::checksum};
 #[cfg(feature = "replica")]
 use rsl_core_storage as storage;
 #[cfg(feature = "replica")]
-use rsl_core_system::{descriptors, limits, threads};
+use rsl_core_system::{limits, threads};
 #[cfg(feature = "sim")]
 pub use {legacy_model, rsl_sim as sim};
 

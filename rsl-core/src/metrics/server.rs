@@ -21,8 +21,8 @@ use tokio::task::AbortHandle;
 
 use super::Health;
 use super::page_thread::PageThread;
-use crate::descriptors::{self, NotInherited};
 use crate::runtime::Runtime;
+use rsl_core_system::descriptors::{self, NotInherited};
 
 /// The maximum number of open connections. At this limit, a new connection replaces the oldest one, so that a
 /// health probe never has to wait.
