@@ -114,7 +114,8 @@ static void TheStoreOfAnotherSetIsRefused(const std::string& directory, char** p
     CounterWithId sets[2];
     const auto start = [&](size_t i) {
         RSLConfigParam config;
-        strncpy(config.m_workingDir, directory.c_str(), MAX_PATH - 1);
+        // The later set uses these ports too, and would not begin beside what looks like its members' former ids.
+        strncpy(config.m_workingDir, (directory + "/alone").c_str(), MAX_PATH - 1);
         RSLNodeCollection nodes;
         nodes.Append(TestNode(("only" + std::to_string(i)).c_str(), atoi(ports[i])));
         return sets[i].Initialize(&config, nodes, nodes[0], RSLProtocolVersion_6, false, SpawnThread);
