@@ -26,10 +26,7 @@ fn no_command_puts_an_ipv6_address_beside_a_legacy_member() {
     let at_ipv6 = |id: &str| format!("{id}@[::1]:{}", lease[0].first());
     let assert_refused = |place, words: &[&str]| {
         let said = rsl(&[&["member", words[0], text(&set.dir(place))], &words[1..]].concat()).unwrap_err();
-        assert_has(
-            &said,
-            "member 103 runs the legacy library, which does not know IPv6",
-        );
+        assert_has(&said, "member 103 runs the legacy library, which does not know IPv6");
     };
     let new = at_ipv6("104");
     assert_refused(0, &["add", &new]);

@@ -86,6 +86,23 @@ impl Set {
     }
 }
 
+/// [DEC-32]
+#[test]
+fn a_holder_of_the_secret_administers_a_new_service_unless_admin_is_set() {
+    let place = tempfile::tempdir().unwrap();
+    let secret = place.path().join("secret");
+    fs::write(&secret, "0123456789abcdef".repeat(4)).unwrap();
+    let flag = format!("--secret-file={}", text(&secret));
+    let checkpoint = |extra: &[&str]| {
+        let set = Set::with(1, &[&[&*flag], extra].concat());
+        // Only the network is left, as on another machine.
+        fs::remove_file(set.dir(0).join("admin.sock")).unwrap();
+        rsl(&["checkpoint", &set.members[0].learn_address().to_string(), &flag])
+    };
+    checkpoint(&[]).unwrap();
+    assert_has(&checkpoint(&["--admin=socket"]).unwrap_err(), "takes commands only through its socket");
+}
+
 #[test]
 fn the_tool_administers_a_set_with_a_certificate_for_each_member() {
     let place = tempfile::tempdir().unwrap();

@@ -42,14 +42,15 @@ fn a_member_is_moved_from_its_new_machine() {
     }
 }
 
+/// [DEC-32]
 #[test]
-fn members_without_administration_take_no_move_from_another_address() {
-    let mut set =
-        Set::start(3, |_, id| if id == "103" { vec!["--admin=socket".to_owned()] } else { Vec::new() });
+fn members_without_tls_take_no_move_from_another_address_by_default() {
+    let mut set = Set::with(3, &[]);
     let lease = ports::lease(1).unwrap();
     let moved = restart_elsewhere(&mut set, lease[0].first());
     let why = rsl(&["member", "move", text(&set.dir(2)), &moved.to_string(), "--timeout=1m"]).unwrap_err();
     assert_has(&why, "run the command on the machine of another member");
+    set.logs(&["administration refused", "needs the setting admin = socket"]);
 }
 
 /// [V7-66]
@@ -57,7 +58,7 @@ fn members_without_administration_take_no_move_from_another_address() {
 fn members_that_listen_in_both_address_families_are_listed_in_one() {
     let set = Set::start(2, |base, id| {
         rsl_core::replica::init_directory(base.join(id)).unwrap();
-        ["--admin=socket", "--listen=::"].map(str::to_owned).into()
+        ["--admin=socket", "--listen=::", "--trust-network"].map(str::to_owned).into()
     });
     let moved = format!("102@[::1]:{}", set.members[1].address.port());
     let lease = ports::lease(1).unwrap();
