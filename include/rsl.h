@@ -1039,7 +1039,7 @@ struct Options {
     // members have answered and it has learned what they have. Otherwise the start fails.
     bool m_repairDamage;
     // As primary, the machine begins to have several votes in flight as soon as all members know protocol version 7. There is
-    // no way back: legacy members and earlier releases then cannot participate or read the log.
+    // no way back: legacy members then cannot participate or read the log.
     bool m_pipelining;
     // Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; the SpawnRoutine is not called. For
     // hundreds of machines. Order and exclusion stay; thread-local state does not work.

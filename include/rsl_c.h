@@ -60,26 +60,24 @@
 
 // After it has copied a checkpoint or stepped down, the machine restarts inside the running process, instead
 // of requiring a restart of the process. It aborts requests, calls notify_status(0) if it was primary, and
-// then calls load_state. It does not call shut_down. Since ABI 1.1.
+// then calls load_state. It does not call shut_down.
 #define RSL_CFG_RELOAD_IN_PLACE 32
 
-// Every message is answered; accept_message is not called, which saves two thread switches per vote. Since
-// ABI 1.1.
+// Every message is answered; accept_message is not called, which saves two thread switches per vote.
 #define RSL_CFG_ACCEPT_ALL_MESSAGES 64
 
 // Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy
 // members, because a killed process leaves zeroes in its log. A legacy replica that takes over that log
 // sends them to members that are catching up, which then fail. After a power failure, the machine must be
-// started with this flag again. Since ABI 1.2.
+// started with this flag again.
 #define RSL_CFG_ZEROED_LOG 128
 
 // Lets the machine start with a damaged log. The machine keeps the entries before the damage. It votes only
-// after it has heard from all other members and has caught up with them. Since ABI 1.7.
+// after it has heard from all other members and has caught up with them.
 #define RSL_CFG_REPAIR_DAMAGE 256
 
 // Lets the primary have several log entries in flight, as soon as all members support protocol version 7.
-// This cannot be undone: legacy members and earlier releases can then neither participate nor read the log.
-// Since ABI 1.7.
+// This cannot be undone: legacy members can then neither participate nor read the log.
 #define RSL_CFG_PIPELINING 512
 
 // Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not
@@ -210,18 +208,18 @@ typedef struct rsl_config {
   // Padding; always 0.
   uint32_t pad0;
   // The highest rate at which a checkpoint is saved or copied, which leaves disk bandwidth for the log;
-  // 0 = no limit. MiB per second. Not a legacy parameter. Since ABI 1.2.
+  // 0 = no limit. MiB per second. Not a legacy parameter.
   uint32_t checkpoint_rate_mb;
   // Padding; always 0.
   uint32_t pad1;
   // A primary steps down if it has not heard from a majority for this many seconds, or if a write to its
   // log hangs for that long. 0 means the election delay. The limit is at most
-  // `vote_max_outstanding_interval_sec`. Not a legacy parameter. Since ABI 1.3.
+  // `vote_max_outstanding_interval_sec`. Not a legacy parameter.
   uint32_t majority_timeout_sec;
   // Padding; always 0.
   uint32_t pad2;
   // The machine ends with a fatal error when a write to its log takes longer than this; 0 = never.
-  // Seconds. Not a legacy parameter. Since ABI 1.6.
+  // Seconds. Not a legacy parameter.
   uint32_t disk_hang_limit_sec;
   // Padding; always 0.
   uint32_t pad3;
@@ -433,7 +431,7 @@ typedef uint64_t (RSL_CALL *rsl_make_durable_fn)(void *ctx);
 
 // As rsl_make_durable_fn. It also fills set_id with the id of the set, which the application has stored
 // together with the sequence number. The RSL_SET_ID_SIZE bytes of set_id are zero on entry, and stay zero if
-// no id is stored. Since ABI 1.11.
+// no id is stored.
 typedef uint64_t (RSL_CALL *rsl_make_durable_with_id_fn)(void *ctx, uint8_t *set_id);
 
 // What a primary knows of one member.
@@ -587,7 +585,7 @@ typedef void (RSL_CALL *rsl_save_fn)(void *ctx, struct rsl_writer *writer);
 #define RSL_QUEUE_FULL 100
 
 // A request that was submitted with `rsl_machine_forward` did not reach a primary, and will never be
-// executed. Since ABI 1.10.
+// executed.
 #define RSL_NOT_FORWARDED 101
 
 // An argument is NULL, out of range or malformed.
@@ -709,7 +707,7 @@ rsl_status RSL_CALL rsl_init(const struct rsl_init_params *params);
 // Sets whether log entries of the levels Warning, Error and Alert are also passed to the notify function (1)
 // or not (0), regardless of the log's destination. The entry's fields become the message. The notify
 // function may then run on any thread of the library, and blocks that thread. The setting applies to the
-// whole process, and may be changed at any time. Since ABI 1.12.
+// whole process, and may be changed at any time.
 void RSL_CALL rsl_notify_warnings(int32_t yes);
 
 // Turns the diagnostic log off until the next rsl_init. If all machines have stopped, it also stops all
@@ -736,7 +734,7 @@ uint64_t RSL_CALL rsl_tick_count_us(void);
 uint64_t RSL_CALL rsl_checksum(const void *data, size_t len);
 
 // Copies the message for the last negative result on this thread into buffer. RSL_INVALID_PARAMETER has a
-// message too, since ABI 1.12. The message is truncated to fit, and NUL-terminated. Returns its full length
+// message too. The message is truncated to fit, and NUL-terminated. Returns its full length
 // without the NUL.
 size_t RSL_CALL rsl_last_error(char *buffer, size_t cap);
 
@@ -871,13 +869,13 @@ rsl_status RSL_CALL rsl_machine_set(struct rsl_machine *machine, const char *nam
 // These defaults change the contract of the callbacks. Most importantly, load_state may be called again on a
 // state that is in use, and must then replace the whole state, even if the reader is NULL. The machine warns
 // about this at each start, until the application sets reload_in_place explicitly. A ported service should
-// call rsl_machine_use_fast_defaults instead. Since ABI 1.10.
+// call rsl_machine_use_fast_defaults instead.
 rsl_status RSL_CALL rsl_machine_use_new_service_defaults(struct rsl_machine *machine);
 
 // Like rsl_machine_use_new_service_defaults, but for a ported service. It applies only the defaults that
 // speed up writes and fail-overs without changing any callback's contract (see docs/FFI.md). Use it only in
 // sets without legacy members. If the service's own leases depend on the election delay, set election_delay
-// with rsl_machine_set, which keeps fast_failover off. Since ABI 1.12.
+// with rsl_machine_set, which keeps fast_failover off.
 rsl_status RSL_CALL rsl_machine_use_fast_defaults(struct rsl_machine *machine);
 
 // Declares that the application persists its own state on disk. This applies to every later
@@ -894,7 +892,7 @@ rsl_status RSL_CALL rsl_machine_use_fast_defaults(struct rsl_machine *machine);
 //
 // The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
 //
-// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
+// Errors: RSL_E_STATE while the machine starts or runs.
 rsl_status RSL_CALL rsl_machine_set_state_on_disk(struct rsl_machine *machine,
                                                   rsl_make_durable_fn make_durable,
                                                   void *ctx);
@@ -903,7 +901,7 @@ rsl_status RSL_CALL rsl_machine_set_state_on_disk(struct rsl_machine *machine,
 // `rsl_machine_get_set_id`. It must write that id in every transaction that stores a sequence number. A
 // start then fails when the state belongs to another set. If both functions are called, the later call wins.
 //
-// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
+// Errors: RSL_E_STATE while the machine starts or runs.
 rsl_status RSL_CALL rsl_machine_set_state_on_disk_with_id(struct rsl_machine *machine,
                                                           rsl_make_durable_with_id_fn make_durable,
                                                           void *ctx);
@@ -932,7 +930,7 @@ void RSL_CALL rsl_unload_all(void);
 // execute_replicated and no after_execute; the non-NULL cookies of its remaining requests come back in
 // `abort_request`. After a restart, the decree is executed again.
 //
-// Errors: RSL_E_STATE. Since ABI 1.10.
+// Errors: RSL_E_STATE.
 rsl_status RSL_CALL rsl_machine_fail(struct rsl_machine *machine, const char *reason_or_null);
 
 // Releases a machine. If the machine is running, it is stopped first. The usual shutdown callbacks run, but
@@ -985,15 +983,15 @@ rsl_status RSL_CALL rsl_machine_replicate(struct rsl_machine *machine,
                                           void *cookie,
                                           uint32_t flags);
 
-// Submits a request on any machine of the set. The request is forwarded to the primary, which must also
-// support ABI 1.10. During elections, the request waits for up to `timeout_ms`. It is executed once at most.
+// Submits a request on any machine of the set. The request is forwarded to the primary, which must not be a
+// legacy member. During elections, the request waits for up to `timeout_ms`. It is executed once at most.
 // Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back on this machine,
 // in exactly one execute_replicated or abort_request. A request that is aborted with RSL_NOT_FORWARDED or
 // RSL_QUEUE_FULL is never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed,
 // without its cookie.
 //
 // Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_FORWARDED while a state on
-// disk is being copied, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
+// disk is being copied, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 rsl_status RSL_CALL rsl_machine_forward(struct rsl_machine *machine,
                                         const void *request,
                                         size_t len,
@@ -1072,7 +1070,7 @@ uint64_t RSL_CALL rsl_machine_current_sequence(const struct rsl_machine *machine
 
 // Writes the id of the set to set_id. The id is all zeroes before initialize, in a replay, and until the
 // members have agreed on one. Every callback may call this function, also during the start. Logs and tools
-// show the bytes in this order, in hexadecimal. Since ABI 1.11.
+// show the bytes in this order, in hexadecimal.
 rsl_status RSL_CALL rsl_machine_get_set_id(const struct rsl_machine *machine, uint8_t *set_id);
 
 // Returns the last decree that this machine knows to be committed, or 0 before initialization. It never
@@ -1197,7 +1195,7 @@ uint64_t RSL_CALL rsl_reader_tell(const struct rsl_reader *reader);
 uint64_t RSL_CALL rsl_reader_size(const struct rsl_reader *reader);
 
 // Returns the last decree that is included in the reader's state. This differs from
-// rsl_machine_current_sequence while load_state is loading a copy of a state on disk. Since ABI 1.10.
+// rsl_machine_current_sequence while load_state is loading a copy of a state on disk.
 uint64_t RSL_CALL rsl_reader_sequence(const struct rsl_reader *reader);
 
 // The path of the file. The pointer is valid as long as the reader lives.
@@ -1286,7 +1284,7 @@ rsl_status RSL_CALL rsl_init_directory(const char *dir);
 // unreachable members still have is lost. Those members must then not rejoin with their old files. So call
 // this function only on an operator's command, never at every start.
 //
-// Errors: RSL_E_STATE when the directory's member is not waiting to vote, RSL_E_IO. Since ABI 1.12.
+// Errors: RSL_E_STATE when the directory's member is not waiting to vote, RSL_E_IO.
 rsl_status RSL_CALL rsl_vouch(const char *dir);
 
 #ifdef __cplusplus

@@ -1,4 +1,4 @@
-/* Replicated over bytes: the C ABI for new services, since ABI 1.13. docs/SERVICES.md is the guide to it, and rsl_replicated.h is its
+/* Replicated over bytes: the C ABI for new services. docs/SERVICES.md is the guide to it, and rsl_replicated.h is its
  * C++ interface. It needs no rsl_init, and never ends the process.
  *
  * Rules for every function, unless its comment says otherwise:
@@ -70,13 +70,12 @@
 #define RSL_OUTCOME_FAILED 13
 
 // The request number or idempotency key was already used for a different request, whose command stands.
-// Since ABI 1.15.
 #define RSL_OUTCOME_OTHER_COMMAND 14
 
-// The set has no room for another idempotency key until earlier keys expire. Since ABI 1.16.
+// The set has no room for another idempotency key until earlier keys expire.
 #define RSL_OUTCOME_KEYS_FULL 15
 
-// The call was cancelled with `rsl_cancel_wait`. Since ABI 1.17.
+// The call was cancelled with `rsl_cancel_wait`.
 #define RSL_OUTCOME_CANCELLED 100
 
 // Flag of a write: the fields `client` and `number` identify the request, and the command is applied once
@@ -88,11 +87,11 @@
 
 // Flag of a write: the command is applied only once for as long as the set retains its idempotency key.
 // Combine it with RSL_WRITE_REQUEST, and with no other flag. Alone, it tells a repeat from another request
-// by a comparison of the commands, which is not exact. Since ABI 1.16.
+// by a comparison of the commands, which is not exact.
 #define RSL_WRITE_KEY 4
 
 // Flag of a write with RSL_WRITE_KEY: the write is a repeat exactly if its field `request` has the same
-// bytes as the first time. Since ABI 1.20.
+// bytes as the first time.
 #define RSL_WRITE_REQUEST 8
 
 // The library may verify a checkpoint by loading it into a temporary second state, which may share data with
@@ -266,18 +265,17 @@ typedef struct rsl_application {
   // `into`. Writes nothing if the key is absent. A stored value is never empty.
   int32_t (RSL_CALL *note)(const void *state, uint32_t key, struct rsl_output *into);
   // An RSL_STATES code, which lets the library verify a checkpoint by loading it into a second state. 0
-  // disables that verification for a state in memory. Since ABI 1.15.
+  // disables that verification for a state in memory.
   uint64_t states;
   // Identifies the digest algorithm, if the C++ or .NET binding computes the digest for the application.
-  // Otherwise it is 0. Since ABI 1.18.
+  // Otherwise it is 0.
   uint32_t digest_scheme;
   // Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash
   // set. The library then ignores the order when it checks that a repeated request has the same command.
-  // JSON commands do not need this. Since ABI 1.18.
+  // JSON commands do not need this.
   uint32_t has_unordered_commands;
   // The version of the service that has last changed the digest on purpose, or 0. The build ignores the
   // digests of lower versions.
-  // Since ABI 1.21.
   uint64_t digest_changed_in_service_version;
 } rsl_application;
 
@@ -349,13 +347,12 @@ typedef struct rsl_write {
   uint32_t timeout_ms;
   // The service version that the set must have reached for this command.
   uint32_t required_version;
-  // With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
+  // With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes.
   struct rsl_slice key;
-  // With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer. Since ABI
-  // 1.16.
+  // With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer.
   uint64_t retention_ms;
   // With RSL_WRITE_REQUEST: what the client has asked for, such as the method, path and body of an HTTP
-  // request. It may have any length, because only its SHA-256 is kept. Since ABI 1.20.
+  // request. It may have any length, because only its SHA-256 is kept.
   struct rsl_slice request;
 } rsl_write;
 
@@ -386,14 +383,14 @@ typedef struct rsl_outcome {
   // The address at which clients reach the leader, or an empty string.
   const char *leader_address;
   // The answers to the commands of rsl_replica_write_many, or to the commands of a stream. An answer that
-  // has no encoded form has NULL for its bytes. Since ABI 1.16.
+  // has no encoded form has NULL for its bytes.
   const struct rsl_slice *answers;
   // The number of answers.
   size_t answer_count;
-  // The result of rsl_replica_progress_changed, or NULL for other calls. Since ABI 1.16.
+  // The result of rsl_replica_progress_changed, or NULL for other calls.
   const struct rsl_replica_progress *progress;
   // For each command of a stream: the position to pass to a subscription in order to continue after that
-  // command. Since ABI 1.19.
+  // command.
   const struct rsl_position *next_positions;
 } rsl_outcome;
 
@@ -442,26 +439,26 @@ extern "C" {
 int32_t RSL_CALL rsl_callback_failed(const char *why);
 
 // Reports that the `load` callback on this thread has met a saved value for which the program has no field.
-// The member raises an alert with the name, whether or not the load then fails. Since ABI 1.20.
+// The member raises an alert with the name, whether or not the load then fails.
 rsl_status RSL_CALL rsl_note_unknown_value(const char *name);
 
 // Returns 1 if the apply callback can skip checking the current command for unknown fields, and otherwise 0.
 // The check is unnecessary if the set has applied the command before, or if the service declares versions.
-// Call this only inside apply. Since ABI 1.15.
+// Call this only inside apply.
 int32_t RSL_CALL rsl_command_is_trusted(void);
 
 // Returns 1 if the apply callback should look for values of the current command that the program has no
 // field for, and otherwise 0. That mostly concerns the commands of earlier versions of the service. The
-// callback reports each such value with `rsl_note_dropped_value`. Since ABI 1.21.
+// callback reports each such value with `rsl_note_dropped_value`.
 int32_t RSL_CALL rsl_command_needs_value_check(void);
 
 // Reports that the program has no field for a value of the command that is being applied. Leave out a value
 // that is zero or empty, or that the program drops on purpose. If the result is `RSL_E_STATE`, the apply
-// callback must fail with the text of `rsl_last_error`, and must not apply the command. Since ABI 1.21.
+// callback must fail with the text of `rsl_last_error`, and must not apply the command.
 rsl_status RSL_CALL rsl_note_dropped_value(const char *name);
 
 // Fills in the position and the time of the command that is being applied, and the service version that the
-// set uses. Outside the `apply` callback, it returns `RSL_E_STATE`. Since ABI 1.16.
+// set uses. Outside the `apply` callback, it returns `RSL_E_STATE`.
 rsl_status RSL_CALL rsl_get_applying(struct rsl_applying *applying);
 
 // Writes all of these bytes. After RSL_E_IO the callback should return, because the callback counts as
@@ -517,13 +514,13 @@ rsl_status RSL_CALL rsl_replica_write(const struct rsl_replica *replica,
 
 // Writes to *bytes the size limit for the commands of one rsl_replica_write_many. Each command counts as its
 // length plus 64. A caller that encodes commands can stop as soon as they exceed the limit, because the call
-// then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
+// then fails with RSL_OUTCOME_INVALID.
 rsl_status RSL_CALL rsl_replica_get_write_limit(const struct rsl_replica *replica, uint64_t *bytes);
 
 // Replicates several commands in order, and completes with their answers. This is cheaper than separate
 // writes. The call works only at the leader, and has no timeout. It is not atomic: after
 // RSL_OUTCOME_UNKNOWN, any prefix of the commands may be applied. required_version is the highest version
-// that any of the commands needs. Since ABI 1.16.
+// that any of the commands needs.
 rsl_status RSL_CALL rsl_replica_write_many(const struct rsl_replica *replica,
                                            const struct rsl_slice *commands,
                                            size_t count,
@@ -539,7 +536,7 @@ rsl_status RSL_CALL rsl_replica_read(const struct rsl_replica *replica, rsl_read
 // Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms
 // ago. The call contacts no other member. It returns RSL_FAST_READ_STALE if this member has no state, or has
 // not been up to date within that time. The first call with a `max_age_ms` below two seconds may fail even
-// at a healthy member. Since ABI 1.19.
+// at a healthy member.
 rsl_status RSL_CALL rsl_replica_read_recent(const struct rsl_replica *replica,
                                             uint32_t max_age_ms,
                                             rsl_read_fn read,
@@ -572,7 +569,7 @@ rsl_status RSL_CALL rsl_replica_next(const struct rsl_replica *replica,
 // Streams commands like rsl_replica_next, but falls back to rsl_replica_read if the stream cannot resume.
 // That happens if the position is NULL, is no longer buffered by this member, or predates a recovery or a
 // restore. Pass the position from each outcome to the next call, at any member. The field `index` of that
-// position also identifies the set's history. Since ABI 1.16.
+// position also identifies the set's history.
 rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
                                           const struct rsl_position *from_or_null,
                                           uint32_t timeout_ms,
@@ -582,14 +579,14 @@ rsl_status RSL_CALL rsl_replica_subscribe(const struct rsl_replica *replica,
 
 // Completes when the id of the leader, as this member sees it, differs from the argument `known`. The
 // outcome names the new leader. An empty id, in the argument or in the outcome, means that there is an
-// election. Since ABI 1.16.
+// election.
 rsl_status RSL_CALL rsl_replica_leader_changed(const struct rsl_replica *replica,
                                                const char *known,
                                                rsl_done_fn done,
                                                void *ctx);
 
 // Completes with the progress of this member, as soon as the progress differs from the argument `known`, or
-// the member has ended. Since ABI 1.16.
+// the member has ended.
 rsl_status RSL_CALL rsl_replica_progress_changed(const struct rsl_replica *replica,
                                                  const struct rsl_replica_progress *known,
                                                  rsl_done_fn done,
@@ -598,13 +595,13 @@ rsl_status RSL_CALL rsl_replica_progress_changed(const struct rsl_replica *repli
 // Returns the id of this thread's last asynchronous call (one with an rsl_done_fn), for use with
 // rsl_cancel_wait. The cancellable calls are rsl_replica_read, _next, _subscribe, _leader_changed,
 // _progress_changed, _ready and _ended. After any other asynchronous call the result is 0, because such a
-// call has effects that cannot be undone. Since ABI 1.17.
+// call has effects that cannot be undone.
 uint64_t RSL_CALL rsl_last_wait(void);
 
 // Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback
 // is still called once, with RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never
 // blocks or calls back. It does nothing if the number is 0 or the call has already completed, even if the
-// call's replica has been freed. Since ABI 1.17.
+// call's replica has been freed.
 void RSL_CALL rsl_cancel_wait(uint64_t wait);
 
 // Changes the members of the set, and completes when the change has finished. The argument `members` is a
@@ -639,7 +636,7 @@ rsl_status RSL_CALL rsl_replica_remove_member(const struct rsl_replica *replica,
                                               void *ctx);
 
 // Cancels an unfinished change of the members, and completes when the set has its previous members again. It
-// fails if no change is in progress. Since ABI 1.17.
+// fails if no change is in progress.
 rsl_status RSL_CALL rsl_replica_cancel_member_change(const struct rsl_replica *replica, rsl_done_fn done, void *ctx);
 
 // Transfers the leadership. If the id is NULL, this member steps down, provided that it is the leader and
@@ -729,7 +726,7 @@ rsl_status RSL_CALL rsl_test_set_shake(const struct rsl_test_set *set,
 
 // Records a history file for rsl_test_set_check_history. Keep the file with your tests. It holds about 70
 // commands that start from the current state, with their answers, digests and some checkpoints. The function
-// calls draw on this thread. Since ABI 1.15.
+// calls draw on this thread.
 rsl_status RSL_CALL rsl_test_set_record_history(const struct rsl_test_set *set,
                                                 const char *file,
                                                 uint64_t seed,
@@ -738,12 +735,12 @@ rsl_status RSL_CALL rsl_test_set_record_history(const struct rsl_test_set *set,
 
 // Checks this build against a file from `rsl_test_set_record_history`. The function loads the file's
 // checkpoints and replays its commands in this process, and compares the digests with the recorded ones. If
-// there is no digest, it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
+// there is no digest, it compares the answers. RSL_E_FAILED names the first difference.
 rsl_status RSL_CALL rsl_test_set_check_history(const struct rsl_test_set *set, const char *file);
 
 // Like `rsl_test_set_record_history`, for the test of an upgrade. The history begins with an empty state in
 // a set that has set_version, and leaves out the commands that need a higher version. It also holds the
-// texts of view. The function calls draw and view on this thread. Since ABI 1.20.
+// texts of view. The function calls draw and view on this thread.
 rsl_status RSL_CALL rsl_test_set_record_history_with(const struct rsl_test_set *set,
                                                      const char *file,
                                                      uint32_t set_version,
@@ -753,7 +750,7 @@ rsl_status RSL_CALL rsl_test_set_record_history_with(const struct rsl_test_set *
                                                      void *ctx);
 
 // Like `rsl_test_set_check_history`, for a file from `rsl_test_set_record_history_with`. It first checks
-// that view, which it calls on this thread, gives the recorded texts. Since ABI 1.20.
+// that view, which it calls on this thread, gives the recorded texts.
 rsl_status RSL_CALL rsl_test_set_check_history_with(const struct rsl_test_set *set,
                                                     const char *file,
                                                     rsl_view_fn view,

@@ -54,7 +54,7 @@ namespace ManagedRSLib
 
         /// <summary>
         /// A primary among the machines that are initialised from now on begins to have several votes in flight as soon as all members
-        /// know protocol version 7. There is no way back: legacy members and earlier releases then cannot participate or read the
+        /// know protocol version 7. There is no way back: legacy members then cannot participate or read the
         /// log.
         /// </summary>
         public static bool Pipelining { get; set; }

@@ -106,7 +106,7 @@ use rsl_core_system::{limits, threads};
 #[cfg(feature = "sim")]
 pub use {legacy_model, rsl_sim as sim};
 
-/// The version of the library with the commit that it was built from, such as `1.1.0 (commit 0123abcd)`. In a
+/// The version of the library with the commit that it was built from, such as `2.0.0 (commit 0123abcd)`. In a
 /// debug build of a checkout, and without git, the commit is `unknown`.
 pub const RELEASE: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("BUILT_COMMIT"), ")");
 

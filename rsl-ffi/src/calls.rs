@@ -61,15 +61,15 @@ pub unsafe extern "C" fn rsl_machine_replicate(
     })
 }
 
-/// Submits a request on any machine of the set. The request is forwarded to the primary, which must also
-/// support ABI 1.10. During elections, the request waits for up to `timeout_ms`. It is executed once at most.
+/// Submits a request on any machine of the set. The request is forwarded to the primary, which must not be a
+/// legacy member. During elections, the request waits for up to `timeout_ms`. It is executed once at most.
 /// Never blocks, never calls back. The bytes are copied. After RSL_OK the cookie comes back on this machine,
 /// in exactly one execute_replicated or abort_request. A request that is aborted with RSL_NOT_FORWARDED or
 /// RSL_QUEUE_FULL is never executed. After RSL_NOT_PRIMARY or RSL_SHUTTING_DOWN, it may still be executed,
 /// without its cookie.
 ///
 /// Errors: RSL_INVALID_PARAMETER when the request is empty or too large, RSL_NOT_FORWARDED while a state on
-/// disk is being copied, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE. Since ABI 1.10.
+/// disk is being copied, RSL_SHUTTING_DOWN, RSL_QUEUE_FULL, RSL_E_STATE, RSL_E_TOO_LARGE.
 ///
 /// # Safety
 /// `machine` is a handle; `request` is valid for `len` bytes.

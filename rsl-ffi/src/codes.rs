@@ -26,7 +26,7 @@ pub const RSL_INVALID_PARAMETER: rsl_status = 6;
 /// The request queue has reached its size limit; try again later.
 pub const RSL_QUEUE_FULL: rsl_status = 100;
 /// A request that was submitted with `rsl_machine_forward` did not reach a primary, and will never be
-/// executed. Since ABI 1.10.
+/// executed.
 pub const RSL_NOT_FORWARDED: rsl_status = 101;
 /// An argument is NULL, out of range or malformed.
 pub const RSL_E_ARGUMENT: rsl_status = -1;

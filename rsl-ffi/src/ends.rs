@@ -155,7 +155,7 @@ pub extern "C" fn rsl_unload_all() {
 /// execute_replicated and no after_execute; the non-NULL cookies of its remaining requests come back in
 /// `abort_request`. After a restart, the decree is executed again.
 ///
-/// Errors: RSL_E_STATE. Since ABI 1.10.
+/// Errors: RSL_E_STATE.
 ///
 /// # Safety
 /// `machine` is a handle; `reason_or_null` is a string or NULL.

@@ -130,7 +130,7 @@ pub unsafe extern "C" fn rsl_init(params: *const rsl_init_params) -> rsl_status 
 /// Sets whether log entries of the levels Warning, Error and Alert are also passed to the notify function (1)
 /// or not (0), regardless of the log's destination. The entry's fields become the message. The notify
 /// function may then run on any thread of the library, and blocks that thread. The setting applies to the
-/// whole process, and may be changed at any time. Since ABI 1.12.
+/// whole process, and may be changed at any time.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_notify_warnings(yes: i32) {
     guard!((), [] {
@@ -207,7 +207,7 @@ pub unsafe extern "C" fn rsl_checksum(data: *const c_void, len: usize) -> u64 {
 }
 
 /// Copies the message for the last negative result on this thread into buffer. RSL_INVALID_PARAMETER has a
-/// message too, since ABI 1.12. The message is truncated to fit, and NUL-terminated. Returns its full length
+/// message too. The message is truncated to fit, and NUL-terminated. Returns its full length
 /// without the NUL.
 ///
 /// # Safety

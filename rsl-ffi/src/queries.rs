@@ -29,7 +29,7 @@ pub const RSL_SET_ID_SIZE: usize = 16;
 
 /// Writes the id of the set to set_id. The id is all zeroes before initialize, in a replay, and until the
 /// members have agreed on one. Every callback may call this function, also during the start. Logs and tools
-/// show the bytes in this order, in hexadecimal. Since ABI 1.11.
+/// show the bytes in this order, in hexadecimal.
 ///
 /// # Safety
 /// `machine` is a handle; RSL_SET_ID_SIZE bytes can be written at `set_id`.

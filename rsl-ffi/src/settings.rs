@@ -43,7 +43,7 @@ pub unsafe extern "C" fn rsl_machine_set(
 /// These defaults change the contract of the callbacks. Most importantly, load_state may be called again on a
 /// state that is in use, and must then replace the whole state, even if the reader is NULL. The machine warns
 /// about this at each start, until the application sets reload_in_place explicitly. A ported service should
-/// call rsl_machine_use_fast_defaults instead. Since ABI 1.10.
+/// call rsl_machine_use_fast_defaults instead.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -58,7 +58,7 @@ pub unsafe extern "C" fn rsl_machine_use_new_service_defaults(machine: *mut rsl_
 /// Like rsl_machine_use_new_service_defaults, but for a ported service. It applies only the defaults that
 /// speed up writes and fail-overs without changing any callback's contract (see docs/FFI.md). Use it only in
 /// sets without legacy members. If the service's own leases depend on the election delay, set election_delay
-/// with rsl_machine_set, which keeps fast_failover off. Since ABI 1.12.
+/// with rsl_machine_set, which keeps fast_failover off.
 ///
 /// # Safety
 /// `machine` is a handle.
@@ -90,7 +90,7 @@ pub type rsl_make_durable_fn = Option<unsafe extern "C" fn(ctx: *mut c_void) -> 
 ///
 /// The state of another set is recognized only with rsl_machine_set_state_on_disk_with_id.
 ///
-/// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.10.
+/// Errors: RSL_E_STATE while the machine starts or runs.
 ///
 /// # Safety
 /// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and
@@ -108,14 +108,14 @@ pub unsafe extern "C" fn rsl_machine_set_state_on_disk(
 
 /// As rsl_make_durable_fn. It also fills set_id with the id of the set, which the application has stored
 /// together with the sequence number. The RSL_SET_ID_SIZE bytes of set_id are zero on entry, and stay zero if
-/// no id is stored. Since ABI 1.11.
+/// no id is stored.
 pub type rsl_make_durable_with_id_fn = Option<unsafe extern "C" fn(ctx: *mut c_void, set_id: *mut u8) -> u64>;
 
 /// Like `rsl_machine_set_state_on_disk`, but the application also stores the id of the set, from
 /// `rsl_machine_get_set_id`. It must write that id in every transaction that stores a sequence number. A
 /// start then fails when the state belongs to another set. If both functions are called, the later call wins.
 ///
-/// Errors: RSL_E_STATE while the machine starts or runs. Since ABI 1.11.
+/// Errors: RSL_E_STATE while the machine starts or runs.
 ///
 /// # Safety
 /// `machine` is a handle; the function is callable with `ctx` from any thread while the machine starts and
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
     use crate::convert;
 
-    /// [CABI-49] [CABI-51] The later declaration counts, and the one of ABI 1.10 reports no id.
+    /// [CABI-49] [CABI-51] The later declaration counts, and the one without `_with_id` reports no id.
     #[test]
     fn a_position_has_an_id_only_if_the_application_reports_one() {
         unsafe extern "C" fn without_id(_: *mut c_void) -> u64 {

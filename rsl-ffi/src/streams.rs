@@ -381,7 +381,7 @@ pub unsafe extern "C" fn rsl_reader_size(reader: *const rsl_reader) -> u64 {
 }
 
 /// Returns the last decree that is included in the reader's state. This differs from
-/// rsl_machine_current_sequence while load_state is loading a copy of a state on disk. Since ABI 1.10.
+/// rsl_machine_current_sequence while load_state is loading a copy of a state on disk.
 ///
 /// # Safety
 /// `reader` is NULL or a handle.

@@ -65,25 +65,23 @@ pub const RSL_CFG_GLOBAL_ACCEPT_FLAG: u32 = 0x8;
 pub const RSL_CFG_NO_REMOTE_BOOTSTRAP: u32 = 0x10;
 /// After it has copied a checkpoint or stepped down, the machine restarts inside the running process, instead
 /// of requiring a restart of the process. It aborts requests, calls notify_status(0) if it was primary, and
-/// then calls load_state. It does not call shut_down. Since ABI 1.1.
+/// then calls load_state. It does not call shut_down.
 pub const RSL_CFG_RELOAD_IN_PLACE: u32 = 0x20;
-/// Every message is answered; accept_message is not called, which saves two thread switches per vote. Since
-/// ABI 1.1.
+/// Every message is answered; accept_message is not called, which saves two thread switches per vote.
 pub const RSL_CFG_ACCEPT_ALL_MESSAGES: u32 = 0x40;
 
 /// Fills log files with zeroes in advance, which makes syncs faster. Use it only in sets without legacy
 /// members, because a killed process leaves zeroes in its log. A legacy replica that takes over that log
 /// sends them to members that are catching up, which then fail. After a power failure, the machine must be
-/// started with this flag again. Since ABI 1.2.
+/// started with this flag again.
 pub const RSL_CFG_ZEROED_LOG: u32 = 0x80;
 
 /// Lets the machine start with a damaged log. The machine keeps the entries before the damage. It votes only
-/// after it has heard from all other members and has caught up with them. Since ABI 1.7.
+/// after it has heard from all other members and has caught up with them.
 pub const RSL_CFG_REPAIR_DAMAGE: u32 = 0x100;
 
 /// Lets the primary have several log entries in flight, as soon as all members support protocol version 7.
-/// This cannot be undone: legacy members and earlier releases can then neither participate nor read the log.
-/// Since ABI 1.7.
+/// This cannot be undone: legacy members can then neither participate nor read the log.
 pub const RSL_CFG_PIPELINING: u32 = 0x200;
 /// Callbacks run on threads that the machines of the process share, with stacks of 2 MiB; rsl_spawn is not
 /// called. This is for processes with hundreds of machines. Callbacks keep their order and mutual exclusion,
@@ -170,18 +168,18 @@ pub struct rsl_config {
     /// Padding; always 0.
     pub pad0: u32,
     /// The highest rate at which a checkpoint is saved or copied, which leaves disk bandwidth for the log;
-    /// 0 = no limit. MiB per second. Not a legacy parameter. Since ABI 1.2.
+    /// 0 = no limit. MiB per second. Not a legacy parameter.
     pub checkpoint_rate_mb: u32,
     /// Padding; always 0.
     pub pad1: u32,
     /// A primary steps down if it has not heard from a majority for this many seconds, or if a write to its
     /// log hangs for that long. 0 means the election delay. The limit is at most
-    /// `vote_max_outstanding_interval_sec`. Not a legacy parameter. Since ABI 1.3.
+    /// `vote_max_outstanding_interval_sec`. Not a legacy parameter.
     pub majority_timeout_sec: u32,
     /// Padding; always 0.
     pub pad2: u32,
     /// The machine ends with a fatal error when a write to its log takes longer than this; 0 = never.
-    /// Seconds. Not a legacy parameter. Since ABI 1.6.
+    /// Seconds. Not a legacy parameter.
     pub disk_hang_limit_sec: u32,
     /// Padding; always 0.
     pub pad3: u32,

@@ -17,7 +17,7 @@ use crate::guard::Fail;
 /// unreachable members still have is lost. Those members must then not rejoin with their old files. So call
 /// this function only on an operator's command, never at every start.
 ///
-/// Errors: RSL_E_STATE when the directory's member is not waiting to vote, RSL_E_IO. Since ABI 1.12.
+/// Errors: RSL_E_STATE when the directory's member is not waiting to vote, RSL_E_IO.
 ///
 /// # Safety
 /// `dir` is a string.

@@ -225,7 +225,7 @@ impl Setup {
     ///
     /// Each replica has its usual log files. **After a power failure** these files may lack records that only
     /// the journal contains. The next start with this library restores those records, with or without this
-    /// setting, as long as the journal is there. A legacy replica or an earlier release would not restore
+    /// setting, as long as the journal is there. A legacy replica would not restore
     /// them. Default: no journal.
     #[must_use]
     pub fn journal(mut self, directory: impl Into<PathBuf>) -> Setup {

@@ -454,9 +454,9 @@ impl<'a> Conversion<'a> {
             disk.sync_dir(self.dir)?;
         }
         if History::of_owner(self.disk, self.dir).is_ok_and(|history| history.start.relearn.is_none()) {
-            // Earlier releases leave `relearn` set in the promise file even after the replica has fetched its
-            // missing log entries. Clear the field, because it would otherwise keep a legacy program from
-            // starting.
+            // In an old directory, `relearn` may be set in the promise file even after the replica has
+            // fetched its missing log entries. Clear the field, because it would otherwise keep a legacy
+            // program from starting.
             directory.finish_relearning()?;
         }
         // Remove the files that record a data loss only after all other changes. If the conversion is

@@ -226,8 +226,8 @@ impl Directory {
         let temp = path.join(TEMP_DIRECTORY);
         create_leaf(&*disk, &temp)?;
         for entry in disk.list(&temp).map_err(failed(&temp))? {
-            // Keep a partly copied checkpoint, whose transfer can be resumed. Also keep `SIGN_FILE`, without
-            // which an earlier release would conclude that a legacy program has run here.
+            // Keep a partly copied checkpoint, whose transfer can be resumed. Also keep `SIGN_FILE`, which an
+            // old directory may have.
             let is_kept = entry.name == SIGN_FILE || super::partial_copy::source_in(&entry.name).is_some();
             if entry.is_file && !is_kept {
                 let file = temp.join(&entry.name);

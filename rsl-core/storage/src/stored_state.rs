@@ -161,8 +161,8 @@ impl Provenance {
         }
         match self.forks().iter().find(|fork| fork.parent == set) {
             Some(fork) => stored.decree > fork.decree,
-            // Earlier releases did not record in the identity file which old set a set was recovered from. In
-            // their directories, only the checkpoint names the old set.
+            // An identity file without a fork does not say from which old set this one was recovered. Then
+            // only the checkpoint names the old set.
             None => pointer.and_then(|pointer| pointer.set) != Some(set),
         }
     }

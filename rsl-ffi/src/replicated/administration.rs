@@ -100,7 +100,7 @@ pub unsafe extern "C" fn rsl_replica_remove_member(
 }
 
 /// Cancels an unfinished change of the members, and completes when the set has its previous members again. It
-/// fails if no change is in progress. Since ABI 1.17.
+/// fails if no change is in progress.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

@@ -132,7 +132,7 @@ pub unsafe extern "C" fn rsl_callback_failed(why: *const c_char) -> i32 {
 }
 
 /// Reports that the `load` callback on this thread has met a saved value for which the program has no field.
-/// The member raises an alert with the name, whether or not the load then fails. Since ABI 1.20.
+/// The member raises an alert with the name, whether or not the load then fails.
 ///
 /// # Safety
 /// `name` is NULL or a string.
@@ -146,7 +146,7 @@ pub unsafe extern "C" fn rsl_note_unknown_value(name: *const c_char) -> rsl_stat
 
 /// Returns 1 if the apply callback can skip checking the current command for unknown fields, and otherwise 0.
 /// The check is unnecessary if the set has applied the command before, or if the service declares versions.
-/// Call this only inside apply. Since ABI 1.15.
+/// Call this only inside apply.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_command_is_trusted() -> i32 {
     let mut is_trusted = false;
@@ -159,7 +159,7 @@ pub extern "C" fn rsl_command_is_trusted() -> i32 {
 
 /// Returns 1 if the apply callback should look for values of the current command that the program has no
 /// field for, and otherwise 0. That mostly concerns the commands of earlier versions of the service. The
-/// callback reports each such value with `rsl_note_dropped_value`. Since ABI 1.21.
+/// callback reports each such value with `rsl_note_dropped_value`.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_command_needs_value_check() -> i32 {
     let mut is_needed = false;
@@ -172,7 +172,7 @@ pub extern "C" fn rsl_command_needs_value_check() -> i32 {
 
 /// Reports that the program has no field for a value of the command that is being applied. Leave out a value
 /// that is zero or empty, or that the program drops on purpose. If the result is `RSL_E_STATE`, the apply
-/// callback must fail with the text of `rsl_last_error`, and must not apply the command. Since ABI 1.21.
+/// callback must fail with the text of `rsl_last_error`, and must not apply the command.
 ///
 /// # Safety
 /// `name` is NULL or a string.
@@ -185,7 +185,7 @@ pub unsafe extern "C" fn rsl_note_dropped_value(name: *const c_char) -> rsl_stat
 }
 
 /// Fills in the position and the time of the command that is being applied, and the service version that the
-/// set uses. Outside the `apply` callback, it returns `RSL_E_STATE`. Since ABI 1.16.
+/// set uses. Outside the `apply` callback, it returns `RSL_E_STATE`.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

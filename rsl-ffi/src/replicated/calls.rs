@@ -187,7 +187,7 @@ fn copy_command(
 
 /// Writes to *bytes the size limit for the commands of one rsl_replica_write_many. Each command counts as its
 /// length plus 64. A caller that encodes commands can stop as soon as they exceed the limit, because the call
-/// then fails with RSL_OUTCOME_INVALID. Since ABI 1.17.
+/// then fails with RSL_OUTCOME_INVALID.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -205,7 +205,7 @@ pub unsafe extern "C" fn rsl_replica_get_write_limit(
 /// Replicates several commands in order, and completes with their answers. This is cheaper than separate
 /// writes. The call works only at the leader, and has no timeout. It is not atomic: after
 /// RSL_OUTCOME_UNKNOWN, any prefix of the commands may be applied. required_version is the highest version
-/// that any of the commands needs. Since ABI 1.16.
+/// that any of the commands needs.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -279,7 +279,7 @@ pub unsafe extern "C" fn rsl_replica_read(
 /// Like rsl_replica_read_local, but the state includes every write that was answered more than max_age_ms
 /// ago. The call contacts no other member. It returns RSL_FAST_READ_STALE if this member has no state, or has
 /// not been up to date within that time. The first call with a `max_age_ms` below two seconds may fail even
-/// at a healthy member. Since ABI 1.19.
+/// at a healthy member.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

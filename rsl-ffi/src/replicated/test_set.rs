@@ -325,7 +325,7 @@ pub unsafe extern "C" fn rsl_test_set_shake(
 
 /// Records a history file for rsl_test_set_check_history. Keep the file with your tests. It holds about 70
 /// commands that start from the current state, with their answers, digests and some checkpoints. The function
-/// calls draw on this thread. Since ABI 1.15.
+/// calls draw on this thread.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -344,7 +344,7 @@ pub unsafe extern "C" fn rsl_test_set_record_history(
 
 /// Checks this build against a file from `rsl_test_set_record_history`. The function loads the file's
 /// checkpoints and replays its commands in this process, and compares the digests with the recorded ones. If
-/// there is no digest, it compares the answers. RSL_E_FAILED names the first difference. Since ABI 1.15.
+/// there is no digest, it compares the answers. RSL_E_FAILED names the first difference.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -360,7 +360,7 @@ pub unsafe extern "C" fn rsl_test_set_check_history(
 
 /// Like `rsl_test_set_record_history`, for the test of an upgrade. The history begins with an empty state in
 /// a set that has set_version, and leaves out the commands that need a higher version. It also holds the
-/// texts of view. The function calls draw and view on this thread. Since ABI 1.20.
+/// texts of view. The function calls draw and view on this thread.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -382,7 +382,7 @@ pub unsafe extern "C" fn rsl_test_set_record_history_with(
 }
 
 /// Like `rsl_test_set_check_history`, for a file from `rsl_test_set_record_history_with`. It first checks
-/// that view, which it calls on this thread, gives the recorded texts. Since ABI 1.20.
+/// that view, which it calls on this thread, gives the recorded texts.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

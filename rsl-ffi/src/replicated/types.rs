@@ -45,11 +45,10 @@ pub const RSL_OUTCOME_FELL_BEHIND: i32 = 12;
 /// Any other failure. The text gives the reason.
 pub const RSL_OUTCOME_FAILED: i32 = 13;
 /// The request number or idempotency key was already used for a different request, whose command stands.
-/// Since ABI 1.15.
 pub const RSL_OUTCOME_OTHER_COMMAND: i32 = 14;
-/// The set has no room for another idempotency key until earlier keys expire. Since ABI 1.16.
+/// The set has no room for another idempotency key until earlier keys expire.
 pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
-/// The call was cancelled with `rsl_cancel_wait`. Since ABI 1.17.
+/// The call was cancelled with `rsl_cancel_wait`.
 pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 
 /// Flag of a write: the fields `client` and `number` identify the request, and the command is applied once
@@ -59,10 +58,10 @@ pub const RSL_WRITE_ONCE: u32 = 1;
 pub const RSL_WRITE_AT_LEADER: u32 = 2;
 /// Flag of a write: the command is applied only once for as long as the set retains its idempotency key.
 /// Combine it with RSL_WRITE_REQUEST, and with no other flag. Alone, it tells a repeat from another request
-/// by a comparison of the commands, which is not exact. Since ABI 1.16.
+/// by a comparison of the commands, which is not exact.
 pub const RSL_WRITE_KEY: u32 = 4;
 /// Flag of a write with RSL_WRITE_KEY: the write is a repeat exactly if its field `request` has the same
-/// bytes as the first time. Since ABI 1.20.
+/// bytes as the first time.
 pub const RSL_WRITE_REQUEST: u32 = 8;
 
 /// The library may verify a checkpoint by loading it into a temporary second state, which may share data with
@@ -253,18 +252,17 @@ pub struct rsl_application {
     /// `into`. Writes nothing if the key is absent. A stored value is never empty.
     pub note: Option<unsafe extern "C" fn(state: *const c_void, key: u32, into: *mut rsl_output) -> i32>,
     /// An RSL_STATES code, which lets the library verify a checkpoint by loading it into a second state. 0
-    /// disables that verification for a state in memory. Since ABI 1.15.
+    /// disables that verification for a state in memory.
     pub states: u64,
     /// Identifies the digest algorithm, if the C++ or .NET binding computes the digest for the application.
-    /// Otherwise it is 0. Since ABI 1.18.
+    /// Otherwise it is 0.
     pub digest_scheme: u32,
     /// Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash
     /// set. The library then ignores the order when it checks that a repeated request has the same command.
-    /// JSON commands do not need this. Since ABI 1.18.
+    /// JSON commands do not need this.
     pub has_unordered_commands: u32,
     /// The version of the service that has last changed the digest on purpose, or 0. The build ignores the
     /// digests of lower versions.
-    /// Since ABI 1.21.
     pub digest_changed_in_service_version: u64,
 }
 
@@ -288,13 +286,12 @@ pub struct rsl_write {
     pub timeout_ms: u32,
     /// The service version that the set must have reached for this command.
     pub required_version: u32,
-    /// With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes. Since ABI 1.16.
+    /// With RSL_WRITE_KEY: the idempotency key, which has 1 to 1,024 bytes.
     pub key: rsl_slice,
-    /// With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer. Since ABI
-    /// 1.16.
+    /// With RSL_WRITE_KEY: how long a repeated request with the same key gets the original answer.
     pub retention_ms: u64,
     /// With RSL_WRITE_REQUEST: what the client has asked for, such as the method, path and body of an HTTP
-    /// request. It may have any length, because only its SHA-256 is kept. Since ABI 1.20.
+    /// request. It may have any length, because only its SHA-256 is kept.
     pub request: rsl_slice,
 }
 
@@ -327,14 +324,14 @@ pub struct rsl_outcome {
     /// The address at which clients reach the leader, or an empty string.
     pub leader_address: *const c_char,
     /// The answers to the commands of rsl_replica_write_many, or to the commands of a stream. An answer that
-    /// has no encoded form has NULL for its bytes. Since ABI 1.16.
+    /// has no encoded form has NULL for its bytes.
     pub answers: *const rsl_slice,
     /// The number of answers.
     pub answer_count: usize,
-    /// The result of rsl_replica_progress_changed, or NULL for other calls. Since ABI 1.16.
+    /// The result of rsl_replica_progress_changed, or NULL for other calls.
     pub progress: *const rsl_replica_progress,
     /// For each command of a stream: the position to pass to a subscription in order to continue after that
-    /// command. Since ABI 1.19.
+    /// command.
     pub next_positions: *const rsl_position,
 }
 

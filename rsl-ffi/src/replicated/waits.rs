@@ -82,7 +82,7 @@ impl Wait {
 /// Returns the id of this thread's last asynchronous call (one with an rsl_done_fn), for use with
 /// rsl_cancel_wait. The cancellable calls are rsl_replica_read, _next, _subscribe, _leader_changed,
 /// _progress_changed, _ready and _ended. After any other asynchronous call the result is 0, because such a
-/// call has effects that cannot be undone. Since ABI 1.17.
+/// call has effects that cannot be undone.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_last_wait() -> u64 {
     LAST_WAIT.get()
@@ -91,7 +91,7 @@ pub extern "C" fn rsl_last_wait() -> u64 {
 /// Cancels the pending call with this number (see rsl_last_wait), and frees its resources. Its done callback
 /// is still called once, with RSL_OUTCOME_CANCELLED unless another outcome comes first. This function never
 /// blocks or calls back. It does nothing if the number is 0 or the call has already completed, even if the
-/// call's replica has been freed. Since ABI 1.17.
+/// call's replica has been freed.
 #[unsafe(no_mangle)]
 pub extern "C" fn rsl_cancel_wait(wait: u64) {
     guard!(caught, [] {

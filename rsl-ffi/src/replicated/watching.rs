@@ -75,7 +75,7 @@ pub unsafe extern "C" fn rsl_replica_next(
 /// Streams commands like rsl_replica_next, but falls back to rsl_replica_read if the stream cannot resume.
 /// That happens if the position is NULL, is no longer buffered by this member, or predates a recovery or a
 /// restore. Pass the position from each outcome to the next call, at any member. The field `index` of that
-/// position also identifies the set's history. Since ABI 1.16.
+/// position also identifies the set's history.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -111,7 +111,7 @@ pub unsafe extern "C" fn rsl_replica_subscribe(
 
 /// Completes when the id of the leader, as this member sees it, differs from the argument `known`. The
 /// outcome names the new leader. An empty id, in the argument or in the outcome, means that there is an
-/// election. Since ABI 1.16.
+/// election.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -144,7 +144,7 @@ pub(super) fn progress_of(member: &Replicated<Foreign>, now: Progress) -> rsl_re
 }
 
 /// Completes with the progress of this member, as soon as the progress differs from the argument `known`, or
-/// the member has ended. Since ABI 1.16.
+/// the member has ended.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.

@@ -31,10 +31,9 @@ use crate::wire::Checksum;
 /// The number of bytes at the start and at the end of a checkpoint file that go into the file's fingerprint.
 const FINGERPRINT_BYTES: usize = 4096;
 
-/// The name of a marker file that earlier releases keep in `Temp`. They also keep a marker directory there,
-/// whose name is `SIGN_DIRECTORY`.
+/// The name of a marker file that an old directory may have in `Temp`. It says nothing to a replica.
 pub const SIGN_FILE: &str = "rsl.ours";
-/// The name of a marker directory that earlier releases keep in `Temp`; see [`SIGN_FILE`].
+/// The name of a marker directory beside [`SIGN_FILE`].
 pub const SIGN_DIRECTORY: &str = "rsl.signed";
 
 /// A reason why this library's files in a directory are stale. The `Display` text says how a starting replica
@@ -264,7 +263,7 @@ impl Directory {
             // A damaged identity file is handled elsewhere during startup.
             if let Ok(Some(mut record)) = read_record(disk, dir) {
                 takeover.correct(&mut record);
-                // The corrected facts hold for the newest checkpoint. After an earlier release, the old
+                // The corrected facts hold for the newest checkpoint. After `EarlierRelease`, the old
                 // fingerprint stays, so that a different checkpoint is still found as `OtherCheckpoint`.
                 if record.is_provisional && *takeover != Takeover::EarlierRelease {
                     let newest = Listing::read(disk, dir)?.checkpoints.last().copied();
