@@ -147,12 +147,3 @@ fn the_other_examples_end_in_order_on_sigterm() {
         member.terminate();
     }
 }
-
-#[test]
-#[cfg(target_os = "linux")]
-#[ignore = "long: compiles a web server; needs user namespaces, ip, curl and openssl"]
-fn the_http_store_keeps_what_its_stateful_set_relies_on() {
-    let script = compat_tests::native::root().join("rsl-core/examples/http-store/deploy/rehearse.sh");
-    let rsl = compat_tests::native::rsl().unwrap();
-    assert!(Command::new(script).arg(built("http-store")).arg(rsl).status().unwrap().success());
-}

@@ -16,7 +16,7 @@ use crate::checks::{clauses, tidy};
 use crate::languages;
 use crate::packages::install;
 use crate::platforms::windows_headers;
-use crate::suites::{dotnet, examples, readme, test_programs};
+use crate::suites::{containers, dotnet, examples, readme, test_programs};
 
 /// Specification files whose clauses are all tested, deferred or exempt; a gap in them fails the run.
 const COMPLETE: &[&str] =
@@ -46,7 +46,8 @@ const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Run what CI runs after the tests: the simulator's unit tests, the other seeds, and the checks of other
-    /// features, the headers for Windows, the alerts, the installation, the examples and the manual.
+    /// features, the headers for Windows, the alerts, the installation, the examples, the manual and the
+    /// containers.
     #[arg(long)]
     rest: bool,
     /// Run only the steps with this in their name, those of `--rest` too; may be repeated.
@@ -122,6 +123,7 @@ fn run_rest(steps: &mut Steps) {
         steps.run("examples, built", examples::build);
         steps.run("examples", examples::test);
         readme::add_store_step(steps);
+        containers::add_step(steps);
     });
 }
 

@@ -1,5 +1,6 @@
 //! The tests and measurements on this system that `cargo test` does not run.
 
+pub(crate) mod containers;
 pub(crate) mod coverage;
 pub(crate) mod cpp;
 pub(crate) mod dotnet;

@@ -9,8 +9,7 @@ patience=${PATIENCE:-900}
 
 # Asks the members themselves. Kubernetes learns only after several probes that one of them has failed.
 can_spare_one() {
-    # shellcheck disable=SC2016 # The shell in the pod expands it.
-    "${kubectl[@]}" exec "$1" -- sh -c 'rsl monitor --ready-for-swap 127.0.0.1:4101 --tls-thumbprints "$STORE_THUMBPRINTS"'
+    "${kubectl[@]}" exec "$1" -- rsl monitor --ready-for-swap 127.0.0.1:4101
 }
 
 # Unlike a deletion, an eviction obeys the disruption budget, so it cannot take a second member while a node is drained.

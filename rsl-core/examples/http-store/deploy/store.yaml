@@ -1,12 +1,13 @@
-# Three members of the HTTP store. This has never run on Kubernetes: rehearse.sh tests what it relies on.
+# Three members of the HTTP store. This has never run on Kubernetes: the tests run the same image by compose.yaml.
 #
-# It needs the image of the Containerfile, and a certificate that the members share:
-#   openssl req -x509 -newkey rsa:2048 -nodes -days 365 -subj /CN=store -keyout tls.key -out tls.crt
-#   kubectl create secret generic store-tls --from-file=tls.key --from-file=tls.crt \
-#       --from-literal=thumbprints="$(openssl x509 -in tls.crt -noout -fingerprint -sha256 | tr -d : | cut -d= -f2)"
+# It needs the image of the Containerfile, and a secret that the members share:
+#   kubectl create secret generic store --from-literal=secret="$(openssl rand -base64 32)"
 #   kubectl apply -f store.yaml
-#   for pod in store-0 store-1 store-2; do kubectl exec $pod -- rsl init data/$pod; done  # Only once, for a new set
-#   kubectl exec store-0 -- sh -c 'rsl member list data/store-0 --tls-thumbprints "$STORE_THUMBPRINTS"'
+#   for pod in store-0 store-1; do kubectl exec $pod -- rsl init data/$pod; done    # a majority, which the third joins
+#   kubectl exec store-0 -- rsl member list data/store-0
+#
+# Run `rsl init` by hand, and only when the set is new. If an init container ran it, lost volumes would become an empty set that
+# acknowledges writes.
 #
 # To update the pods, change this file, apply it, and run rollout.sh. Applying it alone restarts no pod.
 #
@@ -77,19 +78,16 @@ spec:
         - name: store
           image: http-store:1
           # The member id names its directory. A StatefulSet keeps the name of a pod together with its volume. A Deployment does not,
-          # so its pods would begin an empty set each time.
+          # so its pods would start on an empty directory each time.
           args: ["$(POD)"]
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: STORE_THUMBPRINTS
-              valueFrom: {secretKeyRef: {name: store-tls, key: thumbprints}}
             - {name: STORE_HOSTS, value: "store-0.store store-1.store store-2.store"}
             - {name: STORE_PROBES, value: "0.0.0.0:9464"}
-            - {name: RSL_TLS_CERTS, value: "dir:/etc/rsl/certs"}
-            - {name: RSL_ADMIN, value: "socket"}
-            # The library does not see a container's memory limit. Small open writes can use 25 times what they count here.
-            - {name: RSL_QUEUE_LIMIT, value: "16MiB"}
+            - {name: RSL_SECRET_FILE, value: "/etc/store/secret"}
+          resources:
+            limits: {memory: 512Mi}
           ports:
             - {name: http, containerPort: 8000}
             - {name: probes, containerPort: 9464}
@@ -107,10 +105,10 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/store}
-            - {name: certificates, mountPath: /etc/rsl/certs, readOnly: true}
+            - {name: secret, mountPath: /etc/store, readOnly: true}
       volumes:
-        - name: certificates
-          secret: {secretName: store-tls, defaultMode: 0440}
+        - name: secret
+          secret: {secretName: store, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -27,7 +27,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use rsl_core::metrics;
-use rsl_core::replica::Tls;
 use rsl_core::replicated::{Application, Member, ReadError, Replicated, Settings, WriteError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -152,17 +151,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     rsl_core::log::to_stderr(rsl_core::log::Level::INFO)?;
     let (members, address) =
         var("STORE_HOSTS").map_or_else(|_| on_this_machine(&id), |hosts| on_hosts(&hosts))?;
-    if let Ok(accepted) = var("STORE_THUMBPRINTS") {
-        let mut accepted = accepted.split_whitespace();
-        Tls::process().set_thumbprints(Some(accepted.next().unwrap_or("")), accepted.next(), false, false)?;
-    }
     // /healthz answers while the state is still being loaded.
     let _probes = match var("STORE_PROBES") {
         Ok(address) => Some(metrics::Server::start(address.parse()?)?),
         Err(_) => None,
     };
     let mut stop = std::pin::pin!(stop_signal());
-    // Variables such as RSL_ADMIN change the settings.
+    // Variables such as RSL_SECRET_FILE change the settings.
     let settings = Settings::new("data", &id, &members)?;
     let store = tokio::select! {
         started = Replicated::start(settings, Store::default) => started?,

@@ -1,0 +1,193 @@
+//! A Compose project of the example's file, with a name, a secret and a closed network of its own.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::IpAddr;
+use std::process::Command;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use compat_support::native;
+use tempfile::TempDir;
+
+use super::{deployment_file, docker, output_of};
+
+pub(super) type Member = u8;
+pub(super) const MEMBERS: [Member; 3] = [1, 2, 3];
+
+const CLIENT_PORT: u16 = 8000;
+const PROBE_PORT: u16 = 9464;
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The command of Compose, which is a plug-in or a program. The error says why the check cannot run.
+pub(super) fn find_compose() -> Result<&'static [&'static str]> {
+    ensure!(cfg!(target_os = "linux"), "it needs Linux");
+    docker(&["info"]).ok().context("no Docker Engine answers")?;
+    let works = |words: &&[&str]| output_of(Command::new(words[0]).args(&words[1..]).arg("version")).is_ok();
+    let commands: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
+    commands.into_iter().find(works).context("Docker Compose is not installed")
+}
+
+/// Its containers, volumes, network and image end with it.
+pub(super) struct Stack {
+    compose: &'static [&'static str],
+    name: String,
+    directory: TempDir,
+    addresses: Mutex<BTreeMap<Member, IpAddr>>,
+}
+
+/// An answer over HTTP.
+#[derive(Debug)]
+pub(super) struct Answer {
+    /// `None` if no answer came.
+    pub(super) status: Option<u16>,
+    pub(super) body: String,
+}
+
+impl Answer {
+    /// The body, if the answer has this status.
+    pub(super) fn expect(self, status: u16) -> Result<String> {
+        ensure!(self.status == Some(status), "expected {status}, and got {self:?}");
+        Ok(self.body)
+    }
+}
+
+impl Stack {
+    pub(super) fn new(compose: &'static [&'static str]) -> Result<Stack> {
+        let name = format!("rsl-check-{}", std::process::id());
+        let stack = Stack { compose, name, directory: tempfile::tempdir()?, addresses: Mutex::default() };
+        let directory = stack.directory.path();
+        let file = fs::read_to_string(deployment_file("compose.yaml"))?;
+        let make_secret = file.lines().find_map(|line| line.strip_prefix("#   mkdir "));
+        let make_secret = format!("mkdir {}", make_secret.context("the file makes no secret")?);
+        native::run(Command::new("sh").args(["-c", &make_secret]).current_dir(directory))?;
+        fs::write(directory.join("compose.yaml"), file)?;
+
+        // Nothing leaves the network, not even a question for the name of a stopped member. Such a network
+        // publishes no ports, so the clients use the containers' addresses.
+        let service = |id| format!("  store-{id}: {{image: '{}', dns: [127.0.0.1]}}\n", stack.image());
+        let services = MEMBERS.map(service).concat();
+        let closed = format!("networks: {{default: {{internal: true}}}}\nservices:\n{services}");
+        fs::write(directory.join("closed.yaml"), closed)?;
+        Ok(stack)
+    }
+
+    pub(super) fn image(&self) -> String {
+        format!("http-store:{}", self.name)
+    }
+
+    pub(super) fn network(&self) -> String {
+        format!("{}_default", self.name)
+    }
+
+    pub(super) fn volume(&self, member: Member) -> String {
+        format!("{}_data-{member}", self.name)
+    }
+
+    pub(super) fn container(&self, member: Member) -> Result<String> {
+        let project = format!("--filter=label=com.docker.compose.project={}", self.name);
+        let service = format!("--filter=label=com.docker.compose.service=store-{member}");
+        docker(&["ps", "--all", "--quiet", &project, &service])
+    }
+
+    fn compose_command(&self) -> Command {
+        let mut command = Command::new(self.compose[0]);
+        command.args(&self.compose[1..]).args(["--project-name", &self.name]);
+        command.args(["--file", "compose.yaml", "--file", "closed.yaml"]).current_dir(&self.directory);
+        command
+    }
+
+    /// The arguments are separated by spaces.
+    pub(super) fn compose(&self, arguments: &str) -> Result<String> {
+        output_of(self.compose_command().args(arguments.split(' ')))
+    }
+
+    /// Runs `rsl` in a further container, which has the member's volume and the directory `private`.
+    pub(super) fn rsl_beside(&self, member: Member, arguments: &str) -> Result<String> {
+        let mut command = self.compose_command();
+        let private = format!("{}/private:/private", self.directory.path().display());
+        command.args(["run", "-T", "--rm", "--user", "root", "--volume", &private, "--entrypoint", "rsl"]);
+        output_of(command.arg(format!("store-{member}")).args(arguments.split(' ')))
+    }
+
+    pub(super) fn start(&self, members: &[Member]) -> Result<()> {
+        let services: Vec<String> = members.iter().map(|member| format!("store-{member}")).collect();
+        self.compose(&format!("up -d {}", services.join(" ")))?;
+        members.iter().try_for_each(|member| self.find_address(*member))
+    }
+
+    /// A container gets its address anew each time that it joins the network.
+    pub(super) fn find_address(&self, member: Member) -> Result<()> {
+        let format = "--format={{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
+        let address = docker(&["inspect", format, &self.container(member)?])?;
+        let address = address.parse().with_context(|| format!("member {member} has no address"))?;
+        self.addresses.lock().expect("nothing panics under this lock").insert(member, address);
+        Ok(())
+    }
+
+    pub(super) fn log(&self, member: Member) -> Result<String> {
+        self.compose(&format!("logs --no-color store-{member}"))
+    }
+
+    pub(super) fn print_logs(&self) {
+        println!("{}", self.compose("logs --no-color --tail=40").unwrap_or_else(|error| error.to_string()));
+    }
+
+    pub(super) fn probe(&self, member: Member, path: &str) -> Answer {
+        answer_of(curl(TIMEOUT).arg(self.url(member, PROBE_PORT, path)))
+    }
+
+    pub(super) fn get(&self, member: Member, path: &str) -> Answer {
+        answer_of(curl(TIMEOUT).arg(self.url(member, CLIENT_PORT, path)))
+    }
+
+    /// Gives the key its own name as its value.
+    pub(super) fn put(&self, member: Member, key: &str, timeout: Duration) -> Answer {
+        let mut curl = curl(timeout + TIMEOUT);
+        curl.args(["--request", "PUT", "--data", key, "--header"]);
+        curl.arg(format!("Timeout-Ms: {}", timeout.as_millis()));
+        answer_of(curl.arg(self.url(member, CLIENT_PORT, &format!("keys/{key}"))))
+    }
+
+    /// The answers for the keys from 0 to `last`.
+    pub(super) fn get_keys(&self, member: Member, last: usize) -> Result<Vec<Answer>> {
+        let keys = self.url(member, CLIENT_PORT, &format!("keys/[0-{last}]"));
+        Ok(output_of(curl(super::PATIENCE).arg(keys))?.lines().map(parse_answer).collect())
+    }
+
+    fn url(&self, member: Member, port: u16, path: &str) -> String {
+        let address = self.addresses.lock().expect("nothing panics under this lock")[&member];
+        format!("http://{address}:{port}/{path}")
+    }
+}
+
+impl Drop for Stack {
+    fn drop(&mut self) {
+        for removal in [self.compose("down --volumes --timeout 0"), docker(&["rmi", &self.image()])] {
+            if let Err(error) = removal {
+                println!("{error:#}");
+            }
+        }
+    }
+}
+
+/// It prints each body with a tab and the status, which is 000 without an answer.
+fn curl(timeout: Duration) -> Command {
+    let mut curl = Command::new("curl");
+    curl.args(["--silent", "--noproxy", "*", "--write-out", "\t%{http_code}\n", "--max-time"]);
+    curl.arg(timeout.as_secs().to_string());
+    curl
+}
+
+fn answer_of(curl: &mut Command) -> Answer {
+    match output_of(curl) {
+        Ok(printed) => parse_answer(&printed),
+        Err(error) => Answer { status: None, body: format!("{error:#}") },
+    }
+}
+
+fn parse_answer(printed: &str) -> Answer {
+    let (body, status) = printed.rsplit_once('\t').unwrap_or((printed, ""));
+    Answer { status: status.parse().ok().filter(|status| *status != 0), body: body.to_owned() }
+}
