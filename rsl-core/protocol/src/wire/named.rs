@@ -14,14 +14,14 @@
 //!
 //! Any member may send such a message to any other member, in every protocol version and configuration. With
 //! `is_answer`, it may also travel on the connection of the question. Its handler checks the sender. Legacy
-//! replicas and earlier releases drop its message id and keep the connection, so the sender must cope with
-//! silence. They also log each drop, so send a frequent message only to members whose
+//! replicas and the previous release drop its message id and keep the connection, so the sender must cope
+//! with silence. They also log each drop, so send a frequent message only to members whose
 //! [`Announcement`](super::Announcement) has a feature bit for it [V7-31].
 //!
 //! # How to add a field
 //!
-//! Append an `Option` to the struct in `bodies.rs`. Earlier releases ignore it, and it is `None` in what they
-//! send. The other messages have a fixed layout: send a parcel beside them.
+//! Append an `Option` to the struct in `bodies.rs`. The previous release ignores it, and it is `None` in what
+//! that sends. The other messages have a fixed layout: send a parcel beside them.
 
 use super::bodies::{
     BatchId, Forward, Heartbeat, HeartbeatResponse, MemberNote, Placement, Reminder, ServiceReport, Summary,
