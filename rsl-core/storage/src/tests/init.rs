@@ -55,8 +55,10 @@ fn an_unfinished_restore_is_refused() {
 
 #[test]
 fn the_data_directory_is_not_taken_for_the_member_directory() {
-    let disk = disk();
-    disk.create_dir(&path("1")).unwrap();
-    disk.put(&path("1").join(IDENTITY_FILE), b"");
-    assert!(matches!(init(&disk, &root()), Err(InitError::HoldsMember(member)) if member == path("1")));
+    for sign in [IDENTITY_FILE, FOUNDER_FILE, "5.codex"] {
+        let disk = disk();
+        disk.create_dir(&path("1")).unwrap();
+        disk.put(&path("1").join(sign), b"");
+        assert!(matches!(init(&disk, &root()), Err(InitError::HoldsMember(member)) if member == path("1")));
+    }
 }

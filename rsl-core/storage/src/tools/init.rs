@@ -54,7 +54,7 @@ fn member_below(disk: &dyn Disk, directory: &Path) -> io::Result<Option<PathBuf>
     }
     // A subdirectory that cannot be read, such as `lost+found`, is no member's.
     let is_member = |path: &PathBuf| {
-        Listing::read(disk, path).is_ok_and(|inner| inner.has(IDENTITY_FILE))
+        Listing::read(disk, path).is_ok_and(|inner| inner.has(IDENTITY_FILE) || inner.has(FOUNDER_FILE))
             || holds_history(disk, path).unwrap_or(false)
     };
     let subdirectories = listing.entries.iter().filter(|entry| !entry.is_file);
