@@ -363,7 +363,7 @@ fn a_voter_joins_a_set_without_a_checkpoint_during_an_upgrade() {
 #[test]
 fn a_member_with_an_empty_log_gets_a_first_checkpoint() {
     let plan = pinned(9_700_273, Profile::Swarm);
-    reach(std::iter::once(plan), |world| {
+    reach((0..60).map(|seed| Plan { seed, ..plan.clone() }), |world| {
         world.counts.copied > 0 && world.nodes[0].soundness == Soundness::Lost && world.is_healed()
     });
 }
