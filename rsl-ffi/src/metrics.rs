@@ -12,7 +12,7 @@ use crate::codes::{RSL_E_IO, rsl_status};
 use crate::guard::Fail;
 use crate::process::copy_text;
 
-/// How long the child of a `fork` waits for its parent to end and so free the address, and how often it tries.
+/// How long the child of a `fork` waits for its parent to free the address, and how often it tries.
 const PARENT_TIMEOUT: Duration = Duration::from_secs(3);
 const BIND_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -367,8 +367,8 @@ fn chain(leaf: &CertificateDer<'static>, all: &[CertificateDer<'static>]) -> Vec
     chain
 }
 
-/// Logs a warning if every user can read the file, which holds `what`. This is not an error, because container
-/// platforms mount volumes with such permissions by default.
+/// Logs a warning if every user can read the file, which holds `what`. This is not an error, because
+/// container platforms mount volumes with such permissions by default.
 pub(super) fn warn_if_readable_by_all(path: &Path, what: &str) {
     #[cfg(unix)]
     if let Ok(metadata) = fs::metadata(path) {

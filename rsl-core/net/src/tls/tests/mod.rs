@@ -77,8 +77,8 @@ impl Link {
         link
     }
 
-    /// Completes the handshake, and has each end send a byte. Returns the first error of each end, or an empty
-    /// text. Without an error both bytes arrive, and an end with an error receives none.
+    /// Completes the handshake, and has each end send a byte. Returns the first error of each end, or an
+    /// empty text. Without an error both bytes arrive, and an end with an error receives none.
     fn errors(&mut self) -> [String; 2] {
         let mut errors = [String::new(), String::new()];
         let (mut sent, mut received) = ([0; 2], [0; 2]);
