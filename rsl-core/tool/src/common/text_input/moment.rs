@@ -44,7 +44,10 @@ impl FromStr for Moment {
 /// ISO 8601 in upper case. As `date` and `git log` print it, the zone may follow a space, and be `UTC`.
 fn time_with_zone(text: &str) -> Option<Time> {
     let (date, rest) = text.split_once(['T', ' '])?;
-    let time: Timestamp = format!("{date}T{}", rest.replace(' ', "").replace("UTC", "Z")).parse().ok()?;
+    let clock = rest.replace(' ', "").replace("UTC", "Z");
+    // ISO 8601 reads the mistyped `14-02` as an hour with an offset.
+    clock.get(2..3).filter(|separator| *separator == ":")?;
+    let time: Timestamp = format!("{date}T{clock}").parse().ok()?;
     Duration::try_from(time.as_duration()).ok().map(Time::since_1970)
 }
 
@@ -105,6 +108,7 @@ mod tests {
             "2026-03-14T14:02+26:00",
             "1969-12-31T23:59Z",
             "2026-03-14T14:02++1",
+            "2026-03-14 14-02",
             "2026-03-14 14:02 CET",
             "2026-03-14 14:02 UTC+1",
             "2026-03-14T14:0üZ",

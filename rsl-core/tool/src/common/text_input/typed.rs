@@ -4,13 +4,14 @@
 use rsl_core::settings::forms;
 pub use rsl_core::settings::forms::unquoted;
 
-/// Refuses a name with a character that is neither ASCII nor a letter. A typographic dash or an invisible
-/// space would make it another name than it seems to be.
+/// Refuses a name with a character that is neither ASCII nor a letter. A typographic dash, an invisible space
+/// or a full-width form of ASCII would make it another name than it seems to be.
 ///
 /// # Errors
 /// Names the first such character.
 pub fn refuse_stray_characters(name: &str) -> Result<(), String> {
-    match name.chars().find(|found| !found.is_ascii() && !found.is_alphabetic()) {
+    let is_full_width = |letter: char| ('Ａ'..='ｚ').contains(&letter);
+    match name.chars().find(|found| !found.is_ascii() && (!found.is_alphabetic() || is_full_width(*found))) {
         Some(found) => Err(format!("it holds {found:?} (U+{:04X}), which is not ASCII", u32::from(found))),
         None => Ok(()),
     }
@@ -41,7 +42,7 @@ mod tests {
     #[test]
     fn stray_characters_are_named() {
         assert_eq!(refuse_stray_characters("r–1").unwrap_err(), "it holds '–' (U+2013), which is not ASCII");
-        for name in ["“a”", "a\u{A0}b", "a\u{200B}b", "１２"] {
+        for name in ["“a”", "a\u{A0}b", "a\u{200B}b", "１２", "ａ"] {
             assert!(refuse_stray_characters(name).is_err(), "{name:?}");
         }
         assert_eq!(refuse_stray_characters("Zwölf-节点_1"), Ok(()));
