@@ -10,6 +10,7 @@ use super::addresses::is_beyond_loopback;
 use super::environment::Environment;
 use super::new_service::FAST_DEFAULTS;
 use super::table::Row;
+use super::value::is_blank;
 use super::{ALL, Config, ConfigError, Setting};
 use crate::net::lane::Lanes;
 use crate::net::tls::Tls;
@@ -176,7 +177,10 @@ impl Setup {
     /// When no setting has the name, or the value does not suit it.
     pub fn set(mut self, name: &str, value: impl AsRef<OsStr>) -> Result<Setup, ConfigError> {
         self.config.set(name, name, value.as_ref())?;
-        self.named.extend(Setting::row(name));
+        // A blank value is no choice, and must not keep a variable from turning TLS on.
+        if !is_blank(value.as_ref()) {
+            self.named.extend(Setting::row(name));
+        }
         Ok(self)
     }
 

@@ -137,7 +137,7 @@ impl Setup {
             let variable = ALL[row].variable();
             let is_secret = ALL[row].name == SECRET_FILE;
             let is_taken = if is_secret { has_program_secret } else { has_program_certificates };
-            if is_taken || self.named.contains(&row) {
+            if is_taken || (!is_secret && self.named.contains(&row)) {
                 let own = if is_secret { SECRET_FILE } else { "settings for TLS" };
                 tracing::warn!("{variable} is ignored, because the program has its own {own}");
                 continue;
@@ -328,6 +328,11 @@ mod tests {
         place.write("other", OTHER_SECRET);
         let [own, other] = ["own", "other"].map(|name| place.0.join(name).to_str().unwrap().to_owned());
         assert!(with_variable(setup(), "RSL_SECRET_FILE", &own).with_named_tls().unwrap().tls.has_secret());
+        for unset in ["", " ", "off"] {
+            let without = setup().set("secret_file", unset).unwrap();
+            let started = with_variable(without, "RSL_SECRET_FILE", &own).with_named_tls().unwrap();
+            assert!(started.tls.has_secret(), "{unset:?}");
+        }
         let by_name = setup().set("secret_file", &own).unwrap();
         for value in [&other, "off", "missing"] {
             let started = with_variable(by_name.clone(), "RSL_SECRET_FILE", value).with_named_tls().unwrap();

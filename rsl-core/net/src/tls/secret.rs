@@ -49,7 +49,9 @@ impl Secrets {
         let refused = |reason: String| TlsError::Secret(format!("{}: {reason}", absolute.display()));
         let bytes = read_file(&absolute, MAX_FILE).map_err(|error| {
             if looks_like_secret(path) {
-                return TlsError::Secret("it must name a file, but looks like the secret itself".to_owned());
+                return TlsError::Secret(format!(
+                    "it looks like the secret itself, and must name a file: {error}"
+                ));
             }
             refused(error.to_string())
         })?;
@@ -105,8 +107,9 @@ pub(super) fn refusal(certificate: &CertificateDer<'_>) -> &'static str {
 /// Whether somebody has given a secret in place of a path, which must then stay out of the error.
 fn looks_like_secret(path: &Path) -> bool {
     let text = path.to_string_lossy();
-    let text = text.trim();
-    text.len() >= MIN_LENGTH && is_base64(text) && (text.ends_with('=') || !text.contains('/'))
+    // A slash is a base64 character too, but random base64 has capitals, which most paths lack.
+    let is_unlike_path = |word: &str| !word.contains('/') || word.contains(char::is_uppercase);
+    text.split_whitespace().any(|word| word.len() >= MIN_LENGTH && is_base64(word) && is_unlike_path(word))
 }
 
 /// Hexadecimal digits are base64 characters too.

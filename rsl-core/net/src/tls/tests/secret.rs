@@ -78,10 +78,15 @@ fn a_line_that_is_no_secret_is_refused() {
         assert!(!error.contains(&SECRET[..12]) && !error.contains(&OTHER_SECRET[..12]), "{error}");
     }
     assert!(refusal_of([0xc3; 32]).contains("line 1 has a character"));
-    for secret in [SECRET, OTHER_SECRET] {
+    for secret in
+        [SECRET, OTHER_SECRET, &format!("{SECRET}\n{OTHER_SECRET}"), "/q1Zx7Lw0/TnB5vK8mYc3RfHj2sDg9Ue"]
+    {
         let error = Tls::plain().set_secret_file(secret.as_ref()).unwrap_err().to_string();
-        assert_eq!(error, "secret_file: it must name a file, but looks like the secret itself");
+        assert!(error.starts_with("secret_file: it looks like the secret itself"), "{error}");
+        assert!(!error.contains(&secret[..12]), "{error}");
     }
+    let path = "/run/secrets/orders/production/missing";
+    assert!(Tls::plain().set_secret_file(path.as_ref()).unwrap_err().to_string().contains("missing"));
     let missing = Place::new().0.join("missing");
     assert!(Tls::plain().set_secret_file(&missing).unwrap_err().to_string().contains("missing"));
 }
