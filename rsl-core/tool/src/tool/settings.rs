@@ -29,10 +29,12 @@ const HOW_TO_SET: &str = r#"## How to set them
 - A switch is `on` or `off`. You can also write `off` to disable any setting whose default is "not set" or zero. For a directory that is
   named `off`, write `./off`.
 - An invalid value fails the start. That includes a path in quotes, and a comment after a number. A line end after a value does not count.
+  A `#` in a path or an id is part of it.
 - An unknown variable that begins with `RSL_` causes a warning. One that begins with `RSL_TLS_` or `RSL_SECRET` fails the start of a member that
   has neither TLS nor a secret.
 - No variable weakens the TLS or the secret of a program. If the program turns one of them on, the replica ignores its variables and
-  `RSL_TRUST_RDMA_NETWORK`, with a warning. Nor does a variable override a `tls_` setting that the program has set.
+  `RSL_TRUST_RDMA_NETWORK`, with a warning. Nor does a variable override a `tls_` setting that the program has set. `RSL_KNOWN_BY_CERTIFICATE`
+  does apply, because only the operator knows whether the network rewrites addresses.
 - A process with members of several sets can ignore the variables: call `ignore_environment` on `Settings` or `Setup`. `Replicated` in C++ and
   C# has a setting of that name. `TestSet` always ignores them."#;
 

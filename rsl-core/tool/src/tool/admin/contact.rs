@@ -188,7 +188,10 @@ impl Contact {
         let admin = &self.description.admin;
         // `admin` is empty, "tls", or the path of the replica's local socket.
         if admin.is_empty() {
-            return Err(format!("administration is off at member {id}: start it with the setting admin"));
+            return Err(format!(
+                "administration is off at member {id}: start it with the setting admin, or with the path of a \
+                 socket there if its log says that it cannot open the default one"
+            ));
         }
         if admin == "tls" || matches!(self.endpoint, Endpoint::Socket(_)) {
             return Ok(self.endpoint.clone());

@@ -182,7 +182,10 @@ fn choose_saver(
 ) -> Result<MemberId, String> {
     let is_candidate = |other: &Contact| !other.leads() && !asked.contains(&other.id());
     set.wait(limit, |set| {
-        let others: Vec<Contact> = set.survey().into_values().flatten().filter(is_candidate).collect();
+        let survey = set.survey();
+        // A missing secret or certificate shows only here, if the primary was reached by its socket.
+        let unreached = survey.iter().find_map(|(id, answer)| Some((*id, answer.as_ref().err()?.clone())));
+        let others: Vec<Contact> = survey.into_values().flatten().filter(is_candidate).collect();
         let commandable: Vec<&Contact> =
             others.iter().filter(|other| other.takes_commands().is_ok()).collect();
         let ready = commandable.iter().filter(|other| other.description.unready.is_empty());
@@ -204,8 +207,11 @@ fn choose_saver(
         if is_first_choice && let Some(member) = primary.or(others.first()) {
             member.command_endpoint_for(&Request::Checkpoint(member.description.passed))?;
         }
-        Err("no secondary takes commands from here, and the state of a primary may hold changes that are not \
-             replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary".to_owned())
+        let cause = unreached.map(|(id, error)| format!(" (member {id}: {error})")).unwrap_or_default();
+        Err(format!(
+            "no secondary takes commands from here{cause}, and the state of a primary may hold changes that are \
+             not replicated yet: run `rsl checkpoint` or `rsl backup` on the machine of a secondary"
+        ))
     })
 }
 
