@@ -88,13 +88,29 @@ fn stopped_with_history() -> Set {
     set
 }
 
-/// Starts the member, which must name `history` and wait until that is moved away.
+/// Starts the member, which must name `history` and wait until it starts again without that.
 fn assert_waits_for(mut set: Set, history: &Path) {
     set.restart(0);
     set.until_said(0, &["its directory is empty, but", history.to_str().unwrap(), "has a history"]);
     assert_eq!(set.cluster.primary(), None);
     fs::rename(history, set.path("elsewhere")).unwrap();
+    // A member that took the move for its permission would begin within a check of its directory.
+    std::thread::sleep(std::time::Duration::from_secs(3));
+    assert_eq!(set.cluster.primary(), None);
+    set.kill_all();
+    set.restart(0);
     set.wait_for_primary();
+}
+
+#[cfg(unix)]
+#[test]
+fn a_member_that_writes_through_its_group_can_use_the_marked_directory() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let data = tempfile::tempdir().unwrap();
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o775)).unwrap();
+    let directory = data.path().join("1");
+    init(&directory).unwrap();
+    assert_eq!(fs::metadata(directory).unwrap().permissions().mode() & 0o777, 0o770);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 # It needs the image of the Containerfile, and a secret that the members share:
 #   kubectl create secret generic store --from-literal=secret="$(openssl rand -base64 32)"
 #   kubectl apply -f store.yaml
+#   kubectl wait --for=jsonpath='{.status.phase}'=Running pod/store-0 pod/store-1
 #   for pod in store-0 store-1; do kubectl exec $pod -- rsl init data/$pod; done    # a majority, which the third joins
 #   kubectl exec store-0 -- rsl member list data/store-0
 #

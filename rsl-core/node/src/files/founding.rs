@@ -1,23 +1,24 @@
 //! Reads the signs that say whether an empty directory is meant to begin a set, and removes the mark of
 //! `rsl init` once the directory has a history [V7-69].
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::Files;
 use crate::engine::FoundingSigns;
-use crate::storage::{has_had_history, holds_history};
+use crate::storage::has_had_history;
 
 /// What a start has found out for the [`FoundingSigns`].
 #[derive(Debug, Default)]
 pub(super) struct Surroundings {
     init_command: String,
-    /// The directories that probably have this member's history.
-    nearby_histories: Vec<PathBuf>,
+    /// A directory that probably has this member's history. This holds until a restart, because an operator
+    /// who moves that directory may be putting it into place.
+    nearby_history: Option<String>,
 }
 
 impl Files {
     /// Reads the signs at a start.
-    pub(crate) fn first_founding_signs(&mut self, nearby_histories: &[PathBuf]) -> FoundingSigns {
+    pub(crate) fn first_founding_signs(&mut self, nearby_history: Option<&Path>) -> FoundingSigns {
         let directory = &self.directory;
         let path = directory.path();
         // The operator has another current directory than this process, which may also change its own.
@@ -26,13 +27,13 @@ impl Files {
             directory.has_founder_mark() && has_had_history(&**directory.disk(), path).unwrap_or(false);
         self.surroundings = Surroundings {
             init_command: init_command(&absolute(path)),
-            nearby_histories: nearby_histories.iter().map(|path| absolute(path)).collect(),
+            nearby_history: nearby_history.map(|path| absolute(path).display().to_string()),
         };
         self.founding_signs(has_begun)
     }
 
-    /// Reads the signs again, because an operator may have marked this directory or moved another one. The
-    /// mark is removed if the set `has_begun`.
+    /// Reads the signs again, because an operator may have marked this directory. The mark is removed if
+    /// the set `has_begun`.
     pub(super) fn founding_signs(&self, has_begun: bool) -> FoundingSigns {
         let directory = &self.directory;
         if has_begun {
@@ -44,19 +45,11 @@ impl Files {
             }
             return self.signs_with(false, None);
         }
-        let has_history = |path: &&PathBuf| holds_history(&**directory.disk(), path).unwrap_or(false);
-        self.signs_with(
-            directory.has_founder_mark(),
-            self.surroundings.nearby_histories.iter().find(has_history),
-        )
+        self.signs_with(directory.has_founder_mark(), self.surroundings.nearby_history.clone())
     }
 
-    fn signs_with(&self, is_marked: bool, nearby_history: Option<&PathBuf>) -> FoundingSigns {
-        FoundingSigns {
-            is_marked,
-            init_command: self.surroundings.init_command.clone(),
-            nearby_history: nearby_history.map(|path| path.display().to_string()),
-        }
+    fn signs_with(&self, is_marked: bool, nearby_history: Option<String>) -> FoundingSigns {
+        FoundingSigns { is_marked, init_command: self.surroundings.init_command.clone(), nearby_history }
     }
 }
 

@@ -237,13 +237,13 @@ impl Start<'_> {
         }
         let checkpoint = recovered.checkpoint.map(|info| info.decree);
         let is_vouched = directory.is_vouched();
-        let nearby_histories = nearby::nearby_histories(&self, directory.path());
+        let nearby_history = nearby::nearby_history(&self, directory.path());
         let mut files = Files::new(directory, Arc::clone(log.index()), self.files, checkpoint, self.timer);
         files.given_members = self.members.cloned();
         // A checkpoint has its own members, so the given list matters only without one.
         files.has_other_list = list == GivenList::Other && checkpoint.is_none();
         files.had_pending_repair_at_startup = repairs.pending.is_some();
-        let founding_signs = files.first_founding_signs(&nearby_histories);
+        let founding_signs = files.first_founding_signs(nearby_history.as_deref());
         files.keep_way_back(rollback_version);
         files.find_way_back();
         let extra_bytes = 0;

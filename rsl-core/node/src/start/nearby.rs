@@ -12,11 +12,11 @@ use crate::types::MemberId;
 /// many sets may keep all their directories in one place.
 const MAX_NEIGHBOURS: usize = 64;
 
-/// The directories that probably have the history which the member directory `own` lacks.
-pub(super) fn nearby_histories(start: &Start<'_>, own: &Path) -> Vec<PathBuf> {
+/// A directory that probably has the history which the member directory `own` lacks.
+pub(super) fn nearby_history(start: &Start<'_>, own: &Path) -> Option<PathBuf> {
     let has_history = |path: &Path| holds_history(&**start.disk, path).unwrap_or(false);
     if has_history(own) {
-        return Vec::new();
+        return None;
     }
     let mut candidates = subdirectories(start, own);
     candidates.retain(|path| identity_in(start, path).is_none_or(|known| has_own_port(start, &known)));
@@ -31,8 +31,7 @@ pub(super) fn nearby_histories(start: &Start<'_>, own: &Path) -> Vec<PathBuf> {
             }
         }
     }
-    candidates.retain(|path| has_history(path));
-    candidates
+    candidates.into_iter().find(|path| has_history(path))
 }
 
 fn subdirectories(start: &Start<'_>, directory: &Path) -> Vec<PathBuf> {
@@ -55,13 +54,14 @@ fn has_own_port(start: &Start<'_>, known: &Identity) -> bool {
     known.rsl_port == own.rsl_port && !is_other_loopback
 }
 
-/// Whether `neighbour` belongs to an id that is not listed, and could have been this replica's.
+/// Whether `neighbour` belongs to another id, and could have been this replica's. That includes a listed id,
+/// as when the members have got each other's volumes.
 fn is_of_former_id(start: &Start<'_>, neighbour: &Path) -> bool {
     let is_listed = |member: MemberId| {
         member == start.node.id || start.members.is_some_and(|members| members.contains(member))
     };
     match identity_in(start, neighbour) {
-        Some(known) => !is_listed(known.member) && has_own_port(start, &known),
+        Some(known) => known.member != start.node.id && has_own_port(start, &known),
         // Without an identity file, the directory's name is its member id.
         None => {
             let name = neighbour.file_name().unwrap_or_default().to_string_lossy();

@@ -10,7 +10,8 @@ use crate::storage::tools::{create_directories, init};
 /// that at each founder.
 ///
 /// `directory` is the member directory: by default the subdirectory of the data directory that is named like
-/// the member's id. If it is missing, it is created with the owner of its parent. The member may be running.
+/// the member's id. If it is missing, it gets its parent's owner and group, and their rights. The member may
+/// be running.
 ///
 /// Call this once, when a set is created, and never at every start: members that have lost their disks would
 /// then begin an empty set.
@@ -19,6 +20,6 @@ use crate::storage::tools::{create_directories, init};
 /// When the directory has a history, is not a member directory, or cannot be written.
 pub fn init_directory(directory: impl AsRef<Path>) -> Result<(), InitError> {
     let directory = directory.as_ref();
-    create_directories(&ToolDisk::Private, directory)?;
+    create_directories(&ToolDisk::InPlace, directory)?;
     init(&ToolDisk::InPlace, directory)
 }

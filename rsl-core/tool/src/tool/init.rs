@@ -10,10 +10,11 @@ use crate::common::output;
 /// Let a member begin a new set.
 ///
 /// If an address of a new service is beyond loopback, its set begins only after this command at the founders.
-/// Run it once for each, before the member starts or while it waits. Never run it for a set that has existed,
-/// nor from a script that starts the member: lost disks would then give an empty set. A member that joins a
-/// set, or starts from a restored backup, does not need it. Exit code 0: marked; 1: the directory has a
-/// history, is not a member directory, or cannot be written.
+/// Run it once on each founder's machine, before the member starts or while it waits. When a majority is
+/// marked, the other founders join by themselves. Never run it for a set that has existed, nor from a script
+/// that starts the member: lost disks would then give an empty set. A member that joins a set, or starts from
+/// a restored backup, does not need it. Exit code 0: marked; 1: the directory has a history, is not a member
+/// directory, or cannot be written.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The member directory: DATA/ID, for the data directory and the id in the member's settings. If it is
@@ -25,7 +26,9 @@ impl Args {
     /// Runs the command.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        let directory = self.directory.display();
+        // The whole path shows a wrong current directory.
+        let path = std::path::absolute(&self.directory).unwrap_or_else(|_| self.directory.clone());
+        let directory = path.display();
         match init_directory(&self.directory) {
             Ok(()) => {
                 output::print_line(format_args!("marked {directory}: its member may begin a new set"));
