@@ -12,7 +12,7 @@ pub(super) fn value(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let mut length: Vec<u8> = content.len().to_be_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
     match length[..] {
         [] => length.push(0),
-        [..0x80] => {}
+        [0..=0x7f] => {}
         // The long form begins with the number of its bytes.
         _ => length.insert(0, 0x80 | length.len().to_le_bytes()[0]),
     }
