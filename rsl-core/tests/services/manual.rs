@@ -177,10 +177,12 @@ async fn five_members_with_tls_metrics_and_a_backup(data: &Path) -> StoreResult<
     Ok(())
 }
 
-/// One test, because TLS is switched on for the whole process.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_steps_of_the_manual_work() -> StoreResult<()> {
-    let data = tempfile::tempdir()?;
-    one_member_continues_after_a_restart(&data.path().join("one")).await?;
-    five_members_with_tls_metrics_and_a_backup(&data.path().join("five")).await
+/// It switches TLS on for the whole process, and counts the replicas there.
+#[test]
+fn the_steps_of_the_manual_work() {
+    crate::child::in_child(&[], async {
+        let data = tempfile::tempdir().unwrap();
+        one_member_continues_after_a_restart(&data.path().join("one")).await.unwrap();
+        five_members_with_tls_metrics_and_a_backup(&data.path().join("five")).await.unwrap();
+    });
 }
