@@ -1,5 +1,7 @@
 //! Gives a test a process of its own.
 
+#![cfg(feature = "testing")]
+
 use std::process::Command;
 
 /// Runs `body` in a child process with these variables. Returns the child's standard error, and `None` in the

@@ -3,6 +3,8 @@
 //!
 //! Each test ends with a checkpoint, which a member takes only if its state matches the digests in the log.
 
+#![cfg(all(unix, feature = "testing", feature = "tls", feature = "metrics-server"))]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
