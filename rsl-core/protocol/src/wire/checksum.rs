@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use crc_fast::CrcParams;
 
 /// The polynomial P, which is also the checksum of the empty string [WIRE-53] [WIRE-55].
-pub const EMPTY: u64 = 0xA795_D0F2_9B4D_CDF8;
+pub(super) const EMPTY: u64 = 0xA795_D0F2_9B4D_CDF8;
 /// The polynomial P as CRC catalogues write it, with the highest power first.
 const POLYNOMIAL: u64 = EMPTY.reverse_bits();
 /// The check value of CRC catalogues: the checksum of the digits 1 to 9.
@@ -151,7 +151,7 @@ impl Checksum {
     }
 
     /// Extends the checksum by a block of bytes, given only that block's own checksum and length.
-    pub fn append(&mut self, checksum: u64, length: u64) {
+    pub(crate) fn append(&mut self, checksum: u64, length: u64) {
         self.register = combine(self.register, checksum, length);
     }
 
