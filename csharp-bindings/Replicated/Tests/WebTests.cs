@@ -101,6 +101,25 @@ static class WebTests
     [Test]
     static Task StopHostEndsTheHostWithItsMember() => FailUnderAHost("--Rsl:StopHost=true");
 
+    // The test runs alone, because it shares Environment.ExitCode with the one above.
+    [Test(Alone = true)]
+    static async Task StopHostGivesAWindowsServiceItsExitCode()
+    {
+        using Place place = new();
+        ServiceLifetime lifetime = new();
+        HostApplicationBuilder builder = Host.CreateApplicationBuilder(
+            [$"--Rsl:Directory={place.Path}", "--Rsl:Id=1", $"--Rsl:Members=1@{place.Address}", "--Rsl:StopHost=true"]);
+        builder.Logging.ClearProviders();
+        builder.Services.AddSingleton<IHostLifetime>(lifetime);
+        builder.Services.AddReplicated(builder.Configuration.GetSection("Rsl"), _ => new Function<long, long>(_ => throw new FormatException()));
+        using IHost host = builder.Build();
+        await host.StartAsync();
+        await Throws<ReplicatedException>(async () => await host.Services.GetRequiredService<IReplicated<Function<long, long>>>().WriteAsync(1));
+        await host.WaitForShutdownAsync();
+        Environment.ExitCode = 0;
+        Equal(1, lifetime.Reported);
+    }
+
     // The native library does not see a variable that .NET sets in its own process.
     [Test]
     static async Task TheVariableStopsTheHostInOrder()
@@ -137,6 +156,22 @@ static class WebTests
         WebApplication app = builder.Build();
         app.MapReplicated();
         return app;
+    }
+
+    /// <summary>It stands for ServiceBase, which runs only on Windows.</summary>
+    class Service
+    {
+        public int ExitCode { get; set; }
+    }
+
+    /// <summary>Like WindowsServiceLifetime, it reports the code of its base class when the host stops.</summary>
+    sealed class ServiceLifetime : Service, IHostLifetime
+    {
+        public int? Reported { get; private set; }
+
+        public Task WaitForStartAsync(CancellationToken cancellationToken) => Task.CompletedTask;
+
+        public Task StopAsync(CancellationToken cancellationToken) => Task.FromResult(Reported = ExitCode);
     }
 
     /// <summary>The container builds it. It answers with the decree of the command.</summary>

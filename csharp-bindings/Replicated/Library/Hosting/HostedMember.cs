@@ -5,7 +5,8 @@ using Microsoft.Extensions.Hosting;
 
 namespace Rsl;
 
-internal sealed class HostedMember<TState>(Replica<TState> replica, ReplicatedSettings settings, IHostApplicationLifetime? hostToStop)
+internal sealed class HostedMember<TState>(
+    Replica<TState> replica, ReplicatedSettings settings, IHostApplicationLifetime? hostToStop, IServiceProvider services)
     : IHostedLifecycleService, IHealthCheck, IAsyncDisposable, IDisposable
 {
     /// <summary>The host waits this long for the member before it starts its web server, which has to answer the liveness probe.</summary>
@@ -61,7 +62,17 @@ internal sealed class HostedMember<TState>(Replica<TState> replica, ReplicatedSe
         if (ended.Exception is not null && replica.Fault is not null)
         {
             Environment.ExitCode = 1;
-            hostToStop?.StopApplication();
+            try
+            {
+                // WindowsServiceLifetime reports a code of its own, and Windows never restarts a service after a 0. Its type is in a
+                // package that this one does not need. The container is asked this late because a lifetime may depend on the member.
+                object? lifetime = services.GetService(typeof(IHostLifetime));
+                lifetime?.GetType().GetProperty("ExitCode", typeof(int))?.SetValue(lifetime, 1);
+            }
+            finally
+            {
+                hostToStop?.StopApplication();
+            }
         }
     }
 }

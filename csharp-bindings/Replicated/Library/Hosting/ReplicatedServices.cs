@@ -93,7 +93,7 @@ public static class ReplicatedServices
                 settings["binding_stops_host"] = "on";
             }
             CancellationToken stopping = lifetime?.ApplicationStopping ?? default;
-            return new HostedMember<TState>(new(application(provider, settings)) { HostStopping = stopping }, settings, host);
+            return new HostedMember<TState>(new(application(provider, settings)) { HostStopping = stopping }, settings, host, provider);
         });
         services.AddSingleton<IReplicated<TState>>(static provider => provider.GetRequiredService<HostedMember<TState>>().Replica);
         services.AddSingleton<IHostedService>(static provider => provider.GetRequiredService<HostedMember<TState>>());
