@@ -22,6 +22,9 @@ internal abstract class Binding(Versions? versions)
     private protected static ReadOnlySpan<byte> NoAnswer =>
         [0xFF, 0x9C, 0x52, 0x53, 0x4C, 0xE1, 0x07, 0xB4, 0x6D, 0xD8, 0x31, 0xFA, 0x85, 0x2E, 0xC3, 0x70];
 
+    /// <summary>Messages that name the values that the JSON of a command or an answer leaves out.</summary>
+    internal abstract List<string> Omitted { get; }
+
     /// <summary>Looks for defaults that the codec ignores, and returns warnings the first time [V7-60].</summary>
     /// <remarks>Unless onlyWarns is set, a command that lacks such a field is unreadable from then on.</remarks>
     internal abstract List<string> CheckDefaults(bool onlyWarns);
@@ -65,6 +68,8 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
             throw new InvalidOperationException($"IVersionedState needs the type of the commands, which is {typeof(TCommand).Name}.");
         }
     }
+
+    internal override List<string> Omitted => field ??= [.. Omissions.Of(commands.Contract).Union(Omissions.Of(answers.Contract))];
 
     internal override List<string> CheckDefaults(bool onlyWarns)
     {

@@ -68,6 +68,10 @@ internal sealed partial class Application
 
     internal object Create(string store)
     {
+        if (Binding.Omitted is [_, ..] omitted)
+        {
+            throw new NotSupportedException(string.Join(' ', omitted));
+        }
         object state = create(store) ?? throw new InvalidOperationException("The factory has returned null.");
         if (!CreatedStates.TryAdd(state, null))
         {

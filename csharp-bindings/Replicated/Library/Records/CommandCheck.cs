@@ -31,41 +31,7 @@ internal sealed record IgnoredDefault(string Name, string Cure, (Type, string)? 
 
 internal static class CommandCheck
 {
-    internal static List<IgnoredDefault> IgnoredDefaults(JsonTypeInfo command)
-    {
-        List<IgnoredDefault> found = [];
-        HashSet<Type> seen = [];
-        void Visit(Type type)
-        {
-            if (!seen.Add(type))
-            {
-                return;
-            }
-            if ((Nullable.GetUnderlyingType(type) ?? ValueList.ItemOf(type)) is Type inner)
-            {
-                Visit(inner);
-            }
-            else if (command.Options.TryGetTypeInfo(type, out JsonTypeInfo? contract))
-            {
-                found.AddRange(OfFields(contract));
-                PartsOf(contract).ToList().ForEach(Visit);
-            }
-        }
-        Visit(command.Type);
-        return found;
-    }
-
-    private static IEnumerable<Type> PartsOf(JsonTypeInfo contract) =>
-    [
-        .. contract.ElementType is Type item ? [item] : Type.EmptyTypes,
-        .. contract.PolymorphismOptions?.DerivedTypes.Select(variant => variant.DerivedType) ?? [],
-        .. contract.Properties.Where(one => one.CustomConverter is null && IsRead(contract, one)).Select(one => one.PropertyType),
-    ];
-
-    private static bool IsRead(JsonTypeInfo contract, JsonPropertyInfo property) =>
-        property.Set is not null || property.AssociatedParameter is not null
-        || (property.ObjectCreationHandling ?? contract.PreferredPropertyObjectCreationHandling ?? contract.Options.PreferredObjectCreationHandling)
-            == JsonObjectCreationHandling.Populate;
+    internal static List<IgnoredDefault> IgnoredDefaults(JsonTypeInfo command) => [.. Contracts.Within(command).SelectMany(OfFields)];
 
     private static IEnumerable<IgnoredDefault> OfFields(JsonTypeInfo contract)
     {

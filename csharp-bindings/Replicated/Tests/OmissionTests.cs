@@ -1,0 +1,271 @@
+// The start refuses a command or an answer with a value that its JSON leaves out, and takes every correct one [V7-60].
+
+using System.Collections;
+using System.Reflection;
+using System.Text;
+using System.Text.Json;
+using System.Text.Json.Serialization;
+using System.Text.Json.Serialization.Metadata;
+
+namespace Tests;
+
+#pragma warning disable CS0649 // Only the declarations of most types matter.
+
+static partial class OmissionTests
+{
+    [Test]
+    static async Task AValueThatTheJsonLacksFailsTheStart()
+    {
+        await Refuses<Pay>("Pay.Cents is not in the JSON, so its value would be lost. Make it public, or give it [JsonInclude].");
+        await Refuses<MoreThanMany>(
+            "Many.Field ", "Many.Guarded ", "Many.Private ", "Many.Fixed ", "Many.Unread ", "Many.Checked ", "Many.Sometimes ", "IAmount.Amount ", "Many.note ");
+        await Refuses<Positional>("Positional.Tip ");
+        await Refuses<Derived>("Base.Inherited ");
+        await Refuses<Batch>("Batch.Tip is not in the JSON, so its value would be lost. Move it");
+    }
+
+    [Test]
+    static async Task EveryPartOfACommandOrAnAnswerIsChecked()
+    {
+        await Refuses<Box<Dictionary<string, (int, Pay[])>>>("Pay.Cents ");
+        await Refuses<ValueList<Positional?>>("Positional.Tip ");
+        await Refuses<Order>("Gift.Cents ");
+        await Refuses<Node>("Pay.Cents ");
+        Contains("Pay.Cents ", (await Fails(Failure.Failed, () => TestSet.StartAsync(1, () => new Function<long, Pay>(_ => new())))).Message);
+        Contains("Pay.Cents ", (await Fails(Failure.Failed, () => TestSet.StartAsync<Generated>(1))).Message);
+    }
+
+    [Test]
+    static async Task ACorrectCommandStartsAndArrives()
+    {
+        await using var set = await TestSet.StartAsync(
+            1, () => new Function<Correct, string>(all => $"{all.Backed} {all.Shared} {all.Included} {all.Virtual} {all.Typed.Cents} {all.Own.Cents} {all.Bag.Sum()}"));
+        Correct command = new(1) { Backed = 2, Shared = 3, Included = 4, Virtual = 5, Typed = new() { Cents = 6 }, Own = new() { Cents = 7 }, Bag = [8] };
+        Equal("2 3 4 5 6 7 8", await set.WriteAsync(command));
+
+        await using var modified = await TestSet.StartAsync<Modified>(1);
+        Equal(9, await modified.WriteAsync(new Pay { Cents = 9 }));
+    }
+
+    [Test]
+    static async Task AMarkedValueOfAnAnswerStaysInTheState()
+    {
+        await using var set = await TestSet.StartAsync<Accounts>(1);
+        Equal(new Account(5), await set.WriteAsync(5L));
+        Equal(new Account(5) { Changes = 1 }, await set[0].ReadAsync(state => state.Into<Accounts>().Data.Single()));
+        System.Buffers.ArrayBufferWriter<byte> bytes = new();
+        Codec.Default<Account>().Encode(new(5) { Changes = 1 }, bytes);
+        Equal("""{"Credit":5}""", Encoding.UTF8.GetString(bytes.WrittenSpan));
+    }
+
+    static async Task Refuses<T>(params string[] parts)
+    {
+        using Place place = new();
+        string why = (await Fails(Failure.Failed, () => Replicated.StartAsync(place.Alone(), () => new Function<T, long>(_ => 0)))).Message;
+        Array.ForEach(parts, part => Contains(part, why));
+        Equal(parts.Length, why.Split("is not in the JSON").Length - 1);
+    }
+
+    sealed record Pay
+    {
+        internal long Cents { get; init; }
+    }
+
+    interface IAmount
+    {
+        long Amount { get; set; }
+    }
+
+    class Many : IAmount
+    {
+        internal long Field;
+        internal string? note;
+
+        public string? Note { get; set; }
+
+        public long Unread { private get; set; }
+
+        internal List<long> Fixed { get; } = [];
+
+        internal long Checked { get => field; init => field = Math.Abs(value); }
+
+        [JsonIgnore(Condition = JsonIgnoreCondition.WhenWritingNull)]
+        internal string? Sometimes { get; set; }
+
+        long IAmount.Amount { get; set; }
+
+        protected long Guarded { get; set; }
+
+        private long Private { get; set; }
+    }
+
+    sealed class MoreThanMany : Many;
+
+    readonly record struct Positional(long Cents, long Tip)
+    {
+        internal long Tip { get; } = Tip;
+    }
+
+    abstract record Base
+    {
+        internal long Inherited { get; init; }
+    }
+
+    sealed record Derived(long Cents) : Base;
+
+    sealed class Batch : List<long>
+    {
+        public long Tip { get; set; }
+    }
+
+    sealed record Box<T>(T Value);
+
+    [JsonDerivedType(typeof(Gift), "gift")]
+    abstract record Order;
+
+    sealed record Gift : Order
+    {
+        internal long Cents { get; init; }
+    }
+
+    sealed record Node(Node? Next, Pay Pay);
+
+    abstract record Upper
+    {
+        public virtual long Virtual { get; init; }
+
+        public virtual long Dropped { get; init; }
+    }
+
+    sealed record Correct([property: JsonPropertyName("n")] long Number) : Upper
+    {
+        internal long _shared;
+
+        [JsonIgnore]
+        internal long MarkedField;
+
+        private long store;
+
+        public long Backed { get => store; init => store = value; }
+
+        public long Shared { get => _shared; init => _shared = value; }
+
+        public override long Virtual { get; init; }
+
+        [JsonIgnore]
+        public override long Dropped { get; init; }
+
+        public Converted Typed { get; init; } = new();
+
+        [JsonConverter(typeof(PayConverter))]
+        public Pay Own { get; init; } = new();
+
+        public Bag Bag { get; init; } = [];
+
+        [JsonIgnore]
+        public Pay? Ignored { get; init; }
+
+        public Pay Computed => new() { Cents = Number };
+
+        internal static long Static { get; set; }
+
+        [JsonInclude]
+        internal long Included { get; init; }
+
+        [JsonIgnore]
+        internal long Marked { get; init; }
+
+        [field: JsonIgnore]
+        internal long MarkedBehind { get; init; }
+
+        internal long Twice => 2 * Number;
+
+        internal string Cached => field ??= $"{Number}";
+    }
+
+    [JsonConverter(typeof(Converter))]
+    sealed record Converted
+    {
+        internal long Cents { get; init; }
+
+        sealed class Converter : JsonConverter<Converted>
+        {
+            public override Converted Read(ref Utf8JsonReader reader, Type type, JsonSerializerOptions options) => new() { Cents = reader.GetInt64() };
+
+            public override void Write(Utf8JsonWriter writer, Converted value, JsonSerializerOptions options) => writer.WriteNumberValue(value.Cents);
+        }
+    }
+
+    sealed class PayConverter : JsonConverter<Pay>
+    {
+        public override Pay Read(ref Utf8JsonReader reader, Type type, JsonSerializerOptions options) => new() { Cents = reader.GetInt64() };
+
+        public override void Write(Utf8JsonWriter writer, Pay value, JsonSerializerOptions options) => writer.WriteNumberValue(value.Cents);
+    }
+
+    sealed class Bag : ICollection<long>
+    {
+        public int Count => Items.Count;
+
+        public bool IsReadOnly => false;
+
+        private List<long> Items { get; } = [];
+
+        public void Add(long item) => Items.Add(item);
+
+        public void Clear() => Items.Clear();
+
+        public bool Contains(long item) => Items.Contains(item);
+
+        public void CopyTo(long[] array, int arrayIndex) => Items.CopyTo(array, arrayIndex);
+
+        public bool Remove(long item) => Items.Remove(item);
+
+        public IEnumerator<long> GetEnumerator() => Items.GetEnumerator();
+
+        IEnumerator IEnumerable.GetEnumerator() => GetEnumerator();
+    }
+
+    sealed record Account(long Credit)
+    {
+        [JsonIgnore(Condition = JsonIgnoreCondition.WhenWriting)]
+        internal long Changes { get; init; }
+    }
+
+    sealed class Accounts : RecordState<List<Account>>, IReplicatedState<long, Account>
+    {
+        public Account Apply(long command)
+        {
+            Data.Add(new(command) { Changes = 1 });
+            return Data[^1];
+        }
+    }
+
+    [JsonSerializable(typeof(Box<Pay>))]
+    sealed partial class BoxContext : JsonSerializerContext;
+
+    sealed class Generated() : Function<Box<Pay>?, long>(_ => 0), IStateWithCodecs<Generated, Box<Pay>?, long>
+    {
+        public static Codec<Box<Pay>?> CommandCodec => Codec.Optional(Codec.Json(BoxContext.Default.BoxPay));
+
+        public static Codec<long> AnswerCodec => Codec.Default<long>();
+    }
+
+    sealed class Modified() : Function<Pay, long>(pay => pay.Cents), IStateWithCodecs<Modified, Pay, long>
+    {
+        public static Codec<Pay> CommandCodec => Codec.Json<Pay>(new JsonSerializerOptions { TypeInfoResolver = new DefaultJsonTypeInfoResolver { Modifiers = { AddCents } } });
+
+        public static Codec<long> AnswerCodec => Codec.Default<long>();
+
+        static void AddCents(JsonTypeInfo contract)
+        {
+            if (contract.Type == typeof(Pay))
+            {
+                PropertyInfo cents = typeof(Pay).GetProperty(nameof(Pay.Cents), BindingFlags.Instance | BindingFlags.NonPublic)!;
+                JsonPropertyInfo added = contract.CreateJsonPropertyInfo(typeof(long), "c");
+                (added.Get, added.Set) = (cents.GetValue, cents.SetValue);
+                contract.Properties.Add(added);
+            }
+        }
+    }
+}
