@@ -17,7 +17,7 @@ use crate::types::{CommandPosition, Decree, DirectoryId, MemberId, MemberSet, Se
 /// Writes a checkpoint to the backup file `path`, and returns the checkpoint's decree. The bytes go to a
 /// temporary file, which is renamed to `path` once it is verified and durable. A new backup is readable only
 /// by its owner. A backup that replaces a file keeps that file's owner. It also keeps the permissions, unless
-/// they give everybody access. A symbolic link is followed.
+/// they give everybody access or the volume refuses to set them. A symbolic link is followed.
 ///
 /// # Errors
 /// When the checkpoint is incomplete or damaged, or cannot be written, or `path` is a file of a replica. An
@@ -89,7 +89,11 @@ fn replace_backup(
             return Ok(());
         }
         let file = private.reopen()?;
-        inherit(&file, replaced).and_then(|()| file.sync_all())
+        // A share may refuse every change of mode. The file then stays as a first backup would be there.
+        if let Err(error) = inherit(&file, replaced) {
+            tracing::warn!(%error, file = %path.display(), "the backup keeps the permissions of a new file");
+        }
+        file.sync_all()
     };
     let disk: Arc<dyn Disk> = Arc::<PrivateDisk>::clone(&private);
     write(BackupFile { disk: &disk, path: &path, random: random(), protect: &protect })
