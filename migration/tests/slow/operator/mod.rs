@@ -224,7 +224,7 @@ fn a_restore_is_private_and_stays_below_its_directory() {
     assert_has(&restore("1@localhost:4000, 2@127.0.0.1:4001").unwrap(), "warning: ports overlap: port 4001");
     for own in ["1", "2"].map(|id| into.join(id)) {
         let modes: Vec<u32> = own.read_dir().unwrap().map(|file| mode(&file.unwrap().path())).collect();
-        assert_eq!((mode(&own), modes), (0o700, vec![0o600; 2]));
+        assert_eq!((mode(&own), modes), (0o700, vec![0o600; 4]));
     }
 }
 

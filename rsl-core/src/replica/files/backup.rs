@@ -199,8 +199,8 @@ pub fn restore_to_point(
     NewDirectories::reserve(&[own])?.restore_to_point(point, &[id], members, token)
 }
 
-/// The member directories of one restore, on which no replica starts until it is complete. A restore that is
-/// refused leaves them as it has found them [HARD-70].
+/// The member directories of one restore, which no replica and no other restore can use until it is complete.
+/// A restore that is refused leaves them as it has found them [HARD-70].
 pub struct NewDirectories {
     // The fields are dropped in this order, because a directory must have lost its mark to be removed.
     targets: RestoreTargets,
@@ -220,10 +220,11 @@ impl Drop for Created {
 }
 
 impl NewDirectories {
-    /// Creates and marks the directories. A symbolic link is resolved once, and all steps use its target.
+    /// Creates, locks and marks the directories. A symbolic link is resolved once, and all steps use its
+    /// target.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When another process uses one of them, or the disk fails.
     pub fn reserve(paths: &[&Path]) -> Result<NewDirectories, BackupError> {
         let resolve = |path: &&Path| {
             let target = if path.is_symlink() { path.canonicalize().ok() } else { None };

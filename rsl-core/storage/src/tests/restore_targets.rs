@@ -166,6 +166,19 @@ fn a_refused_restore_leaves_no_mark_and_a_finished_one_is_not_repeated() {
 }
 
 #[test]
+fn a_second_restore_is_refused_while_the_first_one_runs() {
+    for form in FORMS {
+        let disk = timed();
+        let first = RestoreTargets::reserve(&shared(&disk), directories()).unwrap();
+        assert!(matches!(restore_both(&disk, form), Err(BackupError::InUse { .. })), "{form:?}");
+        assert!(directories().iter().all(|directory| is_marked(&disk, directory)));
+
+        drop(first);
+        restore_both(&disk, form).unwrap();
+    }
+}
+
+#[test]
 fn what_an_earlier_release_has_left_without_a_mark_is_overwritten() {
     for form in FORMS {
         let disk = timed();

@@ -29,6 +29,14 @@ pub enum BackupError {
     /// The target directory already contains a replica's files.
     #[error("{} is not empty: a backup is restored to a new directory", .0.display())]
     NotEmpty(PathBuf),
+    /// Another restore or a replica has the lock of the target directory.
+    #[error("{} is in use by {holder}: wait until that has ended, or restore to another directory", path.display())]
+    InUse {
+        /// The directory.
+        path: PathBuf,
+        /// The process that has the lock.
+        holder: String,
+    },
     /// The member id is not a valid directory name.
     #[error(transparent)]
     Directory(#[from] DirectoryError),

@@ -259,7 +259,7 @@ impl RestorePoint {
         self.write_checkpoint(header, &unfinished).map_err(failed(&unfinished))?;
         disk.sync_dir(own).map_err(failed(&unfinished))?;
         self.write_log(own, votes, member.members)?;
-        let directory = Directory::open(Arc::clone(disk), own)?;
+        let directory = Directory::locked_by_caller(Arc::clone(disk), own)?;
         // This member may already have been restored once, and may have voted after that earlier restore. So
         // it must ask the other members before it votes [HARD-395].
         let all_votes_lost = Promise::all_lost(0);

@@ -1,5 +1,5 @@
-//! The member directories that a restore fills, and the mark that keeps replicas out of them until the
-//! restore is complete [HARD-70].
+//! The member directories that a restore fills. Their locks keep other restores out, and a mark keeps
+//! replicas out until the restore is complete [HARD-70].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,14 @@ use crate::format::{
 };
 use crate::right_to_vote::identity::SCRATCH;
 use crate::types::{Decree, SetId};
-use crate::{Disk, Listing, LockError, OpenMode, read_identity, read_lineage, read_promise};
+use crate::{
+    DirLock, Disk, Listing, LockError, LockPlace, OpenMode, read_identity, read_lineage, read_promise,
+};
 
 /// A directory at the root of a volume, which a member directory may be.
 const LOST_AND_FOUND: &str = "lost+found";
+/// The entries that a directory may have, and still count as empty.
+const IGNORED: [&str; 3] = [LOST_AND_FOUND, LOCK_FILE, OWNER_FILE];
 /// The entries that a repeated restore leaves in place.
 const KEPT: [&str; 5] = [LOST_AND_FOUND, RESTORING_FILE, TEMP_DIRECTORY, LOCK_FILE, OWNER_FILE];
 /// The files that a restore writes beside its checkpoint and its log.
@@ -41,13 +45,15 @@ pub fn is_being_restored(disk: &dyn Disk, directory: &Path) -> io::Result<bool> 
     }
 }
 
-/// The directories of one restore. If the restore is refused before it writes, dropping this value takes back
-/// the marks that it has set.
+/// The directories of one restore, which has their locks until this value is dropped. If the restore is
+/// refused before it writes, the drop takes back the files that it has created.
 pub struct RestoreTargets {
     pub(super) disk: Arc<dyn Disk>,
     paths: Vec<PathBuf>,
-    /// The marks that a refusal takes back.
+    locks: Vec<Box<dyn DirLock>>,
+    /// The marks, and the files of the locks, that a refusal takes back.
     new_marks: Vec<PathBuf>,
+    new_lock_files: Vec<PathBuf>,
     /// Whether an earlier restore has left its mark in one of the directories.
     is_repeat: bool,
 }
@@ -64,24 +70,51 @@ pub(super) struct Source<'a> {
 }
 
 impl RestoreTargets {
-    /// Creates the missing directories among `paths`, and marks those that are empty. Call this before the
-    /// backup is read, because the restore can be interrupted in that long step too.
+    /// Creates the missing directories among `paths`, locks all, and marks those that are empty. Call this
+    /// before the backup is read, because the restore can be interrupted in that long step too.
     ///
     /// # Errors
-    /// When the disk fails.
+    /// When another process uses one of the directories, or the disk fails.
     pub fn reserve(disk: &Arc<dyn Disk>, paths: Vec<PathBuf>) -> Result<RestoreTargets, BackupError> {
-        let mut targets =
-            RestoreTargets { disk: Arc::clone(disk), paths, new_marks: Vec::new(), is_repeat: false };
-        for path in &targets.paths {
+        let mut targets = RestoreTargets {
+            disk: Arc::clone(disk),
+            paths: paths.clone(),
+            locks: Vec::new(),
+            new_marks: Vec::new(),
+            new_lock_files: Vec::new(),
+            is_repeat: false,
+        };
+        for path in &paths {
             create_directories(&**disk, path).map_err(failed(path))?;
+            targets.lock(path)?;
             let listing = Listing::read(&**disk, path).map_err(failed(path))?;
             targets.is_repeat |= listing.has(RESTORING_FILE);
-            if names(&listing).all(|name| name == LOST_AND_FOUND) {
+            if names(&listing).all(|name| IGNORED.contains(&name)) {
                 targets.new_marks.push(path.join(RESTORING_FILE));
                 mark(&**disk, path).map_err(failed(path))?;
             }
         }
         Ok(targets)
+    }
+
+    fn lock(&mut self, path: &Path) -> Result<(), BackupError> {
+        let before = Listing::read(&*self.disk, path).map_err(failed(path))?;
+        let in_use = |holder| BackupError::InUse { path: path.to_owned(), holder };
+        let lock = self.disk.lock(path).map_err(|error| match error {
+            LockError::Held { .. } if !before.has(RESTORING_FILE) && before.history().next().is_some() => {
+                BackupError::NotEmpty(path.to_owned())
+            }
+            LockError::Held { holder } => in_use(holder),
+            LockError::Io(error) => failed(path)(error),
+        })?;
+        // A refused restore has just deleted the file of this lock, so a third one could take a new lock.
+        if lock.place() != LockPlace::Held {
+            return Err(in_use("another restore".to_owned()));
+        }
+        self.locks.push(lock);
+        let new_names = [OWNER_FILE, LOCK_FILE].into_iter().filter(|name| !before.has(name));
+        self.new_lock_files.extend(new_names.map(|name| path.join(name)));
+        Ok(())
     }
 
     /// The directories.
@@ -112,6 +145,7 @@ impl RestoreTargets {
         }
 
         self.new_marks.clear();
+        self.new_lock_files.clear();
         for (_, path, listing) in &unfinished {
             mark(disk, path).and_then(|()| clear(disk, path, listing)).map_err(failed(path))?;
         }
@@ -131,6 +165,15 @@ impl Drop for RestoreTargets {
         for mark in &self.new_marks {
             // If the mark stays, the next restore accepts it.
             let _ = remove_durably(&*self.disk, mark);
+        }
+        // On Unix, a lock file must go while it is held, or it may be another process's by then. Windows
+        // deletes it only when nobody holds it.
+        let remove = |file: &PathBuf| self.disk.try_remove(file);
+        self.new_lock_files
+            .retain(|file| remove(file).is_err_and(|error| error.kind() != io::ErrorKind::NotFound));
+        self.locks.clear();
+        for file in &self.new_lock_files {
+            let _ = remove(file);
         }
     }
 }
@@ -169,17 +212,7 @@ fn may_overwrite(
     } else {
         is_left_over_without_mark(disk, directory, listing, source.decree)
     };
-    if !is_left_over || holds_backup(disk, listing, source.backup) {
-        return Ok(false);
-    }
-    if !listing.has(LOCK_FILE) {
-        return Ok(true);
-    }
-    match disk.lock(directory) {
-        Ok(_) => Ok(true),
-        Err(LockError::Held { .. }) => Ok(false),
-        Err(LockError::Io(error)) => Err(error),
-    }
+    Ok(is_left_over && !holds_backup(disk, listing, source.backup))
 }
 
 /// The mark alone does not prove this, because a program that does not know the mark may have run here.
@@ -217,7 +250,8 @@ fn is_left_over_without_mark(disk: &dyn Disk, directory: &Path, listing: &Listin
     }
     // The first start of a replica adds a directory id to the identity file.
     let lacks_directory_id = read_identity(disk, directory).is_ok_and(|identity| identity.is_none());
-    lacks_directory_id && names(listing).all(|name| [LOST_AND_FOUND, IDENTITY_FILE, SCRATCH].contains(&name))
+    lacks_directory_id
+        && names(listing).all(|name| IGNORED.contains(&name) || [IDENTITY_FILE, SCRATCH].contains(&name))
 }
 
 /// Whether the backup itself is among the listed files. Two paths can lead to one directory, so this compares
