@@ -9,11 +9,11 @@ use libtest_mimic::Trial;
 use serde_json::json;
 use test_support::{until, until_ok};
 
-use crate::fixture::{Plan, RSL, legacy, newest_log, state};
+use crate::fixture::{Plan, RSL, legacy, newest_log, ours, state};
 use crate::scene::{Scene, Service, assert_has, copy_files, name};
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let cases: [(&str, fn()); 17] = [
+    let cases: [(&str, fn()); 19] = [
         ("checkpoints_of_one_member_cause_no_gap", || checkpoints_cause_no_gap(1, 100)),
         ("checkpoints_of_three_members_cause_no_gap", || checkpoints_cause_no_gap(3, 20)),
         ("a_deposed_primary_is_not_archived_at_version_6", || {
@@ -37,6 +37,11 @@ pub(crate) fn trials() -> Vec<Trial> {
         ("the_kept_archive_is_restored", the_kept_archive_is_restored),
         ("the_kept_notes_choose_the_base", the_kept_notes_choose_the_base),
         ("a_legacy_primary_is_caught_up_with", a_legacy_primary_is_caught_up_with),
+        (
+            "a_legacy_primary_without_a_majority_is_not_believed",
+            a_legacy_primary_without_a_majority_is_not_believed,
+        ),
+        ("versions_1_and_2_are_refused_at_once", versions_1_and_2_are_refused_at_once),
         ("a_chosen_state_gets_a_confirmed_base", a_chosen_state_gets_a_confirmed_base),
     ];
     let trial = |(name, case): (&str, fn())| {
@@ -384,6 +389,33 @@ fn a_legacy_primary_is_caught_up_with() {
     let state = scene.last_state();
     scene.archive_once().unwrap();
     scene.assert_restores(1, &[], &state);
+}
+
+/// The three others could have elected a primary of their own.
+fn a_legacy_primary_without_a_majority_is_not_believed() {
+    let mut scene = archived(Service::Ported, 5, &[]);
+    scene.stop_archiver();
+    scene.set.cluster.kill(1);
+    scene.set.cluster.set_template(1, &legacy());
+    scene.set.restart(1);
+    scene.set.promote(1);
+    scene.write(1);
+    scene.archive_once().unwrap();
+    (2..5).for_each(|place| scene.set.cluster.kill(place));
+    let words = ["archive", &scene.address(0), "archive", "--once", "--timeout", "5s"];
+    assert_has(&scene.rsl(&words).unwrap_err(), "the legacy primary commits nothing");
+}
+
+fn versions_1_and_2_are_refused_at_once() {
+    let mut scene = Scene::start(Service::Ported, 1);
+    for version in [1, 2] {
+        let mut plan = Plan::new(1, &[]);
+        plan.hosts[0].version = version;
+        scene.set = plan.start(&ours());
+        scene.set.wait_for_primary();
+        let said = scene.rsl(&["archive", &scene.address(0), "archive"]).unwrap_err();
+        assert_has(&said, "has protocol version 1 or 2, which cannot be archived");
+    }
 }
 
 /// [V7-58]

@@ -116,6 +116,7 @@ fn identify(
                 return Ok(Some(store.set));
             }
         }
+        require_version_with_members(&replies)?;
         if let Some(set) = choose_identity(&replies, existing.map(|store| store.set))? {
             return Ok(Some(set));
         }
@@ -142,6 +143,21 @@ fn identify(
         sleep(RETRY_PAUSE);
     }
     Ok(None)
+}
+
+/// Fails if all that answer have protocol version 1 or 2. Their checkpoints name no members, so no set can be
+/// restored from them.
+fn require_version_with_members(replies: &Replies) -> Result<(), String> {
+    let versions = replies
+        .iter()
+        .filter_map(|(address, reply)| Some((reply.as_ref().ok()?.answer.status.header.version, address)));
+    match versions.max().filter(|(version, _)| !version.has_configuration()) {
+        Some((_, address)) => Err(format!(
+            "the set at {address} has protocol version 1 or 2, which cannot be archived. Raise it to version 3 or \
+             later (see docs/UPGRADING.md#protocol-version-7)"
+        )),
+        None => Ok(()),
+    }
 }
 
 fn has_member_of(replies: &Replies, set: SetId) -> bool {
@@ -363,7 +379,7 @@ impl Archiver<'_> {
         let is_covered =
             |view: &Arc<View>| self.follower.covers(&self.store, view) && self.store.lost_decree().is_none();
         if let Some(reached) = confirmed.clone().filter(is_covered).or(self.goal.clone().filter(is_covered)) {
-            self.store.note_caught_up(reached.asked, reached.passed);
+            self.store.note_caught_up(reached.as_of, reached.passed);
             self.reached = Some(reached);
             self.goal = None;
         } else if self.goal.as_ref().is_none_or(|goal| !self.follower.is_same_history(goal)) {

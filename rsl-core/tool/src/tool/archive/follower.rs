@@ -111,6 +111,8 @@ impl Follower {
         let position = store.position().unwrap_or_default();
         if view.members.is_empty() {
             format!("no member answers ({})", view.failures.join("; "))
+        } else if view.ballot.is_none() && view.has_legacy_primary {
+            "the legacy primary commits nothing, so it may have lost its majority".to_owned()
         } else if view.ballot.is_none() {
             "no member that answers is a primary with a majority".to_owned()
         } else if view.passed < position {

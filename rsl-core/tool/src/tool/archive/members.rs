@@ -14,6 +14,7 @@ use rsl_core::types::{Ballot, Decree, MemberId, MemberSet, SetId};
 use rsl_core_net::admin::{self, Way};
 use rsl_core_protocol::wire::admin::{Answer, Description, Findings, Request};
 
+use super::legacy::{Sighting, Sightings};
 use crate::tool::ask;
 
 /// How long a member may be silent before the next one is asked.
@@ -108,16 +109,19 @@ pub(super) fn checkpoint_of(answer: &ask::Answer) -> Option<Decree> {
 /// The answers of one round.
 #[derive(Debug)]
 pub(super) struct View {
-    /// When the round began, and when it ended.
-    pub(super) asked: SystemTime,
+    /// The time for which `target` holds: when the round began, or an earlier one under a legacy primary.
+    pub(super) as_of: SystemTime,
+    /// When the round ended.
     pub(super) ended: Instant,
     /// The replicas with the identity of the set, secondaries first. Some may be former members.
     pub(super) members: Vec<Member>,
     /// The last decree that one of them knows to be chosen.
     pub(super) passed: Decree,
-    /// Set if a majority has confirmed a primary, or a legacy primary is believed.
+    /// Set if a majority has followed a primary since `as_of`.
     pub(super) ballot: Option<Ballot>,
-    /// With `ballot`, this decree covers every acknowledged request. Unlike `passed`, it may not be chosen.
+    /// A legacy member claims to be the primary.
+    pub(super) has_legacy_primary: bool,
+    /// With `ballot`, this decree covers every request that was acknowledged before `as_of`.
     pub(super) target: Decree,
     /// The number of members in the newest configuration, and whether all of them have answered.
     pub(super) size: usize,
@@ -225,8 +229,9 @@ impl Members {
         let shared = Arc::new(Shared { set, roster, view: Mutex::default() });
         let weak = Arc::downgrade(&shared);
         std::thread::Builder::new().name("members".to_owned()).spawn(move || {
+            let mut sightings = Sightings::default();
             while let Some(shared) = weak.upgrade() {
-                let view = Arc::new(shared.survey(&mut ports));
+                let view = Arc::new(shared.survey(&mut ports, &mut sightings));
                 *shared.view.lock() = Some(view);
                 drop(shared);
                 std::thread::sleep(INTERVAL);
@@ -252,7 +257,7 @@ impl Members {
 }
 
 impl Shared {
-    fn survey(&self, ports: &mut Ports) -> View {
+    fn survey(&self, ports: &mut Ports, sightings: &mut Sightings) -> View {
         let asked = SystemTime::now();
         loop {
             let roster = self.roster.lock();
@@ -271,7 +276,7 @@ impl Shared {
             // After news of other members, the round is repeated with them.
             if roster.configuration == configuration {
                 let passed_before = self.view.lock().as_ref().map(|view| view.passed);
-                return View::new(self.set, asked, replies, &roster.members, passed_before);
+                return View::new(self.set, asked, replies, &roster.members, passed_before, sightings);
             }
         }
     }
@@ -284,6 +289,7 @@ impl View {
         replies: Replies,
         listed: &MemberSet,
         passed_before: Option<Decree>,
+        sightings: &mut Sightings,
     ) -> View {
         let mut members = Vec::<Member>::new();
         let mut failures = Vec::new();
@@ -324,16 +330,18 @@ impl View {
         let passed = members.iter().filter_map(|member| Some(member.description.as_ref()?.passed)).max();
         let passed = passed.unwrap_or_default();
         let confirmed = members.iter().filter_map(|member| member.ballot).max();
-        // A legacy primary names no set, and cannot ask its majority. Its follower vouches for it.
+        // A legacy primary names no set, so its follower vouches for that.
         let newest_ballot = members.iter().map(|member| member.answer.status.header.ballot).max();
         let legacy =
             legacy_primaries.iter().find(|vote| confirmed.is_none() && Some(vote.ballot) == newest_ballot);
+        let proved = legacy.and_then(|vote| sightings.add(Sighting { vote: *vote, asked }));
         View {
-            asked,
+            as_of: proved.map_or(asked, |proved| proved.asked),
             ended: Instant::now(),
             passed,
-            ballot: confirmed.or(legacy.map(|vote| vote.ballot)),
-            target: legacy.map_or(passed, |vote| vote.decree.max(passed)),
+            ballot: confirmed.or(proved.map(|proved| proved.vote.ballot)),
+            has_legacy_primary: legacy.is_some(),
+            target: proved.map_or(passed, |proved| proved.vote.decree.max(passed)),
             size: listed.nodes.len(),
             is_complete: listed.nodes.iter().all(|node| members.iter().any(|member| member.id() == node.id)),
             members,

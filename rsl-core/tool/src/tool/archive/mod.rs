@@ -9,6 +9,7 @@
 //! | `retention.rs`, `clock.rs` | what has expired, and by which date |
 //! | `standing.rs`, `confirm.rs` | whether the set stands by a base |
 //! | `members.rs` | finds and asks the members |
+//! | `legacy.rs` | as of when a legacy primary has had a majority |
 //! | `proof.rs` | which votes in a log are chosen |
 //! | `witnesses.rs` | whether a log has the history of the archive |
 //! | `follower.rs` | fetches the log, changes the source, and decides on a gap |
@@ -25,6 +26,7 @@ mod confirm;
 mod copy;
 mod follower;
 mod index;
+mod legacy;
 mod members;
 mod names;
 mod outline;
@@ -79,11 +81,13 @@ const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 /// If the members delete log entries before they are archived, the archive has a gap, and continues from a
 /// new base at once. The setting `max_logs` decides how long the archiver may be away. A set without an
 /// identity is refused, and so is one with another identity or history than the archive, such as a restored
-/// set.
+/// set. Protocol versions 1 and 2 cannot be archived. Under a legacy primary, the archive lags by three more
+/// heartbeats.
 ///
-/// The files are unencrypted, and only their owner can read them. They can be copied while the archiver runs;
-/// `rclone` needs --local-no-check-updated for that. On a full disk the archiver waits. Exit code 0: stopped,
-/// or caught up with --once; 1: refused, or not caught up.
+/// Archive on a disk, and copy from there: a mounted bucket takes a file only when it is closed, and so would
+/// lack the newest log. The files can be copied while the archiver runs; `rclone` needs
+/// --local-no-check-updated for that. They are unencrypted, and only their owner can read them. On a full
+/// disk the archiver waits. Exit code 0: stopped, or caught up with --once; 1: refused, or not caught up.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Some members: HOST:PORT (a packet port or a learn port). It finds the others, and follows their

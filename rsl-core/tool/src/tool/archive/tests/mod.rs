@@ -3,6 +3,7 @@
 mod bases;
 mod files;
 mod history;
+mod legacy;
 mod proofs;
 mod restores;
 mod schedules;
