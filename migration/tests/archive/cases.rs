@@ -147,11 +147,13 @@ fn a_ported_service_is_cut_at_a_decree_or_a_time() {
     scene.stop_archiver();
 
     scene.assert_restores(1, &["--until", &(decree + 1).to_string()], &early);
-    assert_eq!(scene.assert_restores(1, &["--until", &time], &early)["byReceipt"], true);
-    let words = ["restore", "archive", "--members", "1@127.0.0.1:4000", "--into", "new", "--until", &time];
-    let said = scene.rsl(&words).unwrap();
-    assert_has(&said, "what the archiver had received by that time");
-    assert_has(&said, "on the other machines, give --base ");
+    assert_has(&refusal(&scene, &["--until", &time]), "follows a request received at");
+    let refused: serde_json::Value =
+        serde_json::from_str(&refusal(&scene, &["--until", &time, "--json"])).unwrap();
+    let cut = refused["until"].as_str().unwrap();
+    scene.assert_restores(1, &["--until", cut], &early);
+    let words = ["restore", "archive", "--members", "1@127.0.0.1:4000", "--into", "new", "--until", cut];
+    assert_has(&scene.rsl(&words).unwrap(), "on the other machines, give --base ");
     assert_has(&refusal(&scene, &["--until", "1"]), "before the oldest sound base");
     assert_has(&refusal(&scene, &["--until", "2001-01-01T00:00Z"]), "The earliest cut that works is --until");
     assert_has(&refusal(&scene, &["--until", "999999"]), "after the end of the archive");
@@ -161,6 +163,7 @@ fn a_ported_service_is_cut_at_a_decree_or_a_time() {
 fn a_wrong_command_is_undone_by_position_or_time() {
     let mut scene = archived(Service::OnDisk, 1, &[]);
     let before = scene.last_state();
+    scene.catch_up();
     // The archiver is away, so only the timestamps of the log can tell the two moments apart.
     scene.stop_archiver();
     std::thread::sleep(Duration::from_millis(20));
@@ -174,7 +177,7 @@ fn a_wrong_command_is_undone_by_position_or_time() {
     let list = scene.rsl(&["inspect", "archive", "--commands", "--from", &time]).unwrap();
     let line = list.lines().find(|line| line.contains("DELETE")).unwrap_or_else(|| panic!("{list}"));
     scene.assert_restores(1, &["--until", line.split(' ').next().unwrap()], &before);
-    assert_eq!(scene.assert_restores(1, &["--until", &time], &before)["byReceipt"], false);
+    scene.assert_restores(1, &["--until", &time], &before);
     scene.assert_restores(1, &[], &after);
     assert_has(&refusal(&scene, &["--until", "2999-01-01T00:00Z"]), "after the end of the archive");
 

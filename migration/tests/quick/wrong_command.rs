@@ -154,12 +154,42 @@ fn a_time_leaves_out_its_whole_batch() {
     });
 }
 
+/// A copy gives the file of a backup a new date.
+#[test]
+fn a_time_before_the_date_of_the_backup_is_refused() {
+    let accident = block_on(Accident::happen(1));
+    let wrong = accident.grep("DELETE");
+    fs::File::options().write(true).open(&accident.backup).unwrap().set_modified(SystemTime::now()).unwrap();
+    let refused = accident.restore(0, &accident.old[0], &["--until", &wrong[1]]);
+    assert!(refused["error"].as_str().is_some_and(|why| why.contains("written after")), "{refused}");
+    assert_eq!(refused["until"], wrong[0].replace(".1", ".0"));
+}
+
+#[test]
+fn logs_that_leave_the_cut_in_doubt_are_refused_with_a_cut_that_works() {
+    let untimed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../rsl-core/tests/directories/agreed");
+    for (old, backup, until, reason, cut) in [
+        (kept("settled"), "2.codex", &[][..], "`rsl recover` keeps them", "4.0"),
+        (untimed, "7.codex", &["--until", "2030-01-01T00:00Z"], "some commands carry no time", "9.0"),
+    ] {
+        let (backup, into) = (old.join(backup), tempfile::tempdir().unwrap());
+        let words =
+            ["restore", text(&backup), "--logs", text(&old), "--members", "7@127.0.0.1:4000", "--into"];
+        let restore = |until: &[&str]| json(&[&words[..], &[text(into.path())], until].concat());
+        let refused = restore(until);
+        assert!(refused["error"].as_str().is_some_and(|why| why.contains(reason)), "{refused}");
+        assert_eq!(refused["until"], cut);
+        assert_eq!(into.path().read_dir().unwrap().count(), 0);
+        assert_eq!(restore(&["--until", cut])["ok"], true);
+    }
+}
+
 #[test]
 fn logs_of_another_set_are_refused() {
     let (one, other) = block_on(async { (Accident::happen(1).await, Accident::happen(1).await) });
     let refused = one.restore(0, &other.old[0], &[]);
     assert!(refused["error"].as_str().is_some_and(|why| why.contains("another history")), "{refused}");
-    assert_eq!(one.restore(0, &one.old[0], &[])["ok"], true);
+    assert_eq!(one.restore(0, &one.old[0], &["--until", &one.grep("DELETE")[0]])["ok"], true);
 }
 
 #[test]

@@ -183,7 +183,7 @@ pub fn restore_backup_with_token(
 ///
 /// # Errors
 /// Like [`restore_backup`], and [`BackupError::Logs`] when the logs do not cover the range from the backup to
-/// `until`.
+/// `until`, or a request may be on the wrong side of the cut. That error has a position that works.
 pub fn restore_backup_until(
     backup: &Path,
     logs: &Path,

@@ -240,7 +240,19 @@ fn all_that_a_restore_or_a_recovery_makes_belongs_to_the_owner_of_its_directory(
     symlink("linked", into.join("2")).unwrap();
     let (logs, members) =
         (text(Path::new(CHECKPOINT).parent().unwrap()), "1@localhost:4000,2@localhost:4002");
-    rsl(&["restore", CHECKPOINT, "--logs", logs, "--members", members, "--into", text(&into)]).unwrap();
+    rsl(&[
+        "restore",
+        CHECKPOINT,
+        "--logs",
+        logs,
+        "--until",
+        "4",
+        "--members",
+        members,
+        "--into",
+        text(&into),
+    ])
+    .unwrap();
     let owner = |path: &Path| path.metadata().map(|found| (found.uid(), found.gid())).unwrap();
     for own in [into.join("1"), linked] {
         assert_eq!((owner(&own), mode(&own)), (owner(&into), 0o700));

@@ -4,15 +4,14 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use super::private::{PrivateDisk, inherit, make_private};
-use crate::node::replicated::{TIMEKEEPING, Time, TimePlace, TimeSearch, load_head};
 use crate::runtime::random;
 pub use crate::storage::tools::BackupError;
-use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, RestoreTargets, Stage, Until};
-use crate::storage::{CheckpointReader, Disk, OsDisk, ToolDisk};
-use crate::types::{CommandPosition, Decree, DirectoryId, MemberId, MemberSet, SetId};
+use crate::storage::tools::{self, BackupFile, NewMember, RestorePoint, RestoreTargets, Stage};
+use crate::storage::{Disk, OsDisk, ToolDisk};
+use crate::types::{Decree, DirectoryId, MemberId, MemberSet, SetId};
 
 /// Writes a checkpoint to the backup file `path`, and returns the checkpoint's decree. The bytes go to a
 /// temporary file, which is renamed to `path` once it is verified and durable. A new backup is readable only
@@ -123,65 +122,6 @@ pub fn restore_with_token(
     token: &str,
 ) -> Result<SetId, BackupError> {
     NewDirectories::reserve(&[own])?.restore(backup, members, token)
-}
-
-/// Searches the log entries that follow a backup for the point at which a restore would stop. `logs` is the
-/// member directory that holds those entries. Changes no file.
-///
-/// # Errors
-/// When the backup is damaged, the logs do not lead from the backup to the restore point, or the timestamps
-/// do not tell where a time lies.
-pub fn find_restore_point(backup: &Path, logs: &Path, until: Until) -> Result<RestorePoint, BackupError> {
-    let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
-    if let Until::Time(time) = until
-        && let Some(doubt) = doubt_about_time(&disk, backup, logs, time)
-    {
-        // A backup that does not fit the logs is the greater mistake, and no cut would cure it.
-        RestorePoint::find(&disk, backup, logs, Until::Position(doubt.cut), TIMEKEEPING)?;
-        return Err(BackupError::Logs { path: logs.to_owned(), reason: doubt.text });
-    }
-    RestorePoint::find(&disk, backup, logs, until, TIMEKEEPING)
-}
-
-/// Why a time does not mean one cut, and the earliest cut that it may mean.
-struct Doubt {
-    text: String,
-    cut: CommandPosition,
-}
-
-/// Returns `None` if the timestamps decide, or if [`RestorePoint::find`] has another reason to refuse.
-fn doubt_about_time(disk: &Arc<dyn Disk>, backup: &Path, logs: &Path, time: SystemTime) -> Option<Doubt> {
-    let mut state = CheckpointReader::open(&**disk, backup).ok()?;
-    let decree = state.header().executed;
-    let (_, clients, time_of_state) = load_head(&mut state).ok()?;
-    let is_older = fs::metadata(backup).and_then(|file| file.modified()).is_ok_and(|written| written <= time);
-    let mut search = TimeSearch::new(Time::reaching(time));
-    search.add_state(decree, &clients, time_of_state, is_older);
-    tools::read_chosen(disk, logs, decree, Decree(u64::MAX), &mut |vote| {
-        search.add_vote(vote);
-    });
-
-    let earliest = CommandPosition::after(decree);
-    let between = |why: &str, [first, last]: [CommandPosition; 2]| {
-        let cut = first.max(earliest);
-        let text = format!(
-            "{why}, so it lies between --until {cut} and --until {last}. `rsl inspect DIR --commands` lists the \
-             commands there"
-        );
-        Doubt { text, cut }
-    };
-    match search.place() {
-        TimePlace::Unstamped(cuts) => Some(between("the commands around that time carry no time", cuts)),
-        TimePlace::SetBack(cuts) => Some(between("the clock of the set was set back across that time", cuts)),
-        TimePlace::MaybeInState(_) => Some(Doubt {
-            text: format!(
-                "the backup was written after that time, and its last commands may carry no time. Use an earlier \
-                 backup, or keep all of this one with --until {earliest}"
-            ),
-            cut: earliest,
-        }),
-        TimePlace::Before(_) | TimePlace::AfterAll | TimePlace::InState(_) | TimePlace::NoTimestamps => None,
-    }
 }
 
 /// Like [`restore_with_token`], but also restores the log entries up to `point`. `id` is the member whose

@@ -7,7 +7,7 @@ use super::linked::{chain, linked};
 use super::new_set::{as_vote, new_members, shared, two_changes};
 use super::*;
 use crate::format::{Lineage, Promise};
-use crate::tools::{NewMember, RestorePoint, Timekeeping, Until, is_being_restored};
+use crate::tools::{BackupError, NewMember, RestorePoint, Timekeeping, Until, is_being_restored};
 use crate::types::{CommandPosition, DirectoryId, SetId};
 
 /// The state of a service with a time, and each of its requests, ends in `@` and one byte of time.
@@ -98,6 +98,15 @@ fn assert_refused(disk: &MemDisk, until: Until, reason: &str) {
     let error = restore_until(disk, until).unwrap_err();
     assert!(error.contains(reason), "{until:?}: {error}");
     assert!(disk.list(&path("new")).is_err());
+    let found = RestorePoint::find(&shared(disk), &path("backup"), &root(), until, TIMEKEEPING);
+    let Err(BackupError::Logs { cut, .. }) = found else { panic!("{error}") };
+    match cut {
+        Some(cut) => {
+            assert!(error.ends_with(&format!("--until {cut}")), "{error}");
+            restore_until(&disk.fork(), Until::Position(cut)).unwrap();
+        }
+        None => assert!(error.ends_with("without --logs"), "{error}"),
+    }
 }
 
 #[test]

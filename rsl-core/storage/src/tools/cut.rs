@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::checks::journal_problem;
 use super::chosen::{ChosenEnd, ChosenVotes, read_chosen, read_from};
+use super::restore::BackupError;
 use crate::Disk;
 use crate::types::{CommandPosition, Decree};
 use crate::wire::Vote;
@@ -18,12 +19,14 @@ use crate::wire::Vote;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Until {
-    /// Restores everything that the logs prove to be committed.
+    /// Restores everything that the logs prove to be committed. The restore is refused if they end with
+    /// further requests, because those may have been acknowledged.
     End,
     /// Restores everything before the command at this position. If the position's index is 0, its whole
     /// decree is excluded.
     Position(CommandPosition),
-    /// Restores everything before the first batch whose timestamp is at or after this time.
+    /// Restores everything before the first batch whose timestamp is at or after this time. The restore is
+    /// refused if a command may be on the wrong side of that cut.
     Time(SystemTime),
 }
 
@@ -62,12 +65,9 @@ pub(super) struct Cut {
     pub(super) position: CommandPosition,
     /// The configuration cookie of the last membership change before the restore point.
     pub(super) cookie: Option<Bytes>,
-    /// The number of requests that are not restored only because the logs do not prove that they were
-    /// committed.
-    pub(super) unproved: u64,
+    /// The votes that are not restored only because the logs do not prove that they were committed.
+    pub(super) unproved: Vec<Vote>,
 }
-
-const NO_TIME: &str = "the requests of this service carry no time: name a position or a decree";
 
 impl LogsAfter {
     /// Whether the service is a `Replicated`. Only the state of such a service has a timestamp.
@@ -81,9 +81,14 @@ impl LogsAfter {
     /// # Errors
     /// When the logs do not cover all decrees from the backup to `until`. The caller must then discard the
     /// requests passed to `keep`.
-    pub(super) fn walk(&self, until: Until, keep: &mut dyn FnMut(Decree, Vec<Bytes>)) -> Result<Cut, String> {
+    pub(super) fn walk(
+        &self,
+        until: Until,
+        keep: &mut dyn FnMut(Decree, Vec<Bytes>),
+    ) -> Result<Cut, BackupError> {
         let limit = self.last_needed(until)?;
-        let mut cut = Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: 0 };
+        let mut cut =
+            Cut { position: CommandPosition::after(self.backup), cookie: None, unproved: Vec::new() };
         let mut time = self.time.unwrap_or(0);
         // Set from the first batch on that a cut by time excludes.
         let mut is_past_cut = false;
@@ -121,22 +126,44 @@ impl LogsAfter {
         });
 
         // Check that the logs have reached the requested cut.
+        let last_cut = CommandPosition::after(end.last);
+        let no_time = || {
+            let why = "the requests of this service carry no time: name a position or a decree, up to";
+            self.offer(why, last_cut)
+        };
+        let decree_of = |position| CommandPosition { index: 0, ..position };
         match until {
             Until::Position(_) if end.last < limit => Err(self.cut_not_reached(&end)),
-            // The position may be that of a request, or directly after the last one.
-            Until::Position(position) if position.index > last_request_count => Err(format!(
-                "there is no position {position}: decree {} has {last_request_count} requests",
-                position.decree
+            Until::Position(position) if position.index > 0 && !self.is_replicated_service() => Err(self.offer(
+                "only the log of a `Replicated` service can be cut inside a decree: name a decree, such as",
+                decree_of(position),
             )),
-            // The logs were read to their end, and no batch had a timestamp.
-            Until::Time(_) if time == 0 && end.problem.is_none() => Err(NO_TIME.to_owned()),
-            Until::Time(_) if !is_past_cut => Err(self.cut_not_reached(&end)),
-            Until::End => {
-                let unproved = end.unproved.iter().map(|vote| u64::from(vote.request_count())).sum();
-                self.require_complete_logs(&end).map(|()| Cut { unproved, ..cut })
+            // The position may be that of a request, or directly after the last one.
+            Until::Position(position) if position.index > last_request_count => {
+                let why = format!(
+                    "there is no position {position}: decree {} has {last_request_count} requests. The cut before \
+                     that decree is",
+                    position.decree
+                );
+                Err(self.offer(&why, decree_of(position)))
             }
+            Until::Time(_) if !self.is_replicated_service() => Err(no_time()),
+            // The logs were read to their end, and no batch had a timestamp.
+            Until::Time(_) if time == 0 && end.problem.is_none() => Err(no_time()),
+            Until::Time(_) if !is_past_cut => Err(self.cut_not_reached(&end)),
+            Until::End => self.require_complete_logs(&end).map(|()| Cut { unproved: end.unproved, ..cut }),
             Until::Position(_) | Until::Time(_) => Ok(cut),
         }
+    }
+
+    /// A refusal that no other cut would cure.
+    pub(super) fn refusal(&self, reason: String) -> BackupError {
+        BackupError::Logs { path: self.dir.clone(), reason, cut: None }
+    }
+
+    /// A refusal that ends with a cut that works. `why` leads up to that cut.
+    pub(super) fn offer(&self, why: &str, cut: CommandPosition) -> BackupError {
+        BackupError::Logs { path: self.dir.clone(), reason: format!("{why} --until {cut}"), cut: Some(cut) }
     }
 
     fn read(&self, limit: Decree, each: &mut dyn FnMut(&Vote)) -> ChosenEnd {
@@ -147,24 +174,21 @@ impl LogsAfter {
     }
 
     /// Returns the last decree to read for `until`, or the maximum decree if the end is not known in advance.
-    fn last_needed(&self, until: Until) -> Result<Decree, String> {
+    fn last_needed(&self, until: Until) -> Result<Decree, BackupError> {
         let is_before_backup = matches!(until, Until::Position(position) if position.decree <= self.backup);
         if is_before_backup || self.time.is_some_and(|time| excludes(until, time)) {
-            return Err(format!(
-                "the cut is before the backup, which has the state after decree {}: use an earlier backup",
+            let why = format!(
+                "the cut is before the backup, which has the state after decree {}: use an earlier backup, or keep \
+                 all of this one with",
                 self.backup
-            ));
+            );
+            return Err(self.offer(&why, CommandPosition::after(self.backup)));
         }
-        match until {
-            Until::Position(position) if position.index == 0 => Ok(position.decree.previous()),
-            Until::Position(_) if !self.is_replicated_service() => {
-                Err("only the log of a `Replicated` service can be cut inside a decree: name a decree"
-                    .to_owned())
-            }
-            Until::Position(position) => Ok(position.decree),
-            Until::Time(_) if !self.is_replicated_service() => Err(NO_TIME.to_owned()),
-            Until::Time(_) | Until::End => Ok(Decree(u64::MAX)),
-        }
+        Ok(match until {
+            Until::Position(position) if position.index == 0 => position.decree.previous(),
+            Until::Position(position) => position.decree,
+            Until::Time(_) | Until::End => Decree(u64::MAX),
+        })
     }
 
     /// The reason, if any, why a part of the directory's history could not be read from the logs.
@@ -172,35 +196,37 @@ impl LogsAfter {
         journal_problem(&*self.disk, &self.dir).or_else(|| end.problem.clone())
     }
 
-    fn cut_not_reached(&self, end: &ChosenEnd) -> String {
+    fn cut_not_reached(&self, end: &ChosenEnd) -> BackupError {
         if self.other_source.is_some() {
-            return end.problem.clone().unwrap_or_else(|| format!("it has no decree after {}", end.last));
+            let why = end.problem.clone().unwrap_or_else(|| format!("it has no decree after {}", end.last));
+            return self.refusal(why);
         }
-        format!(
-            "the logs do not reach the cut: they prove no decree after {} to be chosen{}. Use the directory of another member, or \
-             cut at decree {} or before",
+        let why = format!(
+            "the logs do not reach the cut: they prove no decree after {} to be chosen{}. Use the directory of another \
+             member. The last cut that works with this one is",
             end.last,
             self.problem(end).map(|problem| format!(" ({problem})")).unwrap_or_default(),
-            end.last.next()
-        )
+        );
+        self.offer(&why, CommandPosition::after(end.last))
     }
 
     /// Fails if the logs could not be read to their end, or if they end before the backup. Requests may be
     /// dropped only if the operator explicitly gives a restore point.
-    fn require_complete_logs(&self, end: &ChosenEnd) -> Result<(), String> {
-        match (self.problem(end), end.newest.filter(|newest| *newest < self.backup)) {
-            (Some(problem), _) => Err(format!(
+    fn require_complete_logs(&self, end: &ChosenEnd) -> Result<(), BackupError> {
+        let why = match (self.problem(end), end.newest.filter(|newest| *newest < self.backup)) {
+            (Some(problem), _) => format!(
                 "the logs cannot be followed after decree {} ({problem}). Use the directory of another member, or give up the \
-                 rest with a cut at decree {}",
-                end.last,
-                end.last.next()
-            )),
-            (None, Some(newest)) => Err(format!(
-                "the logs end with decree {newest}, and the backup has the state after decree {}",
+                 rest with",
+                end.last
+            ),
+            (None, Some(newest)) => format!(
+                "the logs end with decree {newest}, and the backup has the state after decree {}. Use the directory of \
+                 another member, or keep only the backup with",
                 self.backup
-            )),
-            (None, None) => Ok(()),
-        }
+            ),
+            (None, None) => return Ok(()),
+        };
+        Err(self.offer(&why, CommandPosition::after(end.last)))
     }
 }
 

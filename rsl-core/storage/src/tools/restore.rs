@@ -9,7 +9,7 @@ use crate::format::{CheckpointHeader, FileName, Lineage};
 use crate::history::checksum_of;
 use crate::rewrite::{PendingChange, changed_header, rewrite};
 use crate::right_to_vote::identity::{checksum_of_ids, write_lineage};
-use crate::types::{MemberSet, Node, SetId};
+use crate::types::{CommandPosition, MemberSet, Node, SetId};
 use crate::{
     CheckpointError, CheckpointReader, DirectoryError, Disk, DiskFile, OpenMode, RewriteError, StoredPosition,
 };
@@ -43,13 +43,16 @@ pub enum BackupError {
     /// The backup is damaged, or the given member list cannot be used.
     #[error(transparent)]
     Rewrite(#[from] RewriteError),
-    /// The logs cannot be replayed from the backup up to the restore point.
+    /// The logs cannot be replayed from the backup up to the restore point, or leave that point in doubt.
     #[error("{}: {reason}", path.display())]
     Logs {
         /// The directory of the logs.
         path: PathBuf,
         /// What is wrong, and what to do.
         reason: String,
+        /// The cut that `reason` offers, or the earlier of two. A restore to this position works. `None` if
+        /// these logs do not fit the backup.
+        cut: Option<CommandPosition>,
     },
 }
 

@@ -113,7 +113,6 @@ impl RestorePoint {
         until: Until,
         timekeeping: Timekeeping,
     ) -> Result<RestorePoint, BackupError> {
-        let refused = |reason| BackupError::Logs { path: dir.to_owned(), reason };
         let (file, mut reader, state_checksum) = open_backup(&**disk, backup)?;
         reader.rewind().map_err(failed(backup))?;
         // The time is `None` unless the service is a `Replicated`.
@@ -130,10 +129,12 @@ impl RestorePoint {
         let source_set = match &logs.other_source {
             Some(source) => Some(source.set()),
             None => {
-                let (log_names, record) = examine_source(&**disk, dir, header.executed).map_err(refused)?;
+                let (log_names, record) =
+                    examine_source(&**disk, dir, header.executed).map_err(|why| logs.refusal(why))?;
                 if let Some(why) = contradiction(&header, &logs, &log_names) {
-                    return Err(refused(format!(
-                        "the logs belong to another history than the backup: {why}"
+                    return Err(logs.refusal(format!(
+                        "the logs belong to another history than the backup: {why}. Check both paths, or restore the \
+                         backup without --logs"
                     )));
                 }
                 record.and_then(|record| record.identity.claim.settled)
@@ -147,7 +148,7 @@ impl RestorePoint {
             add_to_checksum(&mut requests_checksum, decree, &requests);
             first_requests.get_or_insert(requests);
         };
-        let cut = logs.walk(until, &mut keep).map_err(refused)?;
+        let cut = logs.walk(until, &mut keep)?;
         let repairs = skipped_commands(&logs, cut.position)?;
         Ok(RestorePoint {
             backup: file,
@@ -175,11 +176,17 @@ impl RestorePoint {
         self.cut.position
     }
 
-    /// Returns how many requests at the end of the logs are dropped only because the logs do not prove that
-    /// they were chosen. These requests may still have been acknowledged.
+    /// Returns the votes at the end of the logs that are dropped only because the logs do not prove that they
+    /// were chosen. Their requests may still have been acknowledged.
     #[must_use]
-    pub const fn unproved_requests(&self) -> u64 {
-        self.cut.unproved
+    pub fn unproved(&self) -> &[Vote] {
+        &self.cut.unproved
+    }
+
+    /// Whether the backup has the state of a `Replicated`.
+    #[must_use]
+    pub const fn is_replicated_service(&self) -> bool {
+        self.logs.is_replicated_service()
     }
 
     /// Returns the identity of the set that wrote the logs, if the source directory records it.
@@ -314,8 +321,7 @@ impl RestorePoint {
                 last_decree = decree;
             }
         };
-        let refused = |reason| BackupError::Logs { path: self.logs.dir.clone(), reason };
-        self.logs.walk(Until::Position(self.cut()), &mut append).map_err(refused)?;
+        self.logs.walk(Until::Position(self.cut()), &mut append)?;
         write_result.map_err(failed(&path))?;
 
         // End the log with the committed change to the new members.
@@ -353,7 +359,7 @@ fn examine_source(
     if oldest > backup.next() {
         return Err(format!(
             "the logs do not reach back to the backup: they begin with decree {oldest}, and it has the state after decree {backup}. \
-             Use a later backup, or the directory of another member"
+             Use a later backup or the directory of another member, or restore the backup without --logs"
         ));
     }
     let record =
@@ -364,14 +370,14 @@ fn examine_source(
 /// Collects the commands between the backup and `cut` that the old set has skipped.
 fn skipped_commands(logs: &LogsAfter, cut: CommandPosition) -> Result<Repairs, BackupError> {
     if let Some(source) = &logs.other_source {
-        let refused = |reason| BackupError::Logs { path: logs.dir.clone(), reason };
         let skips =
             if logs.is_replicated_service() { source.skips(logs.backup, cut) } else { Ok(Vec::new()) };
-        let skips = skips.map_err(refused)?;
+        let skips = skips.map_err(|why| logs.refusal(why))?;
         if let Some(first_too_many) = skips.get(MAX_SKIPS) {
-            return Err(refused(format!(
-                "the set has skipped more than {MAX_SKIPS} commands after the backup: cut at {first_too_many} or before"
-            )));
+            let why = format!(
+                "the set has skipped more than {MAX_SKIPS} commands after the backup. The last cut that works is"
+            );
+            return Err(logs.offer(&why, *first_too_many));
         }
         let mut repairs = Repairs::default();
         repairs.add_skips(&skips);

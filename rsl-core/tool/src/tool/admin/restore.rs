@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use clap::error::ErrorKind;
 use rsl_core::replica::{NewDirectories, find_restore_point};
-use rsl_core::types::{Decree, MemberId, Node};
+use rsl_core::types::{CommandPosition, Decree, MemberId, Node};
 use rsl_core_storage::tools::{RestorePoint, Until, member_directory, restored_members};
 use rsl_core_storage::{CheckpointReader, Disk, ToolDisk};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Done, escaped, finish, member_id};
 use crate::common::member::{Member, MemberList};
 use crate::common::output;
 use crate::common::text_input::Moment;
 use crate::common::text_input::values::warn_about;
-use crate::tool::archive;
+use crate::tool::archive::{self, Refusal};
 use crate::tool::verify::unchecked_note;
 
 /// Make the directories of a new set from a backup or an archive.
@@ -29,27 +29,33 @@ use crate::tool::verify::unchecked_note;
 ///
 /// Run the command as the user of the service. Under root, each new file gets the owner of its parent
 /// directory, and on Windows its permissions. Until a directory is complete, it has the file `restoring`, and
-/// no replica starts on it. After an interruption, repeat the command.
+/// no replica or other restore can use it. After an interruption, repeat the command.
+///
+/// A restore that may not give what you ask for is refused, and names an --until that works. With --json,
+/// "until" is that position, or the earlier of two, and "base" is the --base that it needs, if any.
 ///
 /// From an archive, the set gets everything before --until, or else all of it, the last entry included. The
 /// command prints the --base and --until for the other machines. Stop the archiver first, or use one copy of
-/// the archive everywhere. Among commands without timestamps, a time means what the archiver had received by
-/// then. A cut that needs a gap or a damaged file is refused, with the nearest cuts that work. So is a time
-/// that a wrong clock has made ambiguous, and an archive without its index unless --until is given.
+/// the archive everywhere. A cut that needs a gap or a damaged file is refused, and so is an archive without
+/// its index unless --until is given.
 ///
-/// A time for --until needs its zone. A service without `Replicated` can be cut only between two decrees.
-/// With --logs, a time among commands without timestamps is refused. If only the commands with a key have
-/// timestamps, give --logs a position, because a keyed write may have waited behind later commands.
+/// A time for --until needs its zone, and cuts before the first batch with that timestamp or a later one. A
+/// write is stamped when it is called, so the cut may drop one that was called up to 2 s before the time. If
+/// it would drop an older one, it is refused. So is a cut that keeps a command without a timestamp, unless
+/// the archiver had received that command, or the backup's file was written, before the time. A service
+/// without `Replicated` has no timestamps, and can be cut only between two decrees: choose one of those that
+/// the refusal prints with their times of receipt.
 ///
 /// The logs of different members end at different positions. So omit --until only on the first machine, and
-/// give the position that it prints on the others. The last entry of a log is never restored, because only a
-/// later one proves it committed. An idle set writes that one soon after its last request.
+/// give the position that it prints on the others. Only a later entry proves an entry committed, and an idle
+/// set writes that one soon after its last request. Without --until, logs that end with unproved requests are
+/// refused, because those may have been acknowledged. `rsl recover` keeps them.
 ///
 /// If the cut is before the backup, use an earlier backup. If the logs do not reach back to the backup, use a
 /// later one, or the logs of another member. The setting `max_logs` decides how many a member keeps.
 ///
 /// If the logs do not reach the cut or cannot be followed, they end early, or have a gap from a copied
-/// checkpoint. Use those of another member, or the decree that the message suggests. If it names a journal,
+/// checkpoint. Use those of another member, or the cut that the message names. If it names a journal,
 /// copy the directory and its journal, and run `rsl convert DIR --leave-journal` on the copy.
 ///
 /// If the logs belong to another history, check both paths. The command cannot detect every such mismatch,
@@ -95,6 +101,11 @@ struct Targets {
     paths: Vec<String>,
 }
 
+fn json_of(Refusal { text, cuts, base }: Refusal) -> Value {
+    let until = cuts.first().map(CommandPosition::to_string);
+    json!({ "ok": false, "error": text, "until": until, "base": base.map(|base| base.0) })
+}
+
 impl RestoreArgs {
     /// Runs the command.
     pub fn run(self) -> ExitCode {
@@ -103,7 +114,7 @@ impl RestoreArgs {
             return output::print_usage(&clap::Error::raw(ErrorKind::ArgumentConflict, format!("{why}\n")));
         }
         let nodes = self.members.0.iter().map(Member::node).collect::<Result<_, _>>();
-        let mut done = nodes.and_then(|nodes: Vec<Node>| {
+        let done = nodes.map_err(|why: String| Refusal::from(why)).and_then(|nodes: Vec<Node>| {
             let targets = self.reserve(&nodes)?;
             match &self.logs {
                 None if is_archive => self.restore_archive(nodes, targets),
@@ -111,13 +122,19 @@ impl RestoreArgs {
                 None => self.restore(nodes, targets),
             }
         });
-        if let Ok(Done { text, fields }) = &mut done
-            && let Some(note) = unchecked_note(&self.file)
-        {
-            *text = format!("{text}\nwarning: {note}");
-            fields["unchecked"] = true.into();
+        let mut done = match done {
+            Ok(done) => done,
+            Err(refusal) if self.json => {
+                output::print_line(json_of(refusal));
+                return ExitCode::FAILURE;
+            }
+            Err(refusal) => return finish("restore", self.json, Err(refusal.text)),
+        };
+        if let Some(note) = unchecked_note(&self.file) {
+            done.text += &format!("\nwarning: {note}");
+            done.fields["unchecked"] = true.into();
         }
-        finish("restore", self.json, done)
+        finish("restore", self.json, Ok(done))
     }
 
     /// The options that do not fit the kind of the source.
@@ -136,14 +153,13 @@ impl RestoreArgs {
         }
     }
 
-    fn restore(&self, nodes: Vec<Node>, targets: Targets) -> Result<Done, String> {
+    fn restore(&self, nodes: Vec<Node>, targets: Targets) -> Result<Done, Refusal> {
         let backup = CheckpointReader::open(&ToolDisk::InPlace, &self.file)
             .map_err(|error| format!("{}: {error}", self.file.display()))?;
         let decree = backup.header().executed;
         let members = restored_members(backup.header(), nodes);
         let Targets { directories, paths: made, .. } = targets;
-        let set = directories.restore(&self.file, members, self.token.trim());
-        let set = set.map_err(|error| error.to_string())?.to_string();
+        let set = directories.restore(&self.file, members, self.token.trim())?.to_string();
         let text = escaped(format_args!(
             "the state after decree {decree} is in {}; the new set is {set}",
             made.join(", ")
@@ -151,49 +167,38 @@ impl RestoreArgs {
         Ok(Done::new(text, json!({ "decree": decree.0, "directories": made, "set": set })))
     }
 
-    fn restore_with_logs(&self, logs: &Path, nodes: Vec<Node>, targets: Targets) -> Result<Done, String> {
+    fn restore_with_logs(&self, logs: &Path, nodes: Vec<Node>, targets: Targets) -> Result<Done, Refusal> {
         let until = match self.until {
             None => Until::End,
             Some(Moment::Position(position)) => Until::Position(position),
             Some(Moment::Time(time)) => Until::Time(time.system()),
         };
-        let point = find_restore_point(&self.file, logs, until).map_err(|error| error.to_string())?;
+        let point = find_restore_point(&self.file, logs, until)?;
         self.restore_to(&point, nodes, targets)
     }
 
-    fn restore_archive(&self, nodes: Vec<Node>, targets: Targets) -> Result<Done, String> {
+    fn restore_archive(&self, nodes: Vec<Node>, targets: Targets) -> Result<Done, Refusal> {
         let disk: Arc<dyn Disk> = Arc::new(ToolDisk::Private);
         let plan = archive::plan(&disk, &self.file, self.until, self.base.map(Decree))?;
         let Done { mut text, mut fields } = self.restore_to(&plan.point, nodes, targets)?;
         let base = plan.point.backup_decree();
         text += &format!("\non the other machines, give --base {base} --until {}", plan.point.cut());
-        if plan.is_by_receipt {
-            text += "\nnote: the log has no timestamps there, so the set has what the archiver had received by that time";
-        }
         for warning in &plan.warnings {
             text += &format!("\nwarning: {}", escaped(warning));
         }
         fields["base"] = base.0.into();
-        fields["byReceipt"] = plan.is_by_receipt.into();
         fields["warnings"] = plan.warnings.into();
         Ok(Done::new(text, fields))
     }
 
-    fn restore_to(&self, point: &RestorePoint, nodes: Vec<Node>, targets: Targets) -> Result<Done, String> {
+    fn restore_to(&self, point: &RestorePoint, nodes: Vec<Node>, targets: Targets) -> Result<Done, Refusal> {
         let Targets { directories, ids, paths: made } = targets;
-        let set = directories.restore_to_point(point, &ids, point.members(nodes), self.token.trim());
-        let set = set.map_err(|error| error.to_string())?.to_string();
+        let set = directories.restore_to_point(point, &ids, point.members(nodes), self.token.trim())?;
+        let set = set.to_string();
 
         let decree = point.backup_decree();
         let cut = point.cut().to_string();
         let old_set = point.source_set().map(|set| set.to_string());
-        let left_out = point.unproved_requests();
-        if left_out > 0 && !self.json {
-            output::print_error(format_args!(
-                "warning: the last {left_out} requests in the logs, from {cut} on, are left out: the logs do not prove that they were \
-                 committed, but they may have been acknowledged. `rsl recover` keeps them (see docs/RECOVERY.md#a-majority-is-gone)"
-            ));
-        }
         let of_old_set = old_set.as_ref().map(|id| format!(" of set {id}")).unwrap_or_default();
         let text = escaped(format_args!(
             "the state after decree {decree} and the requests{of_old_set} before {cut} are in {}; the new set is {set}",
@@ -201,7 +206,7 @@ impl RestoreArgs {
         ));
         Ok(Done::new(
             text,
-            json!({ "decree": decree.0, "until": cut, "leftOut": left_out, "oldSet": old_set, "directories": made, "set": set }),
+            json!({ "decree": decree.0, "until": cut, "oldSet": old_set, "directories": made, "set": set }),
         ))
     }
 

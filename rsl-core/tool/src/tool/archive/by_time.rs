@@ -1,189 +1,207 @@
-//! Turns the time of `--until` into a cut, by the timestamps of the log or by the times of receipt.
+//! Turns the time of `--until` into a cut, or refuses it.
+//!
+//! Only timestamps choose the cut. The archiver's clock merely vouches for the commands before that cut which
+//! have no timestamp: what it had received before the time was committed before the time.
 
 use std::ops::ControlFlow;
-use std::time::Duration;
 
 use rsl_core::types::{CommandPosition, Decree};
 use rsl_core_node::replicated::{Dating, Time, TimePlace, TimeSearch};
 
 use super::outline::{NO_LIMIT, Outline};
-use super::plan::NoPlan;
+use super::plan::Refusal;
 use super::segment::Entry;
+use super::show::format_time_exactly;
 
-/// What a time was compared with. Each has a warning if requests may be on the wrong side of the cut.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Rule {
-    Timestamps(Option<String>),
-    Receipt(Option<String>),
+/// Something that the cut of the timestamps would keep, although it may follow the time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Doubt {
+    decree: Decree,
+    cause: Cause,
 }
 
-const WRONG_CLOCK: &str = "the archiver's clock was wrong for a while";
-const WRITE_WAITED: &str = "a write with an earlier timestamp seems to have waited behind later commands";
-const RECEIVED_LATE: &str =
-    "the cut drops writes with an earlier timestamp, which the archiver received later";
-const LATE: &str = "the cut is right unless a write with a key has waited for its commit, as in an outage. But \
-                    the archiver received some kept commands without a timestamp after that time";
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    /// A request without a timestamp was received at or after the time.
+    ReceivedLate,
+    /// Such a request was received earlier than an entry before it.
+    ClockFell,
+}
 
-/// An archiver that receives nothing for this long has probably had all that was committed.
-const PAUSE: Duration = Duration::from_secs(1);
-
-/// Commands without a timestamp that the archiver has received at or after the wanted time. A write is
-/// stamped when it is called, and may wait long for its commit. So an earlier timestamp among or after them
-/// does not prove that they are earlier too.
+/// Dates what has no timestamp, by the archiver's clock.
 #[derive(Default)]
-struct LateCommands {
-    /// The cut before the first of them.
-    first: Option<CommandPosition>,
-    /// When the last entry since then was received.
-    last_received: Option<Time>,
-    has_paused: bool,
-    /// An earlier timestamp has come after a pause, so its write has probably waited beyond the wanted time.
-    is_timestamp_stale: bool,
-    /// The last batch with an earlier timestamp, if it too was received at or after the wanted time.
-    last_earlier: Option<Decree>,
+struct Receipts {
+    /// What was received before this is earlier than the wanted time.
+    limit: Time,
+    highest: Time,
+    /// The first request without a timestamp that was received at or after `limit`.
+    late: Option<Decree>,
+    /// The first such request since the clock fell, unless a later entry was received in time.
+    fallen: Option<Decree>,
+    /// The first base that was written too late, unless a later entry was received in time.
+    undated_base: Option<Decree>,
 }
 
-impl LateCommands {
-    fn add(&mut self, entry: &Entry, dating: Dating, wanted: Time) {
-        if entry.received < wanted {
-            // Any later time of receipt before this one came from a wrong clock.
-            *self = LateCommands::default();
-            return;
-        }
-        if dating.has_unstamped {
-            self.first.get_or_insert(CommandPosition { decree: entry.vote.decree(), index: 0 });
-        }
-        if dating.is_earlier {
-            self.last_earlier = Some(entry.vote.decree());
-        }
-        if self.first.is_some() {
-            let last = self.last_received.replace(entry.received);
-            self.has_paused |= last.is_some_and(|last| entry.received.system() >= last.system() + PAUSE);
-            self.is_timestamp_stale |= self.has_paused && dating.is_earlier;
+impl Receipts {
+    fn is_in_time(&self, time: Time) -> bool {
+        (self.highest..self.limit).contains(&time)
+    }
+
+    fn add_base(&mut self, decree: Decree, taken: Time) {
+        // The name of a base has the next whole second.
+        if !self.is_in_time(Time(taken.0.saturating_sub(1))) {
+            self.undated_base.get_or_insert(decree);
         }
     }
+
+    fn add_entry(&mut self, entry: &Entry, has_unstamped: bool) {
+        let decree = entry.vote.decree();
+        if self.is_in_time(entry.received) {
+            self.fallen = None;
+            self.undated_base = None;
+        } else if has_unstamped && entry.received >= self.limit {
+            self.late.get_or_insert(decree);
+        } else if has_unstamped {
+            self.fallen.get_or_insert(decree);
+        }
+        self.highest = self.highest.max(entry.received);
+    }
+
+    fn first_doubt(&self) -> Option<Doubt> {
+        let late = self.late.map(|decree| Doubt { decree, cause: Cause::ReceivedLate });
+        let fallen = self.fallen.map(|decree| Doubt { decree, cause: Cause::ClockFell });
+        late.into_iter().chain(fallen).min()
+    }
+}
+
+/// What all spans say about a time.
+struct Evidence {
+    search: TimeSearch,
+    receipts: Receipts,
+    /// The last batch with a timestamp that the cut keeps.
+    last_stamped: Option<Decree>,
+    /// How many microseconds before its timestamp the first batch after the cut was received.
+    lag: Option<u64>,
+    /// The last request without a timestamp that the cut drops, although it was received before the time.
+    dropped_early: Option<Decree>,
+}
+
+impl Evidence {
+    fn add(&mut self, entry: &Entry, is_replicated: bool) {
+        let Dating { has_unstamped, stamp, is_kept } = if is_replicated {
+            self.search.add_vote(&entry.vote)
+        } else {
+            Dating { has_unstamped: !entry.vote.is_empty(), stamp: None, is_kept: true }
+        };
+        if is_kept {
+            self.receipts.add_entry(entry, has_unstamped);
+            self.last_stamped = stamp.map(|_| entry.vote.decree()).or(self.last_stamped);
+            return;
+        }
+        self.lag = self.lag.or(stamp.map(|stamp| stamp.0.saturating_sub(entry.received.0)));
+        if has_unstamped && self.search.is_clearly_earlier(entry.received) {
+            self.dropped_early = Some(entry.vote.decree());
+        }
+    }
+}
+
+const fn before(decree: Decree) -> CommandPosition {
+    CommandPosition { decree, index: 0 }
 }
 
 impl Outline {
-    pub(super) fn cut_at(&self, time: Time) -> Result<(CommandPosition, Rule), NoPlan> {
-        let Some((search, late)) = self.search_timestamps(time).map_err(NoPlan::Unreadable)? else {
-            return self.cut_by_receipt(time);
-        };
-        let cut = match search.place() {
-            TimePlace::Before(decree) => CommandPosition { decree, index: 0 },
-            TimePlace::AfterAll => self.cut_at_end(time, self.spans().last().map(|span| span.last))?,
-            TimePlace::InState(decree) if self.bases.first().is_some_and(|oldest| oldest.decree < decree) => {
-                return Err(self.refusal("the time is inside a gap", decree));
-            }
-            TimePlace::InState(_) => {
-                return Err(self.refusal("the time is before the oldest sound base", Decree::ZERO));
-            }
-            TimePlace::SetBack(cuts) => {
-                return Err(self.ambiguity("the clock of the set was set back across that time", cuts));
-            }
-            TimePlace::Unstamped(_) | TimePlace::MaybeInState(_) | TimePlace::NoTimestamps => {
-                let (cut, rule) = self.cut_by_receipt(time)?;
-                // A batch with a later timestamp cannot have arrived before the time.
-                if let Some(latest) = search.latest_cut().filter(|latest| *latest < cut) {
-                    return Err(
-                        self.ambiguity("the archiver's clock was behind that of the set", [latest, cut])
-                    );
-                }
-                if late.last_earlier >= Some(cut.decree) && rule == Rule::Receipt(None) {
-                    let latest = search.latest_cut().unwrap_or(CommandPosition::after(self.end));
-                    return Ok((cut, Rule::Receipt(self.lies_between(RECEIVED_LATE, [cut, latest]))));
-                }
-                return Ok((cut, rule));
-            }
-        };
-        match late.first.filter(|first| *first < cut) {
-            Some(first) if late.is_timestamp_stale => Err(self.ambiguity(WRITE_WAITED, [first, cut])),
-            Some(first) => Ok((cut, Rule::Timestamps(self.lies_between(LATE, [first, cut])))),
-            None => Ok((cut, Rule::Timestamps(None))),
+    pub(super) fn cut_at(&self, time: Time) -> Result<CommandPosition, Refusal> {
+        let mut evidence = self.gather(time, time)?;
+        // No batch arrives before its timestamp, so the archiver's clock was behind by at least that much.
+        if let Some(lag) = evidence.lag.filter(|lag| *lag > 0) {
+            evidence = self.gather(time, Time(time.0.saturating_sub(lag)))?;
         }
+        let doubt = evidence.receipts.first_doubt();
+        let undated_base = evidence.receipts.undated_base;
+        // Unless a timestamp suggests that the time follows such a base, nothing after that base matters.
+        if let Some(base) = undated_base.filter(|base| evidence.last_stamped <= Some(*base))
+            && doubt.is_none_or(|doubt| doubt.decree > base)
+        {
+            let why = format!("the time may be {}", self.place_before(base));
+            return Err(self.refusal(&why, base));
+        }
+
+        let earliest = |cut| doubt.map_or(cut, |doubt| before(doubt.decree));
+        let end = self.spans().last().map(|span| span.last).unwrap_or_default();
+        let cut = match evidence.search.place() {
+            TimePlace::Between(why, [first, last]) => {
+                return Err(self.ambiguity(why, [earliest(first), last]));
+            }
+            TimePlace::InState(base) if doubt.is_none() => {
+                return Err(self.refusal(&format!("the time is {}", self.place_before(base)), base));
+            }
+            TimePlace::Before(decree) | TimePlace::InState(decree) => before(decree),
+            TimePlace::AfterAll if doubt.is_none() => self.cut_at_end(time, end)?,
+            TimePlace::AfterAll => CommandPosition::after(end),
+        };
+        if let Some(last) = evidence.dropped_early {
+            let why = "requests without a timestamp were received before that time and follow a later timestamp, \
+                       because a clock was wrong";
+            return Err(self.ambiguity(why, [earliest(cut), CommandPosition::after(last)]));
+        }
+        if let Some(Doubt { decree, cause }) = doubt {
+            let why = match cause {
+                Cause::ReceivedLate => {
+                    "some requests carry no time, and the archiver got them after that time"
+                }
+                Cause::ClockFell => {
+                    "some requests carry no time, and the archiver's clock had fallen at them"
+                }
+            };
+            return Err(self.ambiguity(why, [before(decree), cut]));
+        }
+        if let Some(base) = undated_base {
+            let text = format!(
+                "the base of decree {base} was written after that time by the archiver's clock, so it may hold later \
+                 commands that carry no time. If it holds none, the cut for that time is --until {cut}"
+            );
+            return Err(Refusal::offering(text, [cut]));
+        }
+        Ok(cut)
     }
 
-    /// Reads all spans, because a reset of the time may be anywhere. `None` unless the service is a
-    /// `Replicated`.
-    fn search_timestamps(&self, time: Time) -> Result<Option<(TimeSearch, LateCommands)>, String> {
-        let mut search = TimeSearch::new(time);
-        let mut late = LateCommands::default();
+    /// Reads all spans, because an earlier timestamp may be anywhere. `limit` is `time` by the archiver's
+    /// clock.
+    fn gather(&self, time: Time, limit: Time) -> Result<Evidence, String> {
+        let mut evidence = Evidence {
+            search: TimeSearch::new(time),
+            receipts: Receipts { limit, ..Receipts::default() },
+            last_stamped: None,
+            lag: None,
+            dropped_early: None,
+        };
         for span in self.spans() {
             let base = self.bases.iter().find(|base| base.decree == span.first).expect("it begins the span");
-            let Some((_, clients, time_of_state)) = self.head_of(base)? else { return Ok(None) };
-            // A service with a state on disk stamps all its commands.
-            let is_dated = base.taken <= time.system() || self.held(base)?.is_copy;
-            search.add_state(base.decree, &clients, time_of_state, is_dated);
+            let time_of_state = self.head_of(base)?.map(|(_, _, time)| time);
+            if let Some(time) = time_of_state {
+                evidence.search.add_state(base.decree, time);
+            }
+            if evidence.search.place() == TimePlace::AfterAll {
+                evidence.receipts.add_base(base.decree, Time::reaching(base.taken));
+            }
             self.entries(span.first, span.last, |entry| {
-                late.add(&entry, search.add_vote(&entry.vote), time);
+                evidence.add(&entry, time_of_state.is_some());
                 ControlFlow::Continue(())
             })?;
         }
-        Ok(Some((search, late)))
+        Ok(evidence)
     }
 
-    /// The cut after all that the archiver had received before `time`.
-    fn cut_by_receipt(&self, time: Time) -> Result<(CommandPosition, Rule), NoPlan> {
-        // A base can be ahead of the log, but then the archiver is about to get the requests in it.
-        let base = self.bases.iter().rfind(|base| base.taken <= time.system()).map(|base| base.decree);
-        let mut last_before = None;
-        let mut first_after = None;
-        let mut has_base_later_request = false;
-        let mut highest = Time::default();
-        // The first request since the clock fell, unless the clock has passed `highest` again.
-        let mut first_doubted = None;
-        let read = self.entries(Decree::ZERO, NO_LIMIT, |entry| {
-            let decree = entry.vote.decree();
-            if entry.received < time {
-                last_before = Some(decree);
-                if entry.received >= highest {
-                    highest = entry.received;
-                    first_doubted = None;
-                } else if !entry.vote.is_empty() {
-                    first_doubted.get_or_insert(decree);
-                }
-            } else {
-                first_after.get_or_insert(decree);
-                has_base_later_request |= Some(decree) <= base && !entry.vote.is_empty();
-            }
-            ControlFlow::Continue(())
-        });
-        read.map_err(NoPlan::Unreadable)?;
-
-        let Some(last) = last_before.max(base) else {
-            return Err(self.refusal("the archiver had received nothing by that time", Decree::ZERO));
-        };
-        // The cut may well be right, because the times of receipt still split the entries in two.
-        let rule = Rule::Receipt(first_doubted.and_then(|decree| {
-            let cuts = [CommandPosition { decree, index: 0 }, CommandPosition::after(last)];
-            self.lies_between("the archiver's clock had fallen when it received the last requests", cuts)
-        }));
-        let Some(first_after) = first_after else { return Ok((self.cut_at_end(time, Some(last))?, rule)) };
-        let between = [CommandPosition { decree: first_after, index: 0 }, CommandPosition::after(last)];
-        if last_before > Some(first_after) {
-            return Err(self.ambiguity(WRONG_CLOCK, between));
-        }
-        let is_base_beyond_gap = first_after <= last && !self.has_entries(first_after, last);
-        if has_base_later_request || is_base_beyond_gap {
-            let why =
-                format!("a base from before that time has later requests, perhaps because {WRONG_CLOCK}");
-            return Err(self.ambiguity(&why, between));
-        }
-        if first_after.previous() > last {
-            return Err(self.refusal("the time is inside a gap", last.next()));
-        }
-        Ok((CommandPosition::after(last), rule))
+    /// What precedes a base that begins a span.
+    fn place_before(&self, base: Decree) -> &'static str {
+        let is_oldest = self.bases.first().is_none_or(|oldest| oldest.decree == base);
+        if is_oldest { "before the oldest sound base" } else { "inside a gap" }
     }
 
-    fn has_entries(&self, first: Decree, last: Decree) -> bool {
-        self.runs.iter().any(|run| run.first <= first && last <= run.last)
-    }
-
-    /// The cut for a time that follows all that is known, which ends with the decree `last`.
-    fn cut_at_end(&self, time: Time, last: Option<Decree>) -> Result<CommandPosition, NoPlan> {
-        let last = last.unwrap_or_default();
+    /// The cut for a time that follows all spans, which end with the decree `last`.
+    fn cut_at_end(&self, time: Time, last: Decree) -> Result<CommandPosition, Refusal> {
         if last < self.end {
-            Err(self.refusal("the time is inside a gap", last.next()))
+            Err(self.refusal("the time may be inside a gap", last.next()))
         } else if self.caught_up().is_some_and(|caught_up| caught_up >= time.system()) {
             Ok(CommandPosition::after(last))
         } else {
@@ -191,23 +209,49 @@ impl Outline {
         }
     }
 
-    /// A refusal of a time that may mean any cut between these two.
-    fn ambiguity(&self, why: &str, cuts: [CommandPosition; 2]) -> NoPlan {
-        self.lies_between(why, cuts).map_or_else(|| self.refusal(why, Decree::ZERO), NoPlan::Refused)
+    /// A refusal of a time that may mean any cut between these two. It names the nearest ones that work.
+    fn ambiguity(&self, why: &str, cuts: [CommandPosition; 2]) -> Refusal {
+        let spans = self.spans();
+        let Some((oldest, newest)) = spans.first().zip(spans.last()) else {
+            return self.refusal(why, Decree::ZERO);
+        };
+        let [first, last] = cuts.map(|cut| cut.decree.previous());
+        let below = spans.iter().rfind(|span| span.first <= first).map(|span| span.last.min(first));
+        let above = spans.iter().find(|span| span.last >= last).map(|span| span.first.max(last));
+        let [first, last] =
+            [below.unwrap_or(oldest.first), above.unwrap_or(newest.last)].map(CommandPosition::after);
+        let receipts = self.receipts_around([first, last]).unwrap_or_else(|why| why);
+        let text = format!(
+            "{why}, so the time lies between --until {first} and --until {last}. {receipts}. `rsl inspect ARCHIVE \
+             --commands` lists the commands of a `Replicated` there"
+        );
+        Refusal::offering(text, [first, last])
     }
 
-    /// Names the nearest cuts around these two that work. `None` if no cut works.
-    fn lies_between(&self, why: &str, [first, last]: [CommandPosition; 2]) -> Option<String> {
-        let spans = self.spans();
-        let (oldest, newest) = spans.first().zip(spans.last())?;
-        let [first, last] = [first, last].map(|cut| cut.decree.previous());
-        let before = spans.iter().rfind(|span| span.first <= first).map(|span| span.last.min(first));
-        let after = spans.iter().find(|span| span.last >= last).map(|span| span.first.max(last));
-        let [first, last] =
-            [before.unwrap_or(oldest.first), after.unwrap_or(newest.last)].map(CommandPosition::after);
-        Some(format!(
-            "{why}, so the time lies between --until {first} and --until {last}. `rsl inspect ARCHIVE --commands` \
-             lists the commands there"
+    /// Says when the requests on both sides of each cut were received.
+    fn receipts_around(&self, cuts: [CommandPosition; 2]) -> Result<String, String> {
+        let mut sides = [[None; 2]; 2];
+        self.entries(Decree::ZERO, NO_LIMIT, |entry| {
+            for (cut, [kept, dropped]) in cuts.iter().zip(&mut sides).filter(|_| !entry.vote.is_empty()) {
+                if entry.vote.decree() < cut.decree {
+                    *kept = Some(entry.received);
+                } else {
+                    dropped.get_or_insert(entry.received);
+                }
+            }
+            if sides[1][1].is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        let [first, last] = [0, 1].map(|place| {
+            let [kept, dropped] =
+                sides[place].map(|time| time.map(|time| format_time_exactly(time.system())));
+            let kept =
+                kept.map_or("only the base".to_owned(), |time| format!("a request received at {time}"));
+            let dropped = dropped.map_or("nothing".to_owned(), |time| format!("one received at {time}"));
+            format!("{} follows {kept}, and precedes {dropped}", cuts[place])
+        });
+        Ok(format!(
+            "By the archiver's clock, {first}; {last}. After a pause of the archiver, a request is much older than \
+             its receipt"
         ))
     }
 }

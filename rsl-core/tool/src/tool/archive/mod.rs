@@ -54,7 +54,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use rsl_core_storage::{Disk, ToolDisk};
 
 pub(crate) use names::is_archive;
-pub(crate) use plan::plan;
+pub(crate) use plan::{Refusal, plan};
 #[cfg(test)]
 pub(crate) use progress::Figures;
 use progress::Progress;

@@ -6,7 +6,7 @@ use rsl_core::types::{CommandPosition, Decree};
 
 use super::names::Base;
 use super::outline::{Outline, reach};
-use super::plan::NoPlan;
+use super::plan::Refusal;
 use super::standing::{Choice, Decisions, Held, Standing};
 
 /// What the operator has asked for.
@@ -39,7 +39,7 @@ impl Outline {
         cut: CommandPosition,
         exactness: Exactness,
         wanted: Option<Decree>,
-    ) -> Result<Pick, NoPlan> {
+    ) -> Result<Pick, Refusal> {
         let Some(newest) = self.bases.iter().rfind(|base| self.leads(base, cut)) else {
             return Err(self.refusal(&format!("the cut {cut} is {}", self.place_of(cut)), cut.decree));
         };
@@ -54,17 +54,17 @@ impl Outline {
         };
 
         // Usually nothing speaks against the newest base, and the log before it need not be read.
-        let mut best = self.held(last).map_err(NoPlan::Unreadable)?;
-        let mut verdicts = self.verdicts(last.decree, cut).map_err(NoPlan::Unreadable)?;
+        let mut best = self.held(last)?;
+        let mut verdicts = self.verdicts(last.decree, cut)?;
         if !best.is_first(verdicts.version) || !verdicts.chosen.is_empty() {
-            verdicts = self.verdicts(Decree::ZERO, cut).map_err(NoPlan::Unreadable)?;
+            verdicts = self.verdicts(Decree::ZERO, cut)?;
             // A replay across a choice is known to go wrong, and a base that ranks second only may.
             let rank = |held: &Held| {
                 let lacking = verdicts.chosen.iter().filter(|choice| held.lacks(**choice).is_some()).count();
                 (Reverse(lacking), held.is_first(verdicts.version), held.base)
             };
             for base in candidates {
-                let held = self.held(base).map_err(NoPlan::Unreadable)?;
+                let held = self.held(base)?;
                 if rank(&held) > rank(&best) {
                     best = held;
                 }
@@ -97,19 +97,19 @@ impl Outline {
             .then(|| CommandPosition::after(end))
     }
 
-    fn refusal_of_base(&self, wanted: Decree, cut: CommandPosition, newest: &Base) -> NoPlan {
-        let own_end = CommandPosition::after(reach(&self.runs, wanted));
-        let other_cut = if self.bases.iter().any(|base| base.decree == wanted) {
-            let nearest = if cut.decree <= wanted { CommandPosition::after(wanted) } else { own_end };
-            format!(". The nearest cut from the base of decree {wanted} is --until {nearest}")
-        } else {
-            String::new()
-        };
-        NoPlan::Refused(format!(
+    fn refusal_of_base(&self, wanted: Decree, cut: CommandPosition, newest: &Base) -> Refusal {
+        let text = format!(
             "no sound base of decree {wanted} leads to the cut {cut}, but --base {} does. Every machine needs the \
-             same base{other_cut}",
+             same base",
             newest.decree
-        ))
+        );
+        if self.bases.iter().all(|base| base.decree != wanted) {
+            return Refusal { text, cuts: vec![cut], base: Some(newest.decree) };
+        }
+        let nearest =
+            CommandPosition::after(if cut.decree <= wanted { wanted } else { reach(&self.runs, wanted) });
+        let text = format!("{text}. The nearest cut from the base of decree {wanted} is --until {nearest}");
+        Refusal { text, cuts: vec![nearest], base: Some(wanted) }
     }
 
     /// Reads the log after the decree `after`, also beyond the cut, where the version may rise.

@@ -8,9 +8,8 @@ use rsl_core::types::{CommandPosition, Decree, SetId};
 use rsl_core_node::replicated::TIMEKEEPING;
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::Disk;
-use rsl_core_storage::tools::{ChosenVotes, RestorePoint};
+use rsl_core_storage::tools::{BackupError, ChosenVotes, RestorePoint};
 
-use super::by_time::Rule;
 use super::names::Base;
 use super::outline::{Depth, NO_LIMIT, Outline, reach};
 use super::pick::Exactness;
@@ -18,17 +17,37 @@ use crate::common::text_input::Moment;
 
 pub(crate) struct Plan {
     pub(crate) point: RestorePoint,
-    /// The time of `--until` was compared with the times at which the archiver received the entries.
-    pub(crate) is_by_receipt: bool,
-    /// What is wrong with files that this restore does without, and what speaks against its base or cut.
+    /// What is wrong with files that this restore does without, and what speaks against its base.
     pub(crate) warnings: Vec<String>,
 }
 
-pub(super) enum NoPlan {
-    /// The archive does not have what is asked for.
-    Refused(String),
-    /// A file is damaged where its header did not show it.
-    Unreadable(String),
+/// Why there is no restore, and the options that its text offers.
+#[derive(Debug, Default)]
+pub(crate) struct Refusal {
+    pub(crate) text: String,
+    /// The values of `--until` that work, in ascending order.
+    pub(crate) cuts: Vec<CommandPosition>,
+    /// The `--base` that those cuts need.
+    pub(crate) base: Option<Decree>,
+}
+
+impl Refusal {
+    pub(super) fn offering(text: String, cuts: impl IntoIterator<Item = CommandPosition>) -> Refusal {
+        Refusal { text, cuts: Vec::from_iter(cuts), base: None }
+    }
+}
+
+impl From<String> for Refusal {
+    fn from(text: String) -> Refusal {
+        Refusal { text, ..Refusal::default() }
+    }
+}
+
+impl From<BackupError> for Refusal {
+    fn from(error: BackupError) -> Refusal {
+        let cut = if let BackupError::Logs { cut, .. } = error { cut } else { None };
+        Refusal::offering(error.to_string(), cut)
+    }
 }
 
 /// Plans the restore of everything before `until`, from the base of the decree `base` if that is given.
@@ -37,9 +56,9 @@ pub(crate) fn plan(
     dir: &Path,
     until: Option<Moment>,
     base: Option<Decree>,
-) -> Result<Plan, String> {
+) -> Result<Plan, Refusal> {
     let attempt = |depth| {
-        let mut outline = Outline::require(disk, dir, depth).map_err(NoPlan::Refused)?;
+        let mut outline = Outline::require(disk, dir, depth)?;
         if let Some(decree) = base {
             outline.admit(decree);
         }
@@ -47,9 +66,10 @@ pub(crate) fn plan(
     };
     // Only the reading of all files shows which cuts work, or another base that leads to the cut.
     let planned = attempt(Depth::Headers).or_else(|_| attempt(Depth::Everything));
-    planned.map_err(|(NoPlan::Refused(why) | NoPlan::Unreadable(why))| {
+    planned.map_err(|refusal| {
         let prefix = format!("{}: ", dir.display());
-        format!("{prefix}{}", why.strip_prefix(&prefix).unwrap_or(&why))
+        let text = format!("{prefix}{}", refusal.text.strip_prefix(&prefix).unwrap_or(&refusal.text));
+        Refusal { text, ..refusal }
     })
 }
 
@@ -59,37 +79,28 @@ impl Outline {
         disk: &Arc<dyn Disk>,
         until: Option<Moment>,
         base: Option<Decree>,
-    ) -> Result<Plan, NoPlan> {
-        let (cut, exactness, rule) = match until {
-            None => (self.whole()?, Exactness::OfState, None),
-            Some(Moment::Position(position)) => (position, Exactness::OfPosition, None),
-            Some(Moment::Time(time)) => {
-                let (cut, rule) = self.cut_at(time)?;
-                (cut, Exactness::OfState, Some(rule))
-            }
+    ) -> Result<Plan, Refusal> {
+        let (cut, exactness) = match until {
+            None => (self.whole()?, Exactness::OfState),
+            Some(Moment::Position(position)) => (position, Exactness::OfPosition),
+            Some(Moment::Time(time)) => (self.cut_at(time)?, Exactness::OfState),
         };
         let pick = self.pick(cut, exactness, base)?;
         let source = Arc::<Outline>::clone(&self);
-        let point = RestorePoint::find_in(disk, &self.path_of(&pick.base), source, pick.cut, TIMEKEEPING);
-        let point = point.map_err(|why| match cut.index {
-            0 => NoPlan::Unreadable(why.to_string()),
-            _ => NoPlan::Unreadable(format!("{why}. The cut before that decree is --until {}.0", cut.decree)),
-        })?;
+        let point = RestorePoint::find_in(disk, &self.path_of(&pick.base), source, pick.cut, TIMEKEEPING)?;
         let mut warnings = self.problems.clone();
         warnings.extend(self.note_on_index());
         warnings.extend(pick.warnings);
-        if let Some(Rule::Timestamps(doubt) | Rule::Receipt(doubt)) = &rule {
-            warnings.extend(doubt.clone());
-        }
-        Ok(Plan { point, is_by_receipt: matches!(rule, Some(Rule::Receipt(_))), warnings })
+        Ok(Plan { point, warnings })
     }
 
     /// A refusal that names the damaged files, and the cuts next to `decree` that work.
-    pub(super) fn refusal(&self, why: &str, decree: Decree) -> NoPlan {
+    pub(super) fn refusal(&self, why: &str, decree: Decree) -> Refusal {
         let spans = self.spans();
         let before = spans.iter().rfind(|span| span.first < decree).map(|span| span.last);
         let after = spans.iter().find(|span| span.first >= decree).map(|span| span.first);
-        let advice = match [before, after].map(|decree| decree.map(CommandPosition::after)) {
+        let cuts = [before, after].map(|decree| decree.map(CommandPosition::after));
+        let advice = match cuts {
             [Some(before), Some(after)] => {
                 format!("The nearest cuts that work are --until {before} and --until {after}")
             }
@@ -104,7 +115,14 @@ impl Outline {
         problems.extend(self.withdrawn.last().map(|base| self.note_on_withdrawn(base)));
         let problems =
             if problems.is_empty() { String::new() } else { format!(" ({})", problems.join("; ")) };
-        NoPlan::Refused(format!("{why}{problems}. {advice}"))
+        let text = format!("{why}{problems}. {advice}");
+        match self.withdrawn.last().filter(|_| spans.is_empty()) {
+            Some(base) => {
+                let cuts = vec![CommandPosition::after(reach(&self.runs, base.decree))];
+                Refusal { text, cuts, base: Some(base.decree) }
+            }
+            None => Refusal::offering(text, cuts.into_iter().flatten()),
+        }
     }
 
     pub(super) fn note_on_withdrawn(&self, base: &Base) -> String {
@@ -117,7 +135,7 @@ impl Outline {
     }
 
     /// The cut after the last entry. Entries are given up only if the operator names an earlier cut.
-    fn whole(&self) -> Result<CommandPosition, NoPlan> {
+    fn whole(&self) -> Result<CommandPosition, Refusal> {
         if let Some(doubt) = self.note_on_index() {
             return Err(self.refusal(&doubt, self.end.next()));
         }

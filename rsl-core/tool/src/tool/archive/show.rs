@@ -20,10 +20,17 @@ fn read(dir: &Path, depth: Depth) -> io::Result<Outline> {
     Outline::require(&disk, dir, depth).map_err(io::Error::other)
 }
 
+/// RFC 3339 ends with the year 9999.
+fn writable(time: SystemTime) -> SystemTime {
+    time.min(UNIX_EPOCH + std::time::Duration::from_secs(253_402_300_799))
+}
+
 fn format_time(time: SystemTime) -> String {
-    // RFC 3339 ends with the year 9999.
-    let last = UNIX_EPOCH + std::time::Duration::from_secs(253_402_300_799);
-    humantime::format_rfc3339_seconds(time.min(last)).to_string()
+    humantime::format_rfc3339_seconds(writable(time)).to_string()
+}
+
+pub(super) fn format_time_exactly(time: SystemTime) -> String {
+    humantime::format_rfc3339_millis(writable(time)).to_string()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,11 +7,10 @@ use rsl_core_node::replicated::{Basis, Kind, Time};
 use super::super::clock::{Calendar, Now};
 use super::super::names::{Base, INDEX};
 use super::super::plan::plan;
-use super::super::segment::Entry;
 use super::super::standing::Standing;
 use super::super::store::Store;
 use super::files::{append, append_through, arrival, assert_has, open, open_at, outline, path, restore};
-use super::history::{KEYED, State, copy_base, digest};
+use super::history::{State, copy_base, digest};
 use super::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -25,7 +24,7 @@ fn add(store: &mut Store, decree: u64, state: State, standing: Standing) -> Base
 }
 
 /// An archive of a `Replicated` with a checkpoint of decree 10.
-fn begun() -> (MemDisk, Store) {
+pub(super) fn begun() -> (MemDisk, Store) {
     let disk = MemDisk::with_directory(Path::new(DIR));
     let mut store = open(&disk);
     store.continue_after(Decree(10));
@@ -39,13 +38,6 @@ fn log(store: &mut Store, request: &[u8]) {
 
 fn warnings(disk: &MemDisk, base: Option<u64>) -> String {
     plan(&shared(disk), Path::new(DIR), None, base.map(Decree)).unwrap().warnings.concat()
-}
-
-/// The cut of a restore to that time, and its warnings.
-fn cut_at_minute(disk: &MemDisk, minute: u64) -> (String, String) {
-    let until = format!("1970-01-01T00:{minute}:00Z").parse().unwrap();
-    let plan = plan(&shared(disk), Path::new(DIR), Some(until), None).unwrap();
-    (plan.point.cut().to_string(), plan.warnings.concat())
 }
 
 /// Runs the retention, and returns the decrees of the bases that are left.
@@ -139,7 +131,8 @@ fn an_older_base_serves_although_only_the_newest_has_the_last_empty_vote() {
     store.commit().unwrap();
     assert_eq!(restore(&disk, ""), "13 to 14.0");
     let refusal = plan(&shared(&disk), Path::new(DIR), None, Some(Decree(10))).err().unwrap();
-    assert_has(&refusal, "from the base of decree 10 is --until 13.0");
+    assert_has(&refusal.text, "from the base of decree 10 is --until 13.0");
+    assert_eq!((refusal.base, refusal.cuts), (Some(Decree(10)), vec!["13.0".parse().unwrap()]));
 
     store.note_caught_up(arrival(13), Decree(13));
     store.commit().unwrap();
@@ -225,118 +218,4 @@ fn retention_runs_although_the_newest_segment_cannot_be_written_again() {
     open_at(&disk, day(100)).commit().unwrap();
     let disk = disk.after_power_failure(|_, _| 0);
     assert_eq!((restore(&disk, ""), outline(&disk).unwrap().problems), ("4 to 7.0".to_owned(), vec![]));
-}
-
-/// Everything of decree N arrives at minute N.
-#[test]
-fn a_time_is_compared_with_timestamps_unless_a_command_there_has_none() {
-    let stamp = |kind: Kind, minute| kind.bare(Some(Time::reaching(arrival(minute))));
-    let cut = |requests: &[Bytes], minute: u64| {
-        let (disk, mut store) = begun();
-        requests.iter().for_each(|request| log(&mut store, request));
-        let said = restore(&disk, &format!("1970-01-01T00:{minute}:30Z"));
-        said.strip_prefix("10 to ").map_or(said.clone(), str::to_owned)
-    };
-    let plain = || Kind::Command.bare(None);
-    let check = || Kind::Check { is_demanded: false }.bare(None);
-    assert_eq!(cut(&[stamp(KEYED, 11), plain(), plain()], 12), "13.0");
-    assert_eq!(cut(&[stamp(KEYED, 11), plain(), plain(), stamp(KEYED, 14)], 12), "13.0");
-    assert_eq!(cut(&[stamp(KEYED, 11), check(), check(), stamp(KEYED, 14)], 12), "14.0");
-    assert_has(&cut(&[stamp(KEYED, 11), plain()], 12), "after the end of the archive");
-
-    let timed = |minute| stamp(Kind::Command, minute);
-    let reset = [timed(11), timed(50), stamp(Kind::ResetTime, 13), timed(14), timed(15)];
-    assert_eq!(cut(&reset, 11), "12.0");
-    assert_has(
-        &cut(&reset, 14),
-        "set back across that time, so the time lies between --until 12.0 and --until 15.0",
-    );
-}
-
-#[test]
-fn a_restore_warns_if_the_clock_was_behind_for_the_last_requests_before_its_time() {
-    let (disk, mut store) = begun();
-    let command = Kind::Command.bare(None);
-    for (decree, minute) in (11..).zip([11, 12, 2, 3, 20, 30]) {
-        let vote = Vote::new(header(decree, 1), &content(&command)).unwrap();
-        store.append(&Entry { received: Time::reaching(arrival(minute)), vote }).unwrap();
-    }
-    store.commit().unwrap();
-    let (cut, warning) = cut_at_minute(&disk, 15);
-    assert_eq!(cut, "15.0");
-    assert_has(&warning, "lies between --until 13.0 and --until 15.0");
-    assert_eq!(cut_at_minute(&disk, 25), ("16.0".to_owned(), String::new()));
-}
-
-/// An archive with a plain command before minute 15, another plain one, and keyed ones that are stamped at
-/// the minutes 12 and 20. The archiver has received the last three at these minutes.
-fn with_keyed_writes(received: [u64; 3]) -> MemDisk {
-    let (disk, mut store) = begun();
-    let plain = Kind::Command.bare(None);
-    let keyed = |minute| KEYED.bare(Some(Time::reaching(arrival(minute))));
-    let requests = [plain.clone(), plain, keyed(12), keyed(20)];
-    for ((decree, request), minute) in (11..).zip(requests).zip([11].into_iter().chain(received)) {
-        let vote = Vote::new(header(decree, 1), &content(&request)).unwrap();
-        store.append(&Entry { received: Time::reaching(arrival(minute)), vote }).unwrap();
-    }
-    store.commit().unwrap();
-    disk
-}
-
-#[test]
-fn a_keyed_write_that_has_waited_brings_no_later_command_into_a_restore() {
-    let disk = with_keyed_writes([16, 17, 20]);
-    let until = "1970-01-01T00:15:00Z".parse().unwrap();
-    let Err(why) = plan(&shared(&disk), Path::new(DIR), Some(until), None) else {
-        panic!("the time is not refused");
-    };
-    assert_has(&why, "lies between --until 12.0 and --until 14.0");
-    assert_eq!(cut_at_minute(&disk, 18), ("14.0".to_owned(), String::new()));
-}
-
-#[test]
-fn a_restore_warns_if_only_a_timestamp_after_a_command_dates_it() {
-    let (cut, warning) = cut_at_minute(&with_keyed_writes([30, 30, 30]), 15);
-    assert_eq!(cut, "14.0");
-    assert_has(&warning, "lies between --until 12.0 and --until 14.0");
-}
-
-#[test]
-fn a_restore_warns_if_a_plain_command_shares_its_batch_with_an_earlier_keyed_one() {
-    let (disk, mut store) = begun();
-    let keyed = |minute| KEYED.bare(Some(Time::reaching(arrival(minute))));
-    for (decree, requests) in [(11, vec![keyed(12), Kind::Command.bare(None)]), (12, vec![keyed(20)])] {
-        let content = VoteContent { requests: requests.into_iter().collect(), ..VoteContent::default() };
-        let vote = Vote::new(header(decree, 1), &content).unwrap();
-        store.append(&Entry { received: Time::reaching(arrival(20)), vote }).unwrap();
-    }
-    store.commit().unwrap();
-    let (cut, warning) = cut_at_minute(&disk, 15);
-    assert_eq!(cut, "12.0");
-    assert_has(&warning, "lies between --until 11.0 and --until 12.0");
-}
-
-#[test]
-fn a_restore_warns_if_its_cut_by_receipt_drops_a_write_with_an_earlier_timestamp() {
-    let cut_if_received_at = |minute_of_first: u64| {
-        let (disk, mut store) = begun();
-        let keyed = |minute| KEYED.bare(Some(Time::reaching(arrival(minute))));
-        // The cut always drops the empty vote, which deserves no warning.
-        let votes = [
-            (content(&keyed(12)), minute_of_first),
-            (VoteContent::default(), 30),
-            (content(&Kind::Command.bare(None)), 30),
-            (content(&keyed(20)), 30),
-        ];
-        for (decree, (content, minute)) in (11..).zip(votes) {
-            let vote = Vote::new(header(decree, 1), &content).unwrap();
-            store.append(&Entry { received: Time::reaching(arrival(minute)), vote }).unwrap();
-        }
-        store.commit().unwrap();
-        cut_at_minute(&disk, 15)
-    };
-    assert_eq!(cut_if_received_at(12), ("12.0".to_owned(), String::new()));
-    let (cut, warning) = cut_if_received_at(30);
-    assert_eq!(cut, "11.0");
-    assert_has(&warning, "lies between --until 11.0 and --until 14.0");
 }

@@ -77,7 +77,7 @@ pub(super) fn restore(disk: &MemDisk, until: &str) -> String {
     let until = (!until.is_empty()).then(|| until.parse().unwrap());
     match plan(&shared(disk), Path::new(DIR), until, None) {
         Ok(plan) => format!("{} to {}", plan.point.backup_decree(), plan.point.cut()),
-        Err(why) => why,
+        Err(why) => why.text,
     }
 }
 
@@ -196,7 +196,9 @@ fn a_gap_is_no_damage_and_no_cut_lies_inside_it() {
     );
     store.note_caught_up(arrival(40), Decree(33));
     store.commit().unwrap();
-    assert_eq!(times.map(|until| restore(&disk, until)), ["10 to 15.0", "31 to 33.0", "31 to 34.0"]);
+    assert_has(&restore(&disk, times[0]), "lies between --until 15.0 and --until 34.0");
+    assert_has(&restore(&disk, times[1]), "lies between --until 33.0 and --until 34.0");
+    assert_eq!(restore(&disk, times[2]), "31 to 34.0");
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod legacy;
 mod proofs;
 mod restores;
 mod schedules;
+mod times;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use rsl_core_node::replicated::Time;
 use rsl_core_storage::tools::{NewMember, read_chosen};
 
 use super::super::outline::{Depth, NO_LIMIT, Outline};
-use super::super::plan::{Plan, plan};
+use super::super::plan::{Plan, Refusal, plan};
 use super::super::show::Purpose;
 use super::schedules::Dice;
 use super::*;
@@ -18,6 +18,7 @@ pub(super) struct Batch {
     pub(super) vote: Vote,
     /// By a right clock.
     pub(super) committed: Time,
+    /// The timestamp of its request.
     pub(super) stamp: Option<Time>,
     pub(super) has_command: bool,
     /// It records that an operator has chosen the state after this decree.
@@ -44,11 +45,15 @@ pub(super) struct Restorable {
 #[derive(Debug, Default)]
 pub(super) struct Reached(BTreeMap<&'static str, u64>);
 
-const REFUSALS: [&str; 9] = [
+const REFUSALS: [&str; 13] = [
     "inside a gap",
     "after the end",
     "to its end",
     "clock was wrong",
+    "clock had fallen",
+    "got them after that time",
+    "was written after that time",
+    "a write has waited",
     "was set back",
     "index.json is missing",
     "it is missing",
@@ -62,15 +67,21 @@ impl Reached {
     }
 
     pub(super) fn assert_all(&self) {
-        let others =
-            ["a promise", "by receipt", "by timestamps", "across a choice", "an older base", "a new log"];
+        let others = [
+            "a promise",
+            "a time",
+            "a time with unstamped commands",
+            "across a choice",
+            "an older base",
+            "a new log",
+        ];
         for what in REFUSALS.into_iter().chain(others) {
             assert!(self.0.contains_key(what), "no schedule reaches {what:?}");
         }
     }
 }
 
-fn try_plan(disk: &MemDisk, until: Option<Moment>, base: Option<Decree>) -> Result<Plan, String> {
+fn try_plan(disk: &MemDisk, until: Option<Moment>, base: Option<Decree>) -> Result<Plan, Refusal> {
     plan(&shared(disk), Path::new(DIR), until, base)
 }
 
@@ -100,9 +111,9 @@ impl Truth {
             }
             Err(why) => {
                 let problems = outline.as_ref().map(|outline| outline.all_problems(Purpose::Verify));
-                assert!(problems != Some(Vec::new()), "verify passes, but {why}");
+                assert!(problems != Some(Vec::new()), "verify passes, but {why:?}");
                 let last = Truth::check_offers(disk, &why, outline.as_ref(), reached);
-                Restorable { last, is_whole: false, _said: why }
+                Restorable { last, is_whole: false, _said: why.text }
             }
         };
         let Some(outline) = outline.filter(|_| dice.one_in(2)) else { return restorable };
@@ -131,7 +142,13 @@ impl Truth {
 
     /// Each command that a refusal names must work. Returns the last decree that one restores without
     /// `--base`.
-    fn check_offers(disk: &MemDisk, why: &str, outline: Option<&Outline>, reached: &mut Reached) -> Decree {
+    fn check_offers(
+        disk: &MemDisk,
+        refusal: &Refusal,
+        outline: Option<&Outline>,
+        reached: &mut Reached,
+    ) -> Decree {
+        let why = &refusal.text;
         REFUSALS.into_iter().filter(|what| why.contains(what)).for_each(|what| reached.note(what));
         let words: Vec<&str> = why.split(' ').map(|word| word.trim_end_matches('.')).collect();
         let mut offers = Vec::new();
@@ -139,13 +156,15 @@ impl Truth {
             let base = (words[place - 2] == "--base").then(|| Decree(words[place - 1].parse().unwrap()));
             let cut: CommandPosition = words[place + 1].parse().unwrap();
             if let Err(again) = try_plan(disk, Some(Moment::Position(cut)), base) {
-                panic!("{why}\nbut then {again}");
+                panic!("{why}\nbut then {again:?}");
             }
-            offers.push(if base.is_none() { cut.decree.previous() } else { Decree::ZERO });
+            offers.push((base, cut));
         }
         let has_base = outline.is_some_and(|outline| outline.bases.len() + outline.withdrawn.len() > 0);
-        assert!(!has_base || !offers.is_empty(), "no command is named: {why}");
-        offers.into_iter().max().unwrap_or_default()
+        assert!(!has_base || !refusal.cuts.is_empty(), "no command is named: {why}");
+        assert!(refusal.cuts.iter().all(|cut| offers.contains(&(refusal.base, *cut))), "{refusal:?}");
+        let plain = offers.into_iter().filter(|(base, _)| base.is_none());
+        plain.map(|(_, cut)| cut.decree.previous()).max().unwrap_or_default()
     }
 
     fn check_plan(&self, disk: &MemDisk, plan: &Plan, dice: &mut Dice, reached: &mut Reached) {
@@ -173,30 +192,44 @@ impl Truth {
     }
 
     fn check_time(&self, outline: &Outline, plan: &Plan, time: Time, reached: &mut Reached) {
-        reached.note(if plan.is_by_receipt { "by receipt" } else { "by timestamps" });
+        reached.note("a time");
         let cut = plan.point.cut().decree;
         let spans = outline.spans();
-        let mut has_later_entry = false;
+        let is_in_span = |decree| spans.iter().any(|span| span.first < decree && decree <= span.last);
+        let mut highest = Time::default();
+        let mut undated = None;
+        // Whatever the clocks were, the cut must agree with all times that the archive has.
         let read = outline.entries(Decree::ZERO, NO_LIMIT, |entry| {
             let decree = entry.vote.decree();
-            has_later_entry |= entry.received >= time;
-            let is_in_span = spans.iter().any(|span| span.first < decree && decree <= span.last);
-            let stamp = self.batch(decree).stamp.filter(|_| is_in_span);
-            let compared = if plan.is_by_receipt { Some(entry.received) } else { stamp };
-            if let Some(compared) = compared.filter(|_| !entry.vote.is_empty()) {
-                assert_eq!(decree < cut, compared < time, "decree {decree}, with the cut {cut} for {time:?}");
+            let batch = self.batch(decree);
+            if !is_in_span(decree) {
+                return ControlFlow::Continue(());
             }
+            let known = batch.stamp.unwrap_or(entry.received);
+            if batch.has_command && decree < cut {
+                assert!(known < time, "the cut {cut} for {time:?} keeps decree {decree} of {known:?}");
+            } else if batch.has_command {
+                assert!(
+                    known.0 + 2_000_000 >= time.0,
+                    "the cut {cut} for {time:?} drops decree {decree} of {known:?}"
+                );
+            }
+            if decree < cut && batch.has_command && batch.stamp.is_none() {
+                reached.note("a time with unstamped commands");
+                undated = Some(decree);
+            }
+            undated.take_if(|_| decree < cut && highest <= entry.received && entry.received < time);
+            highest = highest.max(entry.received);
             ControlFlow::Continue(())
         });
         read.unwrap();
+        assert_eq!(undated, None, "the cut {cut} for {time:?} relies on a clock that had fallen");
 
-        // By receipt, the cut may lack what the archiver got later.
-        let must_have_all = !plan.is_by_receipt || !has_later_entry;
         for batch in self.batches.iter().filter(|batch| self.has_right_clocks && batch.has_command) {
             let decree = batch.vote.decree();
-            if batch.committed >= time {
+            if batch.stamp.unwrap_or(batch.committed) >= time {
                 assert!(decree >= cut, "the cut {cut} for {time:?} keeps the later decree {decree}");
-            } else if must_have_all {
+            } else if batch.committed < time {
                 assert!(decree < cut, "the cut {cut} for {time:?} lacks the earlier decree {decree}");
             }
         }

@@ -69,6 +69,8 @@ enum Service {
     /// Only its commands with a key have a timestamp.
     Untimed,
     Timed,
+    /// Some of its members stamp all commands, as during an upgrade.
+    Mixed,
     OnDisk,
 }
 
@@ -106,7 +108,7 @@ struct World {
 impl World {
     fn new(seed: u64) -> World {
         let mut dice = Dice(Random::seeded(rsl_core::checksum(&seed.to_le_bytes())));
-        let services = [Service::Ported, Service::Untimed, Service::Untimed, Service::Timed, Service::OnDisk];
+        let services = [Service::Ported, Service::Untimed, Service::Mixed, Service::Timed, Service::OnDisk];
         let service = dice.pick(&services).unwrap();
         let truth = Truth { batches: Vec::new(), has_right_clocks: dice.one_in(2), withdrawn: Vec::new() };
         let began = Instant::now();
@@ -148,8 +150,15 @@ impl World {
         self.pass(500);
         let decree = self.passed().0 + 1;
         let mut state = *self.states.last().unwrap();
-        let stamp = Some(Time::reaching(self.time(self.errors[1])));
-        let own_stamp = stamp.filter(|_| matches!(self.service, Service::Timed | Service::OnDisk));
+        // A write is stamped when it is called, and may wait for its commit.
+        let wait = Duration::from_millis(if self.dice.one_in(12) { self.dice.below(6000) } else { 0 });
+        let stamp = Some(Time::reaching(self.time(self.errors[1]) - wait));
+        let stamps_all = match self.service {
+            Service::Ported | Service::Untimed => false,
+            Service::Mixed => self.dice.one_in(2),
+            Service::Timed | Service::OnDisk => true,
+        };
+        let own_stamp = stamp.filter(|_| stamps_all);
         let command = |kind: Kind, stamp| [&kind.bare(stamp)[..], &decree.to_le_bytes()].concat().into();
         let mut choice = None;
         let (requests, has_command, stamp): (Vec<Bytes>, _, _) = match self.dice.below(24) {
@@ -182,7 +191,6 @@ impl World {
         }
         self.states.push(state);
         let committed = Time::reaching(self.time(0));
-        let stamp = stamp.map(|_| state.time);
         self.truth.batches.push(Batch { vote, committed, stamp, has_command, choice });
     }
 
