@@ -8,7 +8,7 @@
 # acknowledges writes. The directory `private` protects the secret, because Compose cannot give the file to the members' user.
 #
 # A backup, and its restore after `docker compose down --volumes`. Afterwards, `docker compose up -d` needs no `rsl init`:
-#   rsl() { docker compose run --rm --user root --volume "$PWD/private:/private" --entrypoint rsl "$@"; }
+#   rsl() { docker compose run --rm --user 0 --volume "$PWD/private:/private" --entrypoint rsl "$@"; }
 #   rsl store-1 backup store-1:4100 /private/monday.backup
 #   for id in 1 2 3; do rsl store-$id restore /private/monday.backup --into data --id $id --token tuesday \
 #       --members 1@store-1:4100,2@store-2:4100,3@store-3:4100; done

@@ -107,7 +107,7 @@ impl Stack {
     pub(super) fn rsl_beside(&self, member: Member, arguments: &str) -> Result<String> {
         let mut command = self.compose_command();
         let private = format!("{}/private:/private", self.directory.path().display());
-        command.args(["run", "-T", "--rm", "--user", "root", "--volume", &private, "--entrypoint", "rsl"]);
+        command.args(["run", "-T", "--rm", "--user", "0", "--volume", &private, "--entrypoint", "rsl"]);
         output_of(command.arg(format!("store-{member}")).args(arguments.split(' ')))
     }
 
