@@ -111,6 +111,14 @@ fn a_member_that_writes_through_its_group_can_use_the_marked_directory() {
     let directory = data.path().join("1");
     init(&directory).unwrap();
     assert_eq!(fs::metadata(directory).unwrap().permissions().mode() & 0o777, 0o770);
+
+    // Only root can create a directory below a read-only one.
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o555)).unwrap();
+    let directory = data.path().join("2");
+    if init(&directory).is_ok() {
+        assert_eq!(fs::metadata(directory).unwrap().permissions().mode() & 0o777, 0o750);
+    }
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o700)).unwrap();
 }
 
 #[test]

@@ -150,8 +150,9 @@ pub(crate) mod guarded {
         let above = directory.metadata()?;
         copy_owner(new, &above);
         if disk == ToolDisk::InPlace {
+            // The owner keeps its rights, because the parent may be read-only, as `/` is on some systems.
             // Ignore a failure, because some file systems do not support permissions.
-            let _ = new.set_permissions(Permissions::from_mode(above.mode() & inherited));
+            let _ = new.set_permissions(Permissions::from_mode((above.mode() | 0o700) & inherited));
         }
         Ok(())
     }

@@ -50,7 +50,7 @@ impl Secrets {
         let bytes = read_file(&absolute, MAX_FILE).map_err(|error| {
             if looks_like_secret(path) {
                 return TlsError::Secret(format!(
-                    "it looks like the secret itself, and must name a file: {error}"
+                    "the file cannot be read: {error}. Its name is not shown, because it may be a secret"
                 ));
             }
             refused(error.to_string())

@@ -72,9 +72,10 @@ fn doubt_about_time(disk: &Arc<dyn Disk>, backup: &Path, logs: &Path, time: Syst
 
     let between = |why: &str, first: CommandPosition, last: CommandPosition| {
         let cut = first_unstamped.unwrap_or(first).max(CommandPosition::after(decree));
+        let or_before = if is_written_by(backup, time) { "" } else { ", or else needs an earlier backup" };
         let text = format!(
-            "{why}, so the time lies between --until {cut} and --until {last}. `rsl inspect DIR --commands` lists \
-             the commands there"
+            "{why}, so the time lies between --until {cut} and --until {last}{or_before}. `rsl inspect DIR \
+             --commands` lists the commands there"
         );
         Doubt { text, cut }
     };
@@ -92,10 +93,13 @@ fn doubt_about_time(disk: &Arc<dyn Disk>, backup: &Path, logs: &Path, time: Syst
 
 /// A state does not show whether all its commands had timestamps, so only the date of its file can tell.
 fn doubt_about_backup(backup: &Path, time: SystemTime, cut: CommandPosition) -> Option<Doubt> {
-    let is_older = fs::metadata(backup).and_then(|file| file.modified()).is_ok_and(|written| written <= time);
     let text = format!(
         "the file of the backup was written after that time, so it may hold later commands that carry no time. Use \
          an earlier backup. If this is the copy of an earlier one, the cut for that time is --until {cut}"
     );
-    (!is_older).then_some(Doubt { text, cut })
+    (!is_written_by(backup, time)).then_some(Doubt { text, cut })
+}
+
+fn is_written_by(backup: &Path, time: SystemTime) -> bool {
+    fs::metadata(backup).and_then(|file| file.modified()).is_ok_and(|written| written <= time)
 }

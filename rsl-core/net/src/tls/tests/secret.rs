@@ -82,7 +82,10 @@ fn a_line_that_is_no_secret_is_refused() {
         [SECRET, OTHER_SECRET, &format!("{SECRET}\n{OTHER_SECRET}"), "/q1Zx7Lw0/TnB5vK8mYc3RfHj2sDg9Ue"]
     {
         let error = Tls::plain().set_secret_file(secret.as_ref()).unwrap_err().to_string();
-        assert!(error.starts_with("secret_file: it looks like the secret itself"), "{error}");
+        assert!(
+            error.starts_with("secret_file: the file cannot be read") && error.contains("not shown"),
+            "{error}"
+        );
         assert!(!error.contains(&secret[..12]), "{error}");
     }
     let path = "/run/secrets/orders/production/missing";

@@ -222,8 +222,9 @@ impl Outline {
             [below.unwrap_or(oldest.first), above.unwrap_or(newest.last)].map(CommandPosition::after);
         let receipts = self.receipts_around([first, last]).unwrap_or_else(|why| why);
         let text = format!(
-            "{why}, so the time lies between --until {first} and --until {last}. {receipts}. `rsl inspect ARCHIVE \
-             --commands` lists the commands of a `Replicated` there"
+            "{why}, so the time lies between --until {first} and --until {last}. The first may drop earlier \
+             requests, and the second may keep later ones. {receipts}. `rsl inspect ARCHIVE --commands` \
+             lists the commands of a `Replicated` there"
         );
         Refusal::offering(text, [first, last])
     }

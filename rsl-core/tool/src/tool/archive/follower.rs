@@ -112,7 +112,8 @@ impl Follower {
         if view.members.is_empty() {
             format!("no member answers ({})", view.failures.join("; "))
         } else if view.ballot.is_none() && view.has_legacy_primary {
-            "the legacy primary commits nothing, so it may have lost its majority".to_owned()
+            "the legacy primary has not shown its majority, which takes it three heartbeats if it has one"
+                .to_owned()
         } else if view.ballot.is_none() {
             "no member that answers is a primary with a majority".to_owned()
         } else if view.passed < position {

@@ -98,7 +98,7 @@ impl fmt::Display for Wait {
                 f,
                 "its directory is empty, but {path} has a history. Stop this member. If its id has changed, start it with its \
                  earlier id. If that directory lies one level too deep, put it in the place of the member's whole directory. \
-                 A new set needs a data directory without it"
+                 If it is another member's, mount the right volume. A new set needs a data directory without it"
             ),
             Wait::OtherSet => f.write_str(
                 "it was started to begin a new set, but a member of an existing set has contacted it; start it without a list of \
