@@ -89,9 +89,11 @@ fn no_replica_starts_where_a_restore_has_not_finished() {
     let members = MemberSet { nodes: vec![node.clone()], cookie: Bytes::new() };
     let config = place.config().member_id_in_working_dir(true).build().unwrap();
     let setup = Setup::new(config, ProtocolVersion::V6, node).members(members);
+    let files = || std::fs::read_dir(&own).unwrap().count();
+    let files_of_restore = files();
     let error = Replica::start(setup, Arc::new(Threads::default())).unwrap_err().to_string();
     assert!(error.contains("a restore into this directory has not finished"), "{error}");
-    assert_eq!(std::fs::read_dir(&own).unwrap().count(), 1);
+    assert_eq!(files(), files_of_restore);
     drop(restore);
     assert!(!own.exists());
 }
