@@ -406,7 +406,10 @@ fn a_legacy_primary_without_a_majority_is_not_believed() {
     scene.archive_once().unwrap();
     (2..5).for_each(|place| scene.set.cluster.kill(place));
     let words = ["archive", &scene.address(0), "archive", "--once", "--timeout", "5s"];
-    assert_has(&scene.rsl(&words).unwrap_err(), "the legacy primary has not shown its majority");
+    let refusal = scene.rsl(&words).unwrap_err();
+    // The last follower may have begun an election by the time of the refusal.
+    let causes = ["the legacy primary has not shown its majority", "is a primary with a majority"];
+    assert!(causes.iter().any(|cause| refusal.contains(cause)), "{refusal}");
 }
 
 fn versions_1_and_2_are_refused_at_once() {
