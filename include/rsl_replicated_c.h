@@ -176,8 +176,7 @@ typedef struct rsl_command {
   size_t len;
   // The position of the command in the log.
   struct rsl_position position;
-  // The time of the command's batch, in microseconds since 1970. It advances with each command only if
-  // timekeeping is enabled for the application; see the advance callback.
+  // The time of the command's batch, in microseconds since 1970.
   uint64_t time_us;
 } rsl_command;
 
@@ -242,8 +241,8 @@ typedef struct rsl_application {
   // Receives the service version that the set uses. It is called after a load, and before each batch of
   // commands.
   int32_t (RSL_CALL *use_version)(void *state, uint32_t version);
-  // Receives the time of the set, which applies to the commands that follow. For a state in memory,
-  // setting this callback enables timekeeping.
+  // Receives the time of the set, which applies to the commands that follow. A state in memory needs
+  // this callback to have an alarm.
   int32_t (RSL_CALL *advance)(void *state, uint64_t time_us);
   // Sets *time_us to the time by which the application wants advance to be called next, or leaves it at
   // UINT64_MAX. The library calls this after each batch.

@@ -111,7 +111,7 @@ groups:
           severity: critical
         annotations:
           summary: "The time of the set of replica {{ $labels.replica }} at {{ $labels.address }} is ahead of the clocks"
-          description: "The time of the set stands still, so nothing expires until the clocks reach it or you reset it."
+          description: "The time of the set stands still, so nothing expires and commands get a wrong time until the clocks reach it or you reset it."
           runbook: "docs/RECOVERY.md#a-wrong-clock"
       - alert: RslFilesMissing
         expr: rsl_files_missing == 1

@@ -51,7 +51,7 @@ struct RequestId {
 // A command that was applied.
 template <class Command> struct Applied {
     Position position;
-    Time time;                       // That of its batch. It advances with each command only for a state that keeps time.
+    Time time;                       // That of its batch.
     std::optional<Command> command;  // It is empty if the state got only the time.
 };
 

@@ -97,7 +97,7 @@ public readonly record struct WriteOptions
 
 /// <summary>A command that was applied.</summary>
 /// <param name="Position">Its place in the history.</param>
-/// <param name="Time">The time of its batch. It advances with each command only for a state that keeps time.</param>
+/// <param name="Time">The time of its batch.</param>
 /// <param name="HasCommand">False if the state got only the time, which it had asked for.</param>
 /// <param name="Command">The command, if there is one.</param>
 public readonly record struct Applied<TCommand>(
@@ -118,7 +118,7 @@ public readonly record struct Update<T, TCommand, TAnswer>(
 
 /// <summary>What all members know about a command while they apply it.</summary>
 /// <param name="Position">Its place in the history.</param>
-/// <param name="Time">The time of its batch. It advances with each command only for an <see cref="ITimedState"/> or a state on disk.</param>
+/// <param name="Time">The time of its batch.</param>
 /// <param name="SetVersion">The version of the set.</param>
 public readonly record struct Applying(Position Position, DateTimeOffset Time, uint SetVersion)
 {

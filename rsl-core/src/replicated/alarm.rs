@@ -3,11 +3,11 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::request::wall_time;
-use crate::node::replicated::Alarm;
+use crate::node::replicated::{Alarm, Time};
 use crate::replica::{Cookie, Grouping, Replica};
 
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ impl AlarmTimer {
         while !setting.has_ended {
             let now = {
                 let run = replica.shared();
-                run.service.time(wall_time(), run.clock.now())
+                run.service.time(Time::reaching(SystemTime::now()), run.clock.now())
             };
             let (request, sleep) = setting.alarm.poll(now, replica.is_primary());
             if let Some(request) = request {

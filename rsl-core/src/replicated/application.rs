@@ -52,8 +52,8 @@ pub trait Application: Send + Sync + 'static {
         Some((self.snapshot()?, None))
     }
 
-    /// Return `Some(self)` if the application implements [`Timed`]. Its requests then carry a timestamp, and
-    /// library releases that predate [`Timed`] cannot read them.
+    /// Return `Some(self)` if the application implements [`Timed`]. With
+    /// [`serde_state!`](crate::serde_state), the start fails if it does and this returns `None`.
     fn timed(&mut self) -> Option<&mut dyn Timed> {
         None
     }
@@ -103,6 +103,12 @@ pub trait Application: Send + Sync + 'static {
     #[doc(hidden)]
     fn flaw_of_type(&self) -> Option<String> {
         None
+    }
+
+    /// True if `serde_state!` has seen that the type implements [`Timed`].
+    #[doc(hidden)]
+    fn implements_timed(&self) -> bool {
+        false
     }
 }
 

@@ -77,9 +77,8 @@ impl<Command, Answer: Codec> Batch<'_, Command, Answer> {
 pub struct Applying {
     /// The position of the command in the log.
     pub position: Position,
-    /// The time of the command's batch. It advances with each command only if the application is on disk, or
-    /// returns `Some` from [`timed`](super::Application::timed). Any other application gets `UNIX_EPOCH`
-    /// until the first write with an idempotency key, and from then on the time of the latest such write.
+    /// The time of the command's batch. It is the latest submission time of any request so far, according to
+    /// the clocks of a majority.
     pub time: SystemTime,
     /// The [version](super::Application::service_version) of the set.
     pub version: u32,

@@ -37,7 +37,7 @@ pub async fn start<A: Replicable>(
 ) -> Result<Replicated<A>, StartFailure> {
     let create = create.map(|(create, objects)| (Box::new(move || Typed(create())) as _, objects));
     settings.has_own_runtime = true;
-    Replicated::launch(settings, move |memory| Machine::new(first, create, memory)).await
+    Replicated::launch(settings, move |memory| Ok(Machine::new(first, create, memory))).await
 }
 
 /// Tags the replica's diagnostic log messages with the given number. It appears in the field `log` of their

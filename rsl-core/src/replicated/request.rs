@@ -2,7 +2,6 @@
 
 use std::cell::Cell;
 use std::io::{self, Write};
-use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
 
@@ -17,10 +16,6 @@ const MIN_FREE_LEN: usize = BUFFER_LEN / 64;
 
 thread_local! {
     static BUFFER: Cell<BytesMut> = Cell::default();
-}
-
-pub(super) fn wall_time() -> Time {
-    Time::reaching(SystemTime::now())
 }
 
 /// Decodes a command, or panics. All replicas have to apply the same commands, so a replica must stop if it

@@ -55,6 +55,10 @@ pub enum StartFailure {
     /// A thread could not be spawned, or the code that creates the application has panicked.
     #[error("the thread of the start has failed: {0}")]
     Thread(std::io::Error),
+    /// The state implements [`Timed`](super::Timed), but [`Application::timed`](super::Application::timed)
+    /// returns `None`. The text says what to add.
+    #[error("{0}")]
+    TimedIsNotCalled(String),
 }
 
 impl Member {

@@ -3,15 +3,15 @@
 
 use std::future::pending;
 use std::pin::Pin;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 
 use super::budget::Reservation;
 use super::calls::with_deadline;
-use super::request::{Envelope, encode, wall_time};
+use super::request::{Envelope, encode};
 use super::{Replicable, Replicated, WriteError};
-use crate::node::replicated::{Kind, TooEarly};
+use crate::node::replicated::{Kind, Time, TooEarly};
 use crate::replica::Refused;
 
 /// How long a write at the leader waits until the set's version or time is known. A new leader needs a round
@@ -58,19 +58,20 @@ impl<A: Replicable> Replicated<A> {
     ) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let core = &self.inner.machine.core;
         let needed_version = A::version_for(command);
-        // Admission may add a timestamp and change the kind. Most commands need neither, and take no lock.
-        let (kind, time) = if core.admits_as_it_is(needed_version, kind) {
-            (kind, None)
+        let wall = SystemTime::now();
+        let (kind, time) = if let Some(time) = core.shared_stamp(needed_version, kind, wall) {
+            (kind, time)
         } else {
             let shared = self.inner.replica.shared();
-            match core.admit((needed_version, kind), &shared.service, || (wall_time(), shared.clock.now())) {
+            let clocks = || (Time::reaching(wall), shared.clock.now());
+            match core.admit((needed_version, kind), &shared.service, clocks) {
                 Ok(admitted) => admitted,
                 Err(why) => return Ok(Err(why)),
             }
         };
         // A service without versions relies on the seal to stop a build that would drop a field [V7-53].
         let wants_seal = !core.has_versions();
-        encode(Envelope { kind, time, wants_seal }, command, &self.inner.budget, reservation)
+        encode(Envelope { kind, time: Some(time), wants_seal }, command, &self.inner.budget, reservation)
             .map(Ok)
             .map_err(|error| self.refusal_of_budget(error.into()))
     }

@@ -122,8 +122,7 @@ pub struct rsl_command {
     pub len: usize,
     /// The position of the command in the log.
     pub position: rsl_position,
-    /// The time of the command's batch, in microseconds since 1970. It advances with each command only if
-    /// timekeeping is enabled for the application; see the advance callback.
+    /// The time of the command's batch, in microseconds since 1970.
     pub time_us: u64,
 }
 
@@ -229,8 +228,8 @@ pub struct rsl_application {
     /// Receives the service version that the set uses. It is called after a load, and before each batch of
     /// commands.
     pub use_version: Option<unsafe extern "C" fn(state: *mut c_void, version: u32) -> i32>,
-    /// Receives the time of the set, which applies to the commands that follow. For a state in memory,
-    /// setting this callback enables timekeeping.
+    /// Receives the time of the set, which applies to the commands that follow. A state in memory needs
+    /// this callback to have an alarm.
     pub advance: Option<unsafe extern "C" fn(state: *mut c_void, time_us: u64) -> i32>,
     /// Sets *time_us to the time by which the application wants advance to be called next, or leaves it at
     /// UINT64_MAX. The library calls this after each batch.

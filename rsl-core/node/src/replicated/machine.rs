@@ -26,7 +26,7 @@ use super::state::BatchInput;
 use super::state_check::canary::Canary;
 use super::state_check::proof::caught;
 use super::streams::Saver;
-use super::submit::Leadership;
+use super::submit::{LastStamp, Leadership};
 use super::{Alarm, ByteApplication, Callers, CoreHost, Done, Objects, Recent, State, Traits, ValueCheck};
 use crate::service_data::request::Head;
 use crate::service_data::rules::TooOld;
@@ -101,6 +101,7 @@ pub struct Core<A> {
     recent: Recent,
     saver: Mutex<Saver>,
     pub(super) leadership: Leadership,
+    pub(super) last_stamp: Mutex<Option<LastStamp>>,
 }
 
 impl<A: ByteApplication> Core<A> {
@@ -121,6 +122,7 @@ impl<A: ByteApplication> Core<A> {
             recent: Recent::new(stream_memory),
             saver: Mutex::default(),
             leadership: Leadership::default(),
+            last_stamp: Mutex::default(),
         }
     }
 
@@ -134,7 +136,7 @@ impl<A: ByteApplication> Core<A> {
         self.create.is_none()
     }
 
-    /// Whether commands carry a time, and the application has an alarm.
+    /// Whether the application is told the time before each batch, and has an alarm.
     pub const fn keeps_time(&self) -> bool {
         self.traits.keeps_time
     }
@@ -204,6 +206,8 @@ impl<A: ByteApplication> Core<A> {
         let mut unapplied = Vec::new();
         let mut done_count = 0;
         let count = vote.request_count();
+        // A write that follows an answer must have a later stamp, so that a restore can cut between them.
+        *self.last_stamp.lock() = None;
         let mut state = self.state.write();
         let meter = Meter::begin(host, callers.is_next_own());
         let mut on_done = |done| {

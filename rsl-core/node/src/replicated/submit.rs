@@ -1,8 +1,9 @@
 //! The rules of the submitting side: which writes enter the log, which are answered at once, and which are
 //! retried.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rsl_core_protocol::types::Instant;
 
@@ -15,6 +16,19 @@ use crate::shared::{Refused, ServiceState};
 /// The maximum number of pending requests of [`Core::submit_numbered`], which are neither executed nor
 /// aborted yet. Further callers wait for a slot.
 pub const NUMBERED_SLOTS: usize = MAX_CLIENTS;
+
+/// Commands that are called within this time may share a timestamp. Computing one for each would add a tenth
+/// to the instructions of a write.
+const STAMP_LIFETIME: Duration = Duration::from_millis(1);
+
+/// The timestamp that was last computed for a command without a key.
+#[derive(Debug)]
+pub(super) struct LastStamp {
+    time: Time,
+    /// The readings of the wall clock that it stands for. Only the clock can tell that it is too old, because
+    /// the whole process may have been frozen.
+    readings: Range<SystemTime>,
+}
 
 /// Identifies one period of this member's leadership. A pending call checks that the term is unchanged,
 /// because the member may have lost and regained leadership before the call is polled.
@@ -41,7 +55,8 @@ pub enum TooEarly {
         /// The lowest `max_set_version` of any member, if that is below the needed version.
         held_at: Option<u32>,
     },
-    /// The command needs a timestamp, and this member has not received the clock readings of a majority.
+    /// This member has not received the clock readings of a majority. For a command with a key, it may also be
+    /// unable to tell which of the clocks are wrong.
     Clocks,
 }
 
@@ -81,11 +96,14 @@ impl<A: ByteApplication> Core<A> {
         self.leadership.ended_terms.fetch_add(1, Ordering::Release);
     }
 
-    /// Whether [`admit`](Self::admit) would accept a command unchanged, without adding a timestamp. This is
-    /// the usual case, and needs no lock.
+    /// The quick part of [`admit`](Self::admit), which is the usual case under load. Returns the timestamp of
+    /// an earlier command, if this one may enter the log with it. `wall` is a reading of the wall clock.
     #[inline]
-    pub fn admits_as_it_is(&self, needs: u32, kind: Kind) -> bool {
-        needs <= self.version() && !self.keeps_time() && !matches!(kind, Kind::Keyed(_))
+    pub fn shared_stamp(&self, needs: u32, kind: Kind, wall: SystemTime) -> Option<Time> {
+        if needs > self.version() || matches!(kind, Kind::Keyed(_)) {
+            return None;
+        }
+        self.last_stamp.lock().as_ref().filter(|last| last.readings.contains(&wall)).map(|last| last.time)
     }
 
     /// Checks that a command may enter the log. `needs` is the version of the set that the command requires.
@@ -100,7 +118,7 @@ impl<A: ByteApplication> Core<A> {
         (needs, kind): (u32, Kind),
         service: &ServiceState,
         clocks: impl FnOnce() -> (Time, Instant),
-    ) -> Result<(Kind, Option<Time>), TooEarly> {
+    ) -> Result<(Kind, Time), TooEarly> {
         let version = self.version();
         if needs > version {
             let held_at = service.max_set_version().filter(|max| needs > *max);
@@ -109,20 +127,24 @@ impl<A: ByteApplication> Core<A> {
                 && service.lowest_version.lock().is_none_or(|lowest| needs <= lowest);
             return Err(TooEarly::Version { version, may_rise, held_at });
         }
-        if self.admits_as_it_is(needs, kind) {
-            return Ok((kind, None));
-        }
 
         let (own, now) = clocks();
+        let wall = own.system();
+        if let Some(time) = self.shared_stamp(needs, kind, wall) {
+            return Ok((kind, time));
+        }
         let clock = service.clock.lock().ok_or(TooEarly::Clocks)?;
         let time = clock.time_for_request(own, now);
-        let Kind::Keyed(key) = kind else { return Ok((kind, Some(time))) };
+        let Kind::Keyed(key) = kind else {
+            *self.last_stamp.lock() = Some(LastStamp { time, readings: wall..wall + STAMP_LIFETIME });
+            return Ok((kind, time));
+        };
         let key = key.written_at(
             time,
             clock.latest(time, now).ok_or(TooEarly::Clocks)?,
             service.applied.lock().time,
         );
-        Ok((Kind::Keyed(key), Some(time)))
+        Ok((Kind::Keyed(key), time))
     }
 
     /// Creates the idempotency key for a request that is about to be submitted.
@@ -295,7 +317,42 @@ mod tests {
         let key = core.key([1, 2], MINUTE, 1 << 20);
         assert_eq!(
             core.admit((0, Kind::Keyed(key)), &service, || (right, now)),
-            Ok((Kind::Keyed(Key { retention: 61 * MINUTE, ..key }), Some(slow)))
+            Ok((Kind::Keyed(Key { retention: 61 * MINUTE, ..key }), slow))
+        );
+    }
+
+    /// Two clocks are a year apart, and nobody can tell which is wrong [V7-51].
+    #[test]
+    fn a_wrong_clock_refuses_no_command_without_a_key() {
+        const YEAR: u64 = 365 * 86_400_000_000;
+        let (slow, fast, now) = (Time(YEAR), Time(2 * YEAR), Instant(0));
+        let id = RequestId { client: 1, number: 1 };
+        for (own, other) in [(slow, fast), (fast, slow)] {
+            for kind in [Kind::Command, Kind::Numbered(id), Kind::Checked(id)] {
+                let (core, service) = (Core::new(Idle, None, 0), ServiceState::default());
+                let admit = |kind| core.admit((0, kind), &service, || (own, now));
+                assert_eq!(admit(kind), Err(TooEarly::Clocks));
+                *service.clock.lock() = MajorityClock::among(vec![Offset::from_reading(other, now)], 1, 2);
+                assert_eq!(admit(kind), Ok((kind, slow)));
+                assert_eq!(admit(Kind::Keyed(core.key([1, 2], YEAR, 1 << 20))), Err(TooEarly::Clocks));
+            }
+        }
+    }
+
+    /// [V7-51]
+    #[test]
+    fn commands_share_a_stamp_for_a_millisecond() {
+        let (core, service) = (Core::new(Idle, None, 0), ServiceState::default());
+        *service.clock.lock() = MajorityClock::among(Vec::new(), 1, 1);
+        let stamp = |own| core.admit((0, Kind::Command), &service, || (Time(own), Instant(0))).unwrap().1.0;
+        assert_eq!(
+            [5000, 5999, 6000, 9_000_000, 8_999_999].map(stamp),
+            [5000, 5000, 6000, 9_000_000, 8_999_999]
+        );
+        assert_eq!(
+            core.shared_stamp(1, Kind::Command, Time(9_000_000).system()),
+            None,
+            "the version is too low"
         );
     }
 

@@ -35,6 +35,7 @@ const READABLE: &[u8] = b"RSLKNOWN";
 const SEAL: u8 = b' ';
 /// This bit is set in a request's kind byte if a timestamp follows that byte.
 const TIMED: u8 = 0x80;
+const TIMED_COMMAND: u8 = COMMAND | TIMED;
 
 /// Identifies a request, so that it can be repeated without being executed twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -206,9 +207,13 @@ impl Kind {
             Kind::Version(_) => (VERSION, None),
             Kind::ResetTime => (RESET_TIME, None),
         };
-        into.put_u8(if time.is_some() { byte | TIMED } else { byte });
         if let Some(time) = time {
-            into.put_u64_le(time.0);
+            // One append is cheaper than two.
+            let mut start = [byte | TIMED; 9];
+            start[1..].copy_from_slice(&time.0.to_le_bytes());
+            into.extend_from_slice(&start);
+        } else {
+            into.put_u8(byte);
         }
         if let Some(id) = id {
             into.put_u64_le(id.client);
@@ -295,7 +300,7 @@ pub enum BadRequest {
 pub struct Request<'a> {
     /// The kind of the request.
     pub kind: Kind,
-    /// When the request was submitted.
+    /// When the request was submitted. Every command has it, unless release 1.5.0 or an earlier one wrote it.
     pub time: Option<Time>,
     /// The bytes for the application.
     pub command: &'a [u8],
@@ -313,8 +318,10 @@ impl Request<'_> {
     /// Parses a request from arbitrary bytes.
     #[inline]
     pub fn parse(bytes: &[u8]) -> Result<Request<'_>, BadRequest> {
-        match bytes {
-            [COMMAND, command @ ..] => Ok(Request { kind: Kind::Command, time: None, command }),
+        match bytes.split_first_chunk::<9>() {
+            Some(([TIMED_COMMAND, time @ ..], command)) => {
+                Ok(Request { kind: Kind::Command, time: Some(Time(u64::from_le_bytes(*time))), command })
+            }
             _ => Request::parse_fields(bytes),
         }
     }
@@ -375,6 +382,7 @@ mod tests {
         let key = Key { hash: [1, 2], retention: 4, memory: 5, turned_back: 6, request: None };
         for (kind, time, bytes) in [
             (Kind::Command, None, &b"\x00x"[..]),
+            (Kind::Command, Some(Time(3)), b"\x80\x03\0\0\0\0\0\0\0x"),
             (Kind::Numbered(id), None, b"\x01\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0x"),
             (Kind::Checkpoint, None, b"\x02x"),
             (Kind::Version(7), None, b"\x05\x07\0\0\0\0\0\0\0x"),

@@ -16,7 +16,7 @@ use crate::wire::Vote;
 /// The properties that an application declares to the library.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traits {
-    /// The application's requests carry a time.
+    /// The application is told the time before each batch, and has an alarm.
     pub keeps_time: bool,
     /// The application offers a digest of its state.
     pub has_digest: bool,
@@ -171,12 +171,6 @@ impl ServiceState {
 
     pub(crate) fn attach(&self, traits: Traits) {
         self.traits.get_or_init(|| traits);
-    }
-
-    /// Whether the set keeps a replicated time, either for the application or for idempotency keys.
-    pub(crate) fn has_time(&self) -> bool {
-        self.traits.get().is_some_and(|traits| traits.keeps_time)
-            || self.applied.lock().time > Time::default()
     }
 
     /// Returns the timestamp for a new request, or `None` while too few clocks are known. `own` is the local

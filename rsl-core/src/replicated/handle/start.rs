@@ -33,13 +33,26 @@ fn in_runtime<T>(runtime: Option<&Handle>, body: impl FnOnce() -> T) -> T {
     body()
 }
 
+/// Refuses a state whose deadlines would silently never expire.
+fn check_timed<A: Application>(state: &mut A) -> Result<(), StartFailure> {
+    if !state.implements_timed() || state.timed().is_some() {
+        return Ok(());
+    }
+    Err(StartFailure::TimedIsNotCalled(format!(
+        "`{}` implements `Timed`, but its `Application::timed` returns `None`, so `advance` and `alarm` would \
+         never be called: return `Some(self)` from `timed`, or remove `impl Timed`",
+        std::any::type_name::<A>()
+    )))
+}
+
 impl<A: Application> Replicated<A> {
     /// Restores the state from the directory and joins the set. `create` returns an application with an empty
     /// state. The replica calls `create` again whenever it loads a checkpoint or verifies one that it has
     /// saved.
     ///
     /// # Errors
-    /// When the settings are invalid, the directory cannot be used, or the ports are taken.
+    /// When the settings are invalid, the directory cannot be used, the ports are taken, or a state with
+    /// `serde_state!` implements [`Timed`](crate::replicated::Timed) without returning it from `timed`.
     pub async fn start(
         settings: Settings,
         create: impl Fn() -> A + Send + Sync + 'static,
@@ -47,11 +60,12 @@ impl<A: Application> Replicated<A> {
         // A closure of size zero captures nothing that its objects could share.
         let objects = if size_of_val(&create) == 0 { Objects::Separate } else { Objects::MayShare };
         Replicated::launch(settings, move |stream_memory| {
-            let first = create();
+            let mut first = create();
+            check_timed(&mut first)?;
             if let Some(flaw) = first.flaw_of_type() {
                 tracing::error!(alert = true, flaw, "the state cannot be saved");
             }
-            Machine::new(first, Some((Box::new(move || Typed(create())), objects)), stream_memory)
+            Ok(Machine::new(first, Some((Box::new(move || Typed(create())), objects)), stream_memory))
         })
         .await
     }
@@ -66,7 +80,7 @@ impl<D: DiskApplication> Replicated<OnDisk<D>> {
     /// Like [`start`](Replicated::start), and when the state is ahead of the log or belongs to another set.
     pub async fn start_on_disk(settings: Settings, application: D) -> Result<Self, StartFailure> {
         Replicated::launch(settings, move |stream_memory| {
-            Machine::new(OnDisk(application), None, stream_memory)
+            Ok(Machine::new(OnDisk(application), None, stream_memory))
         })
         .await
     }
@@ -76,7 +90,7 @@ impl<A: Replicable> Replicated<A> {
     /// Starts the replica. `create_machine` receives the value of the setting `stream_memory`.
     pub(in crate::replicated) async fn launch(
         settings: Settings,
-        create_machine: impl FnOnce(usize) -> Machine<A> + Send + 'static,
+        create_machine: impl FnOnce(usize) -> Result<Machine<A>, StartFailure> + Send + 'static,
     ) -> Result<Replicated<A>, StartFailure> {
         let runtime = Handle::try_current().ok();
         // Spawn helper tasks only on a runtime that is always running. A single-threaded runtime runs tasks
@@ -91,7 +105,7 @@ impl<A: Replicable> Replicated<A> {
         // then dropped, which stops the replica.
         let start = move || {
             let stream_memory = usize::try_from(setup.config.stream_memory.as_bytes()).unwrap_or(usize::MAX);
-            let machine = in_runtime(runtime.as_ref(), || create_machine(stream_memory));
+            let machine = in_runtime(runtime.as_ref(), || create_machine(stream_memory))?;
             let machine = Arc::new(machine.completing_calls_on(helper_runtime.as_ref()));
             let replica = Replica::start_host(setup, |replica| machine.attach(replica))?;
 

@@ -1,5 +1,27 @@
 //! The macros that give a state its `save`, its `load` and a digest.
 
+use std::marker::PhantomData;
+
+use crate::replicated::Timed;
+
+/// Tells a macro whether a type implements [`Timed`]. The compiler prefers the constant of the inherent
+/// `impl`, and falls back to that of [`NotTimed`].
+#[derive(Debug)]
+pub struct Traits<T>(PhantomData<T>);
+
+impl<T: Timed> Traits<T> {
+    /// The type implements [`Timed`].
+    pub const IS_TIMED: bool = true;
+}
+
+/// The answer of [`Traits`] for all other types.
+pub trait NotTimed {
+    /// The type does not implement [`Timed`].
+    const IS_TIMED: bool = false;
+}
+
+impl<T> NotTimed for Traits<T> {}
+
 /// Generates `save`, `load` and a digest for a state that implements `Serialize` and `Deserialize`. Put it
 /// into the state's `impl Application`, with the name of the type. The calling crate needs `serde_json`.
 ///
@@ -66,6 +88,12 @@ macro_rules! serde_state {
 
         fn flaw_of_type(&self) -> ::std::option::Option<::std::string::String> {
             $crate::replicated::saved::flaw(self, &$crate::json_calls!())
+        }
+
+        fn implements_timed(&self) -> bool {
+            #[allow(unused_imports, reason = "only a type without `Timed` needs it")]
+            use $crate::replicated::saved::NotTimed as _;
+            $crate::replicated::saved::Traits::<Self>::IS_TIMED
         }
 
         fn state_digest(&self) -> ::std::option::Option<&dyn $crate::replicated::StateDigest> {

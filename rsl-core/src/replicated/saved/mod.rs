@@ -34,6 +34,7 @@ use serde::de::DeserializeOwned;
 pub use self::copy::copy;
 use self::digest::{Format, Survey};
 pub use self::load::{Kept, Loader, locate, replace};
+pub use self::macros::{NotTimed, Traits};
 use super::StoreResult;
 
 /// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). A log can

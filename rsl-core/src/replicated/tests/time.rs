@@ -2,8 +2,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use serde::{Deserialize, Serialize};
+
 use super::*;
 use crate::node::replicated::{Kind, Time};
+use crate::replica::ByteSize;
 
 /// A lease of so many milliseconds as the command says.
 #[derive(Debug, Default, Clone, PartialEq)]
@@ -69,4 +72,85 @@ async fn a_lease_ends_by_itself_also_under_another_leader() {
     let old = super::encode(Kind::Command, Some(Time(1)), &3_600_000_u64, u64::MAX, true).unwrap();
     set.member(set.leader().await).submit(old, machine::cookie_of).unwrap().await.map(drop).unwrap();
     assert_eq!(set.same_state(Lease::clone).await.ended, [ended.time.duration_since(UNIX_EPOCH).unwrap()]);
+}
+
+/// A state without `Timed`. It answers with the time of the command.
+#[derive(Default, Serialize, Deserialize)]
+struct Untimed(Vec<SystemTime>);
+
+impl Application for Untimed {
+    type Command = Vec<u8>;
+    type Answer = u64;
+
+    fn apply(&mut self, _: Vec<u8>) -> u64 {
+        let time = Applying::current().unwrap().time;
+        self.0.push(time);
+        Time::reaching(time).0
+    }
+
+    crate::serde_state!(Untimed);
+}
+
+/// Asserts that `write` is stamped while it is called.
+async fn assert_stamped(write: impl Future<Output = Result<u64, WriteError>>) {
+    let begun = Time::reaching(SystemTime::now());
+    let time = Time(write.await.unwrap());
+    assert!((begun..=Time::reaching(SystemTime::now())).contains(&time), "{time:?} after {begun:?}");
+}
+
+/// [V7-51]
+#[tokio::test(flavor = "multi_thread")]
+async fn every_kind_of_write_carries_the_time() {
+    let mut set = TestSet::start(3, Untimed::default).await;
+    let at = set.leader().await;
+    let other = (at + 1) % 3;
+    let (command, id) = (Vec::new(), |number| RequestId { client: 1, number });
+    let leader = set.member(at);
+    assert_stamped(leader.write(&command)).await;
+    assert_stamped(leader.write_once(id(1), &command)).await;
+    assert_stamped(async { Ok(leader.write_many(&[Vec::new(), Vec::new()]).await?[0]) }).await;
+    assert_stamped(leader.write_idempotent("key", "", TEST_TIMEOUT, &command, TEST_TIMEOUT)).await;
+    assert_stamped(leader.write_anywhere(&command, TEST_TIMEOUT)).await;
+
+    // A member that has just started waits for the clocks of the others.
+    set.restart(other).await;
+    assert_stamped(set.member(other).write_once_anywhere(id(2), &command, TEST_TIMEOUT)).await;
+    assert_eq!(set.same_state(|state| state.0.clone()).await.len(), 7);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_of_the_largest_size_has_room_for_its_stamp() {
+    let small = |settings: Settings| settings.config(|config| config.max_message_size(ByteSize::mib(1)));
+    let set = TestSet::start(2, Untimed::default).await.with(small).await;
+    let (at, command) = (set.leader().await, vec![7; 1 << 20]);
+    assert_stamped(set.member(at).write(&command)).await;
+    let id = RequestId { client: 1, number: 1 };
+    assert_stamped(set.member(1 - at).write_once_anywhere(id, &command, TEST_TIMEOUT)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_start_fails_if_timed_would_never_be_called() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Forgetful(u64);
+    impl Application for Forgetful {
+        type Command = ();
+        type Answer = ();
+        fn apply(&mut self, (): ()) {}
+        crate::serde_state!(Forgetful);
+    }
+    impl Timed for Forgetful {
+        fn advance(&mut self, _: SystemTime) {}
+        fn alarm(&self) -> Option<SystemTime> {
+            None
+        }
+    }
+    let directory = crate::net::tls::fixture::Place::new();
+    let settings = Settings::new(&directory.0, "1", &members(1)).unwrap();
+    let Err(error @ StartFailure::TimedIsNotCalled(_)) =
+        Replicated::start(settings, Forgetful::default).await
+    else {
+        panic!("the start is not refused for that reason");
+    };
+    let names = "Forgetful` implements `Timed`, but its `Application::timed` returns `None`";
+    assert!(error.to_string().contains(names), "{error}");
 }

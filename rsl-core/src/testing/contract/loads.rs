@@ -140,7 +140,7 @@ impl<A: Replicable, V: PartialEq + Debug> Recording<'_, A, V> {
         let restored_alarm = subject.core.alarm();
         // Applies an empty batch that advances the time, and returns the view of the state.
         let view_at = |batch, time| {
-            let vote = vote(self.origin.decree(batch), Some(Time(time)), &[]);
+            let vote = vote(self.origin.decree(batch), Time(time), &[]);
             call_on_thread(|| subject.core.execute(&vote, || ()))?;
             catching_panic(|| subject.core.read(self.view))
         };

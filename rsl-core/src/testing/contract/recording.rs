@@ -70,15 +70,15 @@ pub(super) struct Recording<'a, A, V> {
 
 /// Builds the log entry for a batch. Every second command gets a new client id, so that the library's
 /// metadata (`Notes`) has several entries for the store to keep.
-pub(super) fn vote(decree: Decree, time: Option<Time>, commands: &[Vec<u8>]) -> Vote {
+pub(super) fn vote(decree: Decree, time: Time, commands: &[Vec<u8>]) -> Vote {
     let request = |(index, command): (u64, &Vec<u8>)| {
         let id = RequestId { client: (u64::MAX / 3) ^ (decree.0 << 8 | index), number: u64::MAX };
         let kind = if index % 2 == 0 { Kind::Numbered(id) } else { Kind::Command };
-        Bytes::from([&kind.bare(time)[..], command].concat())
+        Bytes::from([&kind.bare(Some(time))[..], command].concat())
     };
     let mut requests: Vec<_> = (0..).zip(commands).map(request).collect();
     if requests.is_empty() {
-        requests.push(Kind::Alarm.bare(time));
+        requests.push(Kind::Alarm.bare(Some(time)));
     }
     vote_of(decree, requests)
 }
@@ -161,7 +161,7 @@ impl<'a, A: Replicable, V: PartialEq + Debug> Recording<'a, A, V> {
             let batch = steps.len() + 1;
             let time = next_time(&steps, count == 0);
             let commands = unused_commands.split_off(..count).expect("there are commands for all batches");
-            let vote = vote(origin.decree(batch), keeps_time.then_some(time), commands);
+            let vote = vote(origin.decree(batch), time, commands);
             let answers = call_on_thread(|| subject.core.execute(&vote, || ())).map_err(Flaw::ApplyFails);
             let answers = answers
                 .and_then(|answers| origin.check_notes(&subject, batch).map(|()| answers))

@@ -2,7 +2,7 @@
 //! `apply`.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use test_support::Wait;
@@ -56,33 +56,6 @@ mod timed {
             tokio::time::sleep(wait.next_pause("the short hold does not end")).await;
         }
     }
-}
-
-/// The time of each command, in a state without `timed`.
-#[derive(Default, Serialize, Deserialize)]
-struct Untimed(Vec<SystemTime>);
-
-impl Application for Untimed {
-    type Command = u64;
-    type Answer = ();
-
-    fn apply(&mut self, _: u64) {
-        self.0.push(Applying::current().unwrap().time);
-    }
-
-    rsl_core::serde_state!(Untimed);
-}
-
-/// The documentation of `Applying::time` says this.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_untimed_state_gets_the_time_of_the_last_key() {
-    let set = TestSet::start(1, Untimed::default).await;
-    set.write(&0).await;
-    set.member(0).write_idempotent("key", "", TIMEOUT, &0, TIMEOUT).await.unwrap();
-    set.write(&0).await;
-    let times = set.member(0).read(|state| state.0.clone()).await.unwrap();
-    assert!(times[1] > UNIX_EPOCH);
-    assert_eq!(times, [UNIX_EPOCH, times[1], times[1]]);
 }
 
 mod first {

@@ -253,9 +253,6 @@ impl Service {
     /// Carries out an operator's order to reset the time of the set to the majority's clock.
     pub(super) fn reset_time(&self, cx: &Context, now: Instant) -> Result<(), String> {
         let shared = &cx.state.service;
-        if !shared.has_time() {
-            return Err("its application keeps no time".to_owned());
-        }
         if let Some(member) = others(cx).find(|member| self.report_of(*member).is_none()) {
             return Err(format!("member {member} is silent, so its clock is unknown"));
         }

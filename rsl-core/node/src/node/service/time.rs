@@ -89,14 +89,11 @@ impl Service {
         }
     }
 
-    /// Returns `None` if the application keeps no time, or too few clocks are known.
+    /// Returns `None` if too few clocks are known.
     pub(super) fn clock_leads(&self, cx: &Context, now: Instant) -> Option<Leads> {
         let shared = &cx.state.service;
         let own = self.clock.time_at(now);
         let clock = (*shared.clock.lock())?;
-        if !shared.has_time() {
-            return None;
-        }
         let reached = clock.reached(own, now);
         let lead = |one: Time, other: Time| Duration::from_micros(one.0.saturating_sub(other.0));
         Some(Leads {

@@ -76,7 +76,7 @@ fn agreed_digest_in(request: &[u8]) -> Option<DigestRecord> {
 pub(crate) struct WriteAttempt<'a> {
     pub(crate) service: &'a Service,
     /// What [`Population::admit`] has returned.
-    pub(crate) time: Option<Time>,
+    pub(crate) time: Time,
     pub(crate) now: Instant,
     /// The node and the reading of its monotonic clock. `None` if the service runs without a node.
     pub(crate) member: Option<(usize, Instant)>,
@@ -85,8 +85,8 @@ pub(crate) struct WriteAttempt<'a> {
 
 /// Whether a command may enter the log.
 pub(crate) enum Admission {
-    /// It may, with this time if the service keeps time.
-    Admitted(Option<Time>),
+    /// It may, with this time.
+    Admitted(Time),
     /// The client has to wait.
     TooEarly,
 }
@@ -220,7 +220,7 @@ impl Population {
         let admitted =
             service.core.admit((needed_version(payload), Kind::Command), &service.shared, read_clocks);
         match admitted.map(|(_, time)| time) {
-            Ok(Some(time)) if time.0 > EPOCH + now.0 + MAX_AHEAD => Err(Violation::new(
+            Ok(time) if time.0 > EPOCH + now.0 + MAX_AHEAD => Err(Violation::new(
                 "V7-51",
                 format!("node {node} writes {time:?}, which only a minority of the clocks shows"),
             )),
@@ -255,7 +255,7 @@ impl Population {
 
     /// Gives some writes an idempotency key, if the core admits one. The keys are few, so each recurs before
     /// and after it expires.
-    fn choose_key(&mut self, attempt: WriteAttempt<'_>) -> Option<(Kind, Option<Time>)> {
+    fn choose_key(&mut self, attempt: WriteAttempt<'_>) -> Option<(Kind, Time)> {
         let (node, local) = attempt.member?;
         if !self.rng.chance(300) {
             return None;
@@ -285,7 +285,7 @@ impl Population {
         let head = if attempt.payload.starts_with(SAVE) {
             Kind::Checkpoint.bare(None)
         } else {
-            Kind::Command.bare(attempt.time)
+            Kind::Command.bare(Some(attempt.time))
         };
         with_payload(&head, attempt.payload)
     }
@@ -295,7 +295,7 @@ impl Population {
     pub(crate) fn write(&mut self, attempt: WriteAttempt<'_>, is_leader: bool) -> Result<Bytes, Violation> {
         let Some(id) = self.choose_id() else { return Ok(self.plain(attempt)) };
         let core = &attempt.service.core;
-        let head = || Kind::Numbered(id).bare(attempt.time);
+        let head = || Kind::Numbered(id).bare(Some(attempt.time));
         match core.submit_numbered((id, core.fingerprint(attempt.payload)), is_leader, head) {
             Submission::Submitted(head) => return Ok(with_payload(&head, attempt.payload)),
             Submission::Known(answer) => {
@@ -323,7 +323,7 @@ impl Population {
         let retries = attempt.service.core.begin_forwarding(kind, timeout);
         let retries =
             retries.map_err(|why| Violation::new("outcomes", format!("{kind:?} is refused as {why:?}")))?;
-        let head = kind.bare(time);
+        let head = kind.bare(Some(time));
         self.forwarded.push(Forwarded { head, retries, begun: attempt.now, applied: None, is_denied: false });
         Ok(self.request_of_attempt(self.forwarded.len() - 1, token, attempt.payload))
     }

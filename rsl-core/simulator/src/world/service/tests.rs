@@ -58,14 +58,14 @@ fn members_agree_through_repeats_copies_and_restarts() {
         leader.notify_primary_recovered();
         for decree in 1..200 {
             let (now, payload) = (Instant(decree * 300_000), format!("command {decree}"));
-            let time = leader.core.keeps_time().then(|| clients.wall_time(0, now));
+            let time = clients.wall_time(0, now);
             let at = WriteAttempt { service: &leader, time, now, member: None, payload: payload.as_bytes() };
             let mut requests = vec![
                 clients.forward(WriteAttempt { service: &other, ..at }, decree, SECOND).unwrap(),
                 clients.write(WriteAttempt { payload: b"direct", ..at }, true).unwrap(),
             ];
             assert_eq!(payload_of(&requests[0]), at.payload);
-            requests.extend(leader.poll_alarm(time, true).0.inspect(|_| alarms += 1));
+            requests.extend(leader.poll_alarm(Some(time), true).0.inspect(|_| alarms += 1));
             let copies = decree % 20 == 0;
             requests.extend(copies.then(|| clients.plain(WriteAttempt { payload: SAVE, ..at })));
             let vote = vote(decree, requests);
@@ -193,7 +193,8 @@ fn a_write_that_was_not_taken_must_not_be_applied() {
             started(Service::in_memory(false, false, &Build::default())),
             Population::new(Rng::new(seed, 0)),
         );
-        let at = WriteAttempt { service: &service, time: None, now: START, member: None, payload: b"first" };
+        let at =
+            WriteAttempt { service: &service, time: Time(5), now: START, member: None, payload: b"first" };
         let first = clients.forward(at, 1, SECOND).unwrap();
         assert_eq!(clients.failed(1, Failure::NotTaken, START), Ok(Some(SECOND)));
         let vote = vote(1, vec![first, clients.retry(1, 2, b"second")]);

@@ -42,9 +42,10 @@ use crate::tool::verify::unchecked_note;
 /// A time for --until needs its zone, and cuts before the first batch with that timestamp or a later one. A
 /// write is stamped when it is called, so the cut may drop one that was called up to 2 s before the time. If
 /// it would drop an older one, it is refused. So is a cut that keeps a command without a timestamp, unless
-/// the archiver had received that command, or the backup's file was written, before the time. A service
-/// without `Replicated` has no timestamps, and can be cut only between two decrees: choose one of those that
-/// the refusal prints with their times of receipt.
+/// the archiver had received that command, or the backup's file was written, before the time. A
+/// `Replicated` stamps every command, unless release 1.5.0 or earlier wrote it. Any other service has no
+/// timestamps, and can be cut only between two decrees: choose one of those that the refusal prints with
+/// their times of receipt.
 ///
 /// The logs of different members end at different positions. So omit --until only on the first machine, and
 /// give the position that it prints on the others. Only a later entry proves an entry committed, and an idle
