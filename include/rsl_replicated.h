@@ -17,6 +17,8 @@
 #include "rsl_replicated/errors.h"
 #include "rsl_replicated/serialize.h"
 #include "rsl_replicated/codec.h"
+#include "rsl_replicated/fields.h"
+#include "rsl_replicated/omissions.h"
 #include "rsl_replicated/settings.h"
 #include "rsl_replicated/boundary.h"
 #include "rsl_replicated/calls.h"

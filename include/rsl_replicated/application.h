@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "calls.h"
+#include "omissions.h"
 #include "saved_copy.h"
 
 namespace rsl {
@@ -342,12 +343,21 @@ template <class S, class Make> struct Application {
     }
 };
 
+template <class S, class Make> void refuse_omissions([[maybe_unused]] const Make& make) {
+    Omissions omissions;
+    if constexpr (is_serialized<S>) omissions.in_state([&make] { return S(make()); }, fits_use_set_version<S>);
+    omissions.in_encoded<typename S::Command>();
+    if constexpr (!std::is_void_v<typename S::Answer>) omissions.in_encoded<typename S::Answer>();
+    omissions.refuse();
+}
+
 // Runs a start of the C ABI. Returns the log, which lives for as long as the application does.
 template <class S, class Make, class Start> std::weak_ptr<const Log> launch(const Settings& settings, Make make, Start start) {
     static_assert(check_members<S>());
     static_assert(is_on_disk<S> ? std::is_invocable_v<const Make&, std::filesystem::path> : std::is_invocable_v<const Make&>,
                   "rsl: the function that makes a state is const, and takes nothing, or for a state on disk a std::filesystem::path");
     check_abi();
+    refuse_omissions<S>(make);
     const std::vector<rsl_setting> lent = lend(settings);
     const auto log = std::make_shared<const Log>(settings.log);
     const rsl_application table = Application<S, Make>::table(std::move(make), log, settings.log_level);

@@ -7,7 +7,7 @@
 // A state without load then gets save, load and a digest, and any other type gets a Codec. A value is a number, an enum, a time, a
 // standard container, pair, tuple, optional, variant or unique_ptr of values, or has serialize itself. Numbers are exact. A later build may
 // only append values, enumerators and alternatives. Give a new value the default zero or empty, because that is
-// what it gets in an old command. docs/SERVICES.md has the details.
+// what it gets in an old command. The start refuses a struct that leaves a field out without rsl::skip. docs/SERVICES.md has the details.
 //
 // Logs and checkpoints hold these bytes, so they may never change. A change of the digest needs a new digest_scheme.
 #ifndef RSL_REPLICATED_SERIALIZE_H_

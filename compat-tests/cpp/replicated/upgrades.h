@@ -17,6 +17,7 @@ struct OrderBook {
             if (change != OrderChange::DropsValue) archive(count);
             if (change == OrderChange::AppendsTrue) archive(is_valid);
             if (change == OrderChange::AppendsZero) archive(is_gift);
+            rsl::skip(archive, count, is_valid, is_gift);
         }
     };
     using Answer = void;

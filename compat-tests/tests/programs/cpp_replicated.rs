@@ -72,6 +72,7 @@ tests! {
     a_struct_saves_itself_and_a_bad_build_is_found: "builds",
     the_test_of_an_upgrade_finds_a_changed_meaning: "upgrades",
     usual_types_and_their_changes_work: "types",
+    a_field_that_serialize_leaves_out_fails_the_start: "omissions",
     a_saved_copy_sees_no_later_command: "copies",
     the_deepest_state_fits_the_stack_of_a_callback: "deep",
     the_kept_directories_open_and_their_keys_stay_valid: "kept",
