@@ -4,10 +4,13 @@ use std::io;
 use std::sync::mpsc::{self, SyncSender};
 use std::thread::{self, JoinHandle};
 
-/// A thread that runs one sync for each request, and ends at the first failure.
+/// How many requests may wait for the next sync. More let the writer run further ahead of a disk with slow
+/// syncs, and lengthen the sync that a log on the same disk may have to wait for.
+const WAITING_REQUESTS: usize = 7;
+
+/// A thread that runs one sync for all requests that wait, and ends at the first failure.
 #[derive(Debug)]
 struct Worker {
-    /// The channel has no buffer, so a request waits until the previous sync has ended.
     requests: SyncSender<()>,
     thread: JoinHandle<io::Result<()>>,
 }
@@ -20,7 +23,8 @@ pub(super) struct BackgroundSync {
 }
 
 impl BackgroundSync {
-    /// Waits for the previous sync, and begins the next. `sync` must do the same in every call.
+    /// Asks for a sync, and waits only if [`WAITING_REQUESTS`] wait already. `sync` must do the same in
+    /// every call.
     pub(super) fn begin(
         &mut self,
         sync: impl Fn() -> io::Result<()> + Clone + Send + 'static,
@@ -47,9 +51,16 @@ impl BackgroundSync {
 
 impl Worker {
     fn start(sync: impl Fn() -> io::Result<()> + Send + 'static) -> io::Result<Worker> {
-        let (requests, received) = mpsc::sync_channel(0);
+        let (requests, received) = mpsc::sync_channel(WAITING_REQUESTS);
         let builder = thread::Builder::new().name("rsl write-back".to_owned());
-        let thread = builder.spawn(move || received.into_iter().try_for_each(|()| sync()))?;
+        let thread = builder.spawn(move || {
+            while received.recv().is_ok() {
+                // The bytes of these requests are written, so this sync covers them.
+                received.try_iter().take(WAITING_REQUESTS).for_each(drop);
+                sync()?;
+            }
+            Ok(())
+        })?;
         Ok(Worker { requests, thread })
     }
 }
@@ -64,41 +75,45 @@ impl Drop for BackgroundSync {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU32, Ordering};
     use std::sync::{Arc, Barrier};
 
     use super::*;
 
-    /// Each sync ends only when the writer has come back from beginning it [XFER-59].
+    /// [XFER-59]
     #[test]
-    fn the_writer_waits_for_the_previous_sync_but_not_for_its_own() {
-        let (meeting, ended) = (Arc::new(Barrier::new(2)), Arc::new(AtomicU32::new(0)));
+    fn the_writer_runs_ahead_of_a_sync_by_a_limit_and_one_more_sync_covers_that() {
+        let (begun, syncs) = mpsc::channel();
+        let end = Arc::new(Barrier::new(2));
         let sync = {
-            let (meeting, ended) = (Arc::clone(&meeting), Arc::clone(&ended));
+            let end = Arc::clone(&end);
             move || {
-                meeting.wait();
-                ended.fetch_add(1, Ordering::SeqCst);
+                begun.send(()).unwrap();
+                end.wait();
                 Ok(())
             }
         };
         let mut background = BackgroundSync::default();
-        for begun_before in 0..100 {
+        background.begin(sync.clone()).unwrap();
+        syncs.recv().unwrap();
+        for _ in 0..WAITING_REQUESTS {
             background.begin(sync.clone()).unwrap();
-            let ended_before = ended.load(Ordering::SeqCst);
-            meeting.wait();
-            assert_eq!(ended_before, begun_before);
         }
+        let one_more = background.worker.as_ref().unwrap().requests.try_send(());
+        assert_eq!(one_more, Err(mpsc::TrySendError::Full(())));
+        end.wait();
+        syncs.recv().unwrap();
+        end.wait();
         background.finish().unwrap();
-        assert_eq!(ended.load(Ordering::SeqCst), 100);
+        assert_eq!(syncs.try_iter().count(), 0);
     }
 
     /// [XFER-59]
     #[test]
-    fn a_failed_sync_is_reported_by_the_next_call() {
+    fn a_failed_sync_is_reported_before_the_writer_passes_the_limit_or_at_the_end() {
         let fail = || Err(io::ErrorKind::StorageFull.into());
         let mut background = BackgroundSync::default();
-        background.begin(fail).unwrap();
-        assert_eq!(background.begin(fail).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        let failure = (0..2 * WAITING_REQUESTS + 2).try_for_each(|_| background.begin(fail));
+        assert_eq!(failure.unwrap_err().kind(), io::ErrorKind::StorageFull);
 
         let mut background = BackgroundSync::default();
         background.begin(fail).unwrap();

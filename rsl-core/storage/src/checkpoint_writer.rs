@@ -124,8 +124,7 @@ impl From<HeaderError> for PublishError {
 }
 
 /// The number of bytes written between the beginnings of two syncs. A single sync at the end would flush the
-/// whole checkpoint at once, and stall every log on the same disk. A smaller value delays requests less, but
-/// slows checkpoints on disks with slow syncs.
+/// whole checkpoint at once, and stall every log on the same disk.
 const SYNC_INTERVAL: u64 = 1024 * 1024;
 /// A long write is split into parts of this size, so that a sync can begin between them.
 const WRITE_LEN: usize = 256 * 1024;
@@ -158,8 +157,8 @@ impl<'a> TempFile<'a> {
         Ok(TempFile { directory, path, file, written: 0, is_resumable: false, is_kept_on_drop: false })
     }
 
-    /// Writes the bytes, and begins a sync after every [`SYNC_INTERVAL`] bytes. That waits for the previous
-    /// sync, so the writer is never much more than two intervals ahead of the device [XFER-59].
+    /// Writes the bytes, and begins a sync after every [`SYNC_INTERVAL`] bytes. The writer is never more
+    /// than a few intervals ahead of the device [XFER-59].
     fn write_at(&mut self, mut offset: u64, bytes: &[u8]) -> io::Result<()> {
         for part in bytes.chunks(WRITE_LEN) {
             self.file.write_at(offset, part)?;

@@ -73,11 +73,12 @@ pub trait DiskFile: ReadAt + Send + Sync {
         let _ = end;
     }
 
-    /// Begins to sync the bytes written so far, and may return before that has ended. First waits for the
-    /// sync that the previous call has begun. Only [`sync`](Self::sync) proves durability [XFER-59].
+    /// Begins to sync the bytes written so far, and may return before that has ended. Waits if a few
+    /// earlier calls still wait for their sync. Only [`sync`](Self::sync) proves durability [XFER-59].
     ///
     /// # Errors
-    /// Like [`sync`](Self::sync). A failure after the return is reported by the next call of either method.
+    /// Like [`sync`](Self::sync). A failure after the return is reported by a later call, or by the next
+    /// `sync`.
     fn begin_sync(&self) -> io::Result<()> {
         self.sync()
     }
