@@ -660,7 +660,8 @@ rsl_status RSL_CALL rsl_replica_backup(const struct rsl_replica *replica,
 // Restores a backup into the directory of one member of a new set, and blocks until that is done. Pass the
 // settings with which the member will start. All members must be restored from the same backup. If
 // restore->logs is set, cut receives the first position that was not restored, which must be the same for
-// all members.
+// all members. If the restore is refused and another cut would work, cut receives that one. Other failures
+// leave it unchanged.
 rsl_status RSL_CALL rsl_replica_restore(const struct rsl_restore *restore,
                                         const struct rsl_setting *settings,
                                         size_t count,

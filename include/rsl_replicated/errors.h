@@ -52,6 +52,7 @@ class Error : public std::runtime_error {
 public:
     Error(Code kind, const std::string& why, bool had_no_effect, std::exception_ptr thrown = nullptr)
         : std::runtime_error(why), code_(kind), is_not_executed_(had_no_effect), cause_(std::move(thrown)) {}
+    Error(const Error& refused_restore, Position cut) : Error(refused_restore) { cut_ = cut; }
     explicit Error(const rsl_outcome& outcome)
         : std::runtime_error(outcome.text), code_(static_cast<Code>(outcome.code)), is_not_executed_(outcome.is_not_executed != 0),
           leader_(outcome.leader), leader_address_(outcome.leader_address), number_(outcome.number),
@@ -74,6 +75,8 @@ public:
     std::uint64_t number() const noexcept { return number_; }
     // With FellBehind: the first position that the member has.
     Position oldest() const noexcept { return oldest_; }
+    // After a refused restore: the cut that the text offers, or the earlier of two. A restore to it works.
+    std::optional<Position> cut() const noexcept { return cut_; }
     // With Exception: what was thrown.
     std::exception_ptr cause() const noexcept { return cause_; }
     // Throws the cause if there is one, and otherwise this error.
@@ -89,6 +92,7 @@ private:
     std::string leader_, leader_address_;
     std::uint64_t number_ = 0;
     Position oldest_;
+    std::optional<Position> cut_;
 };
 
 // A value, or the reason why there is none. T may be void.

@@ -346,7 +346,9 @@ inline Position restore(const std::filesystem::path& backup, const std::filesyst
     }
     const std::vector<rsl_setting> lent = lend(settings);
     rsl_position cut{};
-    check(rsl_replica_restore(&what, lent.data(), lent.size(), &cut));
+    const rsl_status status = rsl_replica_restore(&what, lent.data(), lent.size(), &cut);
+    if (status != RSL_OK && cut.decree != 0) throw Error(refusal(status), position_of(cut));
+    check(status);
     return position_of(cut);
 }
 

@@ -182,6 +182,10 @@ inline void backups() {
     const fs::path logs = scratch / "data\\1";  // A backslash is a separator on every system.
     CHECK(rsl::restore_backup_until(file, logs, wrong, founder(1, 1, "cut"), "second").value() == wrong);
     CHECK(total_in("cut") == 1235);
+    const auto too_late = rsl::restore_backup_until(file, logs, rsl::Position{wrong.decree + 1000, 0}, founder(1, 1, "end"));
+    const rsl::Position offered = too_late.error().cut().value();
+    CHECK(rsl::restore_backup_until(file, logs, offered, founder(1, 1, "end")).value() == offered);
+    CHECK(!rsl::restore_backup_until(file, scratch / "missing", wrong, founder(1, 1, "none")).error().cut());
     FAILS(Invalid, "before every backup", rsl::restore_backup_until(file, logs, rsl::Position(), founder(1, 1, "none")));
     FAILS(Failed, "missing", rsl::restore_backup(scratch / "missing", founder(1, 1, "none")));
     FAILS(Invalid, "it has a history", rsl::init_directory(logs));

@@ -100,6 +100,9 @@ public sealed class ReplicatedException : Exception
 
     /// <summary>With <see cref="Failure.FellBehind"/>, this is the first position that the member has.</summary>
     public Position Oldest { get; internal init; }
+
+    /// <summary>After a refused restore, this is the cut that the message offers, or the earlier of two. A restore to it works.</summary>
+    public Position? Cut { get; internal init; }
 }
 
 /// <summary>The caller has stopped waiting for a write. That does not take the command back: it may be applied all the same.</summary>

@@ -98,7 +98,12 @@ public static class Replicated
                 UntilPosition = options.UntilPosition ?? default,
                 UntilTime = options.UntilTime is DateTimeOffset time ? Marshalling.Microseconds(time) : 0,
             };
-            Errors.Check(Native.rsl_replica_restore(in restore, pairs, (nuint)pairs.Length / 2, ref cut), settings: settings);
+            int status = Native.rsl_replica_restore(in restore, pairs, (nuint)pairs.Length / 2, ref cut);
+            if (status != 0 && cut.Decree != 0)
+            {
+                throw new ReplicatedException(Failure.Failed, isNotExecuted: false, Errors.Last()) { Cut = cut };
+            }
+            Errors.Check(status, settings: settings);
         }
         return options.Logs is null ? null : cut;
     }

@@ -241,7 +241,7 @@ static class CallTests
     [Test]
     static async Task ABackupIsRestoredAloneOrUpToACommand()
     {
-        using Place old = new(), plain = new(), cut = new();
+        using Place old = new(), plain = new(), cut = new(), end = new();
         string backup = Path.Combine(old.Path, "sum.backup");
         Position wrong;
         await using (var sum = await Replicated.StartAsync<Sum>(old.Alone()))
@@ -259,7 +259,10 @@ static class CallTests
         Check(File.Exists(Path.Combine(old.Path, "2", "founder")));
         Equal(null, await Replicated.RestoreAsync(backup, plain.Alone(), new() { Token = "again" }));
         Equal(wrong, await Replicated.RestoreAsync(backup, cut.Alone(), new() { Logs = logs, UntilPosition = wrong }));
-        await Fails(Failure.Failed, () => Replicated.RestoreAsync(backup + ".missing", cut.Alone()));
+        Equal(null, (await Fails(Failure.Failed, () => Replicated.RestoreAsync(backup + ".missing", cut.Alone()))).Cut);
+        RestoreOptions tooLate = new() { Logs = logs, UntilPosition = new(wrong.Decree + 1000, 0) };
+        Position offered = (await Fails(Failure.Failed, () => Replicated.RestoreAsync(backup, end.Alone(), tooLate))).Cut!.Value;
+        Equal(offered, await Replicated.RestoreAsync(backup, end.Alone(), tooLate with { UntilPosition = offered }));
         foreach ((Place place, long expected) in new[] { (plain, 1), (cut, 11) })
         {
             await using var sum = await Replicated.StartAsync<Sum>(place.Alone());

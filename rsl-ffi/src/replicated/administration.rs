@@ -2,7 +2,9 @@
 
 use std::ffi::{c_char, c_void};
 
-use rsl_core::replicated::{Member, Until, bindings, restore_backup_until, restore_backup_with_token};
+use rsl_core::replicated::{
+    BackupError, Member, Until, bindings, restore_backup_until, restore_backup_with_token,
+};
 use rsl_core::types::MemberId;
 
 use super::application::time_of;
@@ -176,7 +178,8 @@ pub unsafe extern "C" fn rsl_replica_backup(
 /// Restores a backup into the directory of one member of a new set, and blocks until that is done. Pass the
 /// settings with which the member will start. All members must be restored from the same backup. If
 /// restore->logs is set, cut receives the first position that was not restored, which must be the same for
-/// all members.
+/// all members. If the restore is refused and another cut would work, cut receives that one. Other failures
+/// leave it unchanged.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -207,10 +210,14 @@ pub unsafe extern "C" fn rsl_replica_restore(
             return restore_backup_with_token(&backup, &directory, id, &members, token).map_err(failed);
         };
         let first = restore_backup_until(&backup, &logs, until, &directory, id, &members, token);
-        let first = first.map_err(failed)?;
-        if let Some(cut) = cut {
-            cut.set(first.into());
+        let position = match &first {
+            Ok(first) => Some(*first),
+            Err(BackupError::Logs { cut: offered, .. }) => *offered,
+            Err(_) => None,
+        };
+        if let (Some(cut), Some(position)) = (cut, position) {
+            cut.set(position.into());
         }
-        Ok(())
+        first.map(drop).map_err(failed)
     })
 }
