@@ -58,6 +58,8 @@ fuzz_target!(|data: &[u8]| {
     };
     let verdict = command.check_whole(data);
     assert!(verdict.is_ok() || data.ends_with(b" "), "only a sealed command is checked");
+    let (watched, _) = Payment::decode_watched(data).expect("watching changes nothing");
+    assert_eq!(watched, command);
     check_seal(&command);
     add_what_json_may_change(&mut command);
     check_seal(&command);
@@ -92,7 +94,8 @@ fn check_seal(command: &Payment) {
     let text = String::from_utf8(bytes).expect("JSON is text");
     if !text.contains(NEW_FIELD) {
         let later = text.replacen('{', &format!("{{\"{NEW_FIELD}\":1,"), 1);
-        let without_field = Payment::decode(later.as_bytes()).expect("`serde` ignores the field");
+        let (without_field, is_whole) = Payment::decode_watched(later.as_bytes()).expect("`serde` ignores the field");
+        assert!(!is_whole, "a command with an unknown field is checked");
         let error = without_field.check_whole(later.as_bytes()).expect_err("a field was dropped");
         assert!(error.to_string().contains(NEW_FIELD), "{error}");
     }

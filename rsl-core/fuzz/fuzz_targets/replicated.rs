@@ -40,7 +40,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let notes: Vec<&[u8]> = data.split(|byte| *byte == NOTE_SEPARATOR).collect();
     let note = |key: u32| Ok(notes.get(key as usize).map(|note| note.to_vec()));
-    if let Ok((_, time, _, clients)) = Notebook::read(&note) {
+    if let Ok((_, time, _, clients)) = Notebook::read(&note, 0) {
         let (position, head_time, last) = read_head(&note).expect("it was read before");
         assert_eq!(head_time, time);
         assert!(notes[0][8..].starts_with(&position.encode()));

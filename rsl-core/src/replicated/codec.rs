@@ -23,6 +23,13 @@ pub trait Codec: Sized + Send + 'static {
     /// continue with a different state.
     fn decode(bytes: &[u8]) -> io::Result<Self>;
 
+    /// Like `decode`. Also returns true if it is certain that nothing was dropped, so that `check_whole` is
+    /// not needed.
+    #[doc(hidden)]
+    fn decode_watched(bytes: &[u8]) -> io::Result<(Self, bool)> {
+        Self::decode(bytes).map(|value| (value, false))
+    }
+
     /// Checks that `bytes`, the encoding of this command, can be decoded back. Returns the suffix (the seal)
     /// to append to `bytes` in the log.
     #[doc(hidden)]
@@ -110,6 +117,13 @@ impl<T: Codec> Codec for Option<T> {
         }
     }
 
+    fn decode_watched(bytes: &[u8]) -> io::Result<(Option<T>, bool)> {
+        match bytes {
+            [1, value @ ..] => T::decode_watched(value).map(|(value, is_whole)| (Some(value), is_whole)),
+            _ => Self::decode(bytes).map(|none| (none, true)),
+        }
+    }
+
     fn seal(&self, bytes: &[u8], wants_seal: bool) -> io::Result<&'static [u8]> {
         self.as_ref().map_or(Ok(&[]), |value| value.seal(&bytes[1..], wants_seal))
     }
@@ -152,11 +166,26 @@ macro_rules! json_codec {
     ($type:ty, removed: [$($removed:expr),* $(,)?] $(,)?) => {
         impl $crate::replicated::Codec for $type {
             fn encode(&self, into: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
-                ::serde_json::to_writer(into, self).map_err(::std::io::Error::other)
+                let mut pieces = $crate::replicated::json::Pieces::new(into);
+                ::serde_json::to_writer(&mut pieces, self).map_err(::std::io::Error::other)?;
+                ::std::io::Write::flush(&mut pieces).map_err(::std::io::Error::other)
             }
 
             fn decode(bytes: &[u8]) -> ::std::io::Result<Self> {
-                ::serde_json::from_slice(bytes).map_err(::std::io::Error::other)
+                // One check of the whole text is faster than one for each name and string. Other bytes may
+                // still decode, because a skipped value is not checked.
+                ::std::str::from_utf8(bytes)
+                    .map_or_else(|_| ::serde_json::from_slice(bytes), ::serde_json::from_str)
+                    .map_err(::std::io::Error::other)
+            }
+
+            fn decode_watched(bytes: &[u8]) -> ::std::io::Result<(Self, bool)> {
+                let ::std::result::Result::Ok(text) = ::std::str::from_utf8(bytes) else {
+                    return <Self as $crate::replicated::Codec>::decode(bytes).map(|value| (value, false));
+                };
+                let mut from = ::serde_json::Deserializer::from_str(text);
+                let decoded = $crate::replicated::saved::decode_watched(&mut from);
+                decoded.and_then(|decoded| from.end().map(|()| decoded)).map_err(::std::io::Error::other)
             }
 
             fn seal(&self, bytes: &[u8], wants_seal: bool) -> ::std::io::Result<&'static [u8]> {

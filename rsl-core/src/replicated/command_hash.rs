@@ -8,7 +8,9 @@
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::fmt;
+use std::hash::BuildHasher as _;
 
+use foldhash::quality::FixedState;
 use serde::ser::{self, Serialize};
 
 /// The hash of a value, and the properties that were found while hashing it.
@@ -79,17 +81,28 @@ pub(super) fn mix(one: u64, other: u64) -> u64 {
     sum ^ sum >> 29
 }
 
+/// Up to this length, a scalar is hashed word by word, which the compiler does in advance for a field's name.
+const MAX_SHORT_SCALAR: usize = 24;
+
 /// Hashes a scalar. `kind` is a letter for its type, so that equal bytes of different types hash differently.
 #[inline]
 fn scalar_hash(kind: u8, bytes: &[u8]) -> u64 {
-    let (words, tail) = bytes.as_chunks::<8>();
     let start = mix(kind.into(), bytes.len() as u64);
+    if bytes.len() > MAX_SHORT_SCALAR {
+        return mix(start, long_hash(bytes));
+    }
+    let (words, tail) = bytes.as_chunks::<8>();
     let sum = words.iter().fold(start, |sum, word| mix(sum, u64::from_le_bytes(*word)));
     if tail.is_empty() {
         return sum;
     }
     // The tail counts as a little-endian word that is filled with zeroes.
     mix(sum, tail.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)))
+}
+
+/// It may differ between builds and processors, so it is only for comparisons within a process.
+fn long_hash(bytes: &[u8]) -> u64 {
+    FixedState::default().hash_one(bytes)
 }
 
 /// The hash of a key, which equals the hash of a string with the same text.
@@ -411,8 +424,9 @@ macro_rules! impl_struct {
                 name: &'static str,
                 value: &T,
             ) -> Result<(), Error> {
-                let value = self.hash_value(key_hash(name), value)?;
-                self.add_entry(key_hash(name), value);
+                let key = key_hash(name);
+                let value = self.hash_value(key, value)?;
+                self.add_entry(key, value);
                 Ok(())
             }
 

@@ -3,8 +3,10 @@
 //!
 //! There are two checks. Before a write, [`seal`] refuses a command that would decode as another value, and
 //! may mark its bytes with a *seal*. When a member applies a sealed command, [`check_whole`] fails if this
-//! build drops one of its fields, because the member would then reach another state than the others. A
-//! service with versions has no seal, and [`dropped_values`] checks the commands of its earlier versions.
+//! build drops one of its fields, because the member would then reach another state than the others. Most
+//! commands skip that check, because [their decoding shows](super::saved::decode_watched) that nothing was
+//! dropped. A service with versions has no seal, and [`dropped_values`] checks the commands of its earlier
+//! versions.
 //!
 //! This module does not use `serde_json` directly, because that crate's implementations of comparison and sum
 //! traits would change type inference in every program that uses this library. The macros pass in the
@@ -12,7 +14,7 @@
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
-use std::io;
+use std::io::{self, Write};
 use std::mem::discriminant;
 
 use serde::Serialize;
@@ -32,6 +34,49 @@ const INVALID_VALUE_AND_DUMMY_KEY: &[u8] = br#"[[{}],0],"\u0000":"#;
 
 /// A function that parses arbitrary JSON into a `Value`.
 pub type Parse<Value> = fn(&[u8]) -> Option<Value>;
+
+/// Gathers the many short writes of `serde_json`, each of which would be a dynamic call. A `BufWriter` would
+/// allocate for each command and answer.
+pub struct Pieces<'a> {
+    into: &'a mut dyn Write,
+    len: usize,
+    bytes: [u8; 256],
+}
+
+impl<'a> Pieces<'a> {
+    /// The caller must flush at the end.
+    #[inline]
+    pub fn new(into: &'a mut dyn Write) -> Pieces<'a> {
+        Pieces { into, len: 0, bytes: [0; _] }
+    }
+
+    #[cold]
+    fn overflow(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.flush()?;
+        self.into.write_all(bytes)
+    }
+}
+
+impl Write for Pieces<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let Some(free) = self.bytes.get_mut(self.len..self.len + bytes.len()) else {
+            return self.overflow(bytes);
+        };
+        free.copy_from_slice(bytes);
+        self.len += bytes.len();
+        Ok(())
+    }
+
+    #[inline]
+    fn flush(&mut self) -> io::Result<()> {
+        self.into.write_all(&self.bytes[..std::mem::take(&mut self.len)])
+    }
+}
 
 /// Checks that `bytes` decode back to `command`, and returns the suffix to append to `bytes` in the log. The
 /// suffix `SEAL` makes decoding fail in any build of the service that would drop a field. `SEAL` is used only
@@ -229,7 +274,9 @@ mod tests {
     crate::json_codec!(Pay, Sample);
 
     fn dropped<C: Codec>(json: &str) -> Option<String> {
-        let error = C::decode(json.as_bytes()).unwrap().check_whole(json.as_bytes()).err()?.to_string();
+        let (command, is_whole) = C::decode_watched(json.as_bytes()).unwrap();
+        let error = command.check_whole(json.as_bytes()).err()?.to_string();
+        assert!(!is_whole, "{json} would not be checked");
         Some(error.strip_prefix("this version does not know its field ").expect(&error).replace('"', ""))
     }
 
@@ -261,6 +308,115 @@ mod tests {
             assert_eq!(dropped::<Pay>(json), None, "a command without a seal is read as ever");
         }
         assert_eq!(dropped::<Option<Pay>>("\x01{\"tip\":1} ").as_deref(), Some("tip"));
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Leaf {
+        a: u8,
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Wrapped(Leaf);
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "t", content = "c")]
+    enum Adjacent {
+        Leaf(Leaf),
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Leaf(Leaf),
+    }
+
+    fn through_raw_text<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Leaf, D::Error> {
+        let text = Box::<serde_json::value::RawValue>::deserialize(from)?;
+        serde_json::from_str(text.get()).map_err(serde::de::Error::custom)
+    }
+
+    /// Each way in which one type can hold another.
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Holder {
+        Fields {
+            a: u8,
+        },
+        Wrapped(Wrapped),
+        Pair(i128, Leaf),
+        Tuple((f64, char, (), Leaf)),
+        Optional(Option<Leaf>),
+        List(Vec<Leaf>),
+        Map(HashMap<u8, Leaf>),
+        Adjacent(Adjacent),
+        Untagged(Untagged),
+        Flattened {
+            #[serde(flatten)]
+            leaf: Leaf,
+        },
+        Raw(#[serde(deserialize_with = "through_raw_text")] Leaf),
+    }
+
+    crate::json_codec!(Holder);
+
+    /// [V7-53]
+    #[test]
+    fn only_a_command_that_cannot_have_lost_a_field_skips_the_check() {
+        for (pattern, is_plain) in [
+            (r#"{"Fields":LEAF}"#, true),
+            (r#"{"Wrapped":LEAF}"#, true),
+            (r#"{"Pair":[-170141183460469231731687303715884105728,LEAF]}"#, true),
+            (r#"{"Tuple":[0.1,"\n",null,LEAF]}"#, true),
+            (r#"{"Optional":LEAF}"#, true),
+            (r#"{"List":[LEAF]}"#, true),
+            (r#"{"Map":{"7":LEAF}}"#, true),
+            (r#"{"Adjacent":{"t":"Leaf","c":LEAF}}"#, true),
+            (r#"{"Adjacent":{"c":LEAF,"t":"Leaf"}}"#, false),
+            (r#"{"Untagged":LEAF}"#, false),
+            (r#"{"Flattened":LEAF}"#, false),
+            (r#"{"Raw":LEAF}"#, false),
+        ] {
+            let known = pattern.replace("LEAF", r#"{"a":1}"#) + " ";
+            let watched = Holder::decode_watched(known.as_bytes()).unwrap();
+            assert_eq!(watched, (serde_json::from_str(&known).unwrap(), is_plain), "{pattern}");
+            let optional = Option::<Holder>::decode_watched(format!("\x01{known}").as_bytes()).unwrap();
+            assert_eq!(optional, (Some(watched.0), is_plain), "{pattern}");
+            Holder::decode_watched(format!("{known}1 ").as_bytes()).unwrap_err();
+
+            let later = pattern.replace("LEAF", r#"{"a":1,"new":2}"#) + " ";
+            assert_eq!(dropped::<Holder>(&later).as_deref(), Some("new"), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn only_a_skipped_value_may_be_no_text() {
+        let skipped = b"{\"Fields\":{\"a\":1,\"new\":\"\xff\"}}";
+        assert_eq!(Holder::decode(skipped).unwrap(), Holder::Fields { a: 1 });
+        assert_eq!(Holder::decode_watched(skipped).unwrap(), (Holder::Fields { a: 1 }, false));
+        assert!(Sample::decode(b"{\"names\":[\"\xff\"],\"steps\":[]}").is_err());
+    }
+
+    #[test]
+    fn a_command_of_any_length_has_the_bytes_of_serde_json() {
+        for length in 0..600 {
+            let sample = Sample {
+                names: HashSet::from(["n".repeat(length)]),
+                steps: (0..length / 10).map(|_| Step::Delete { key: 1 }).collect(),
+                ..Sample::default()
+            };
+            let mut bytes = Vec::new();
+            sample.encode(&mut bytes).unwrap();
+            assert_eq!(bytes, serde_json::to_vec(&sample).unwrap());
+            sample.encode(&mut &mut bytes[1..]).unwrap_err();
+
+            // The seal notices a change anywhere in a long text.
+            let mut changed = serde_json::to_vec(&sample).unwrap();
+            assert_eq!(sample.seal(&changed, true).unwrap(), SEAL);
+            if length > 0 {
+                let start = changed.iter().position(|byte| *byte == b'[').unwrap() + 2;
+                changed[start + length * (length % 5) / 5] = b'm';
+                sample.seal(&changed, true).unwrap_err();
+            }
+        }
     }
 
     /// [V7-60]

@@ -248,6 +248,10 @@ impl<A: Replicable> CoreHost for Machine<A> {
         Instant(0) + self.created.elapsed()
     }
 
+    fn seed(&self) -> u64 {
+        crate::runtime::random()
+    }
+
     fn set_identity(&self) -> Option<SetId> {
         self.replica.get()?.set_identity()
     }

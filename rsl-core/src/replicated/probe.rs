@@ -89,6 +89,10 @@ impl CoreHost for StandaloneHost {
         Instant(0)
     }
 
+    fn seed(&self) -> u64 {
+        0
+    }
+
     fn set_identity(&self) -> Option<SetId> {
         SetId::from_bytes([1; 16])
     }
@@ -198,7 +202,7 @@ impl<A: Replicable> Standalone<A> {
             let mut bytes = Vec::new();
             clients.save(time, &mut bytes).map(|()| bytes)
         };
-        let (_, time, _, clients) = Notebook::read(&note)?;
+        let (_, time, _, clients) = Notebook::read(&note, self.host.seed())?;
         if encode(&clients, time)? != encode(&self.core.clients(), state.time())? {
             return Err(io::Error::other("a note has an earlier value, or that of another key"));
         }

@@ -26,8 +26,11 @@ pub(super) fn decode<C: Codec>(command: &[u8]) -> C {
 
 /// Like `decode`, but also panics if decoding has dropped a field of the command [V7-53].
 pub(super) fn decode_whole<C: Codec>(bytes: &[u8]) -> C {
-    let command: C = decode(bytes);
-    command.check_whole(bytes).unwrap_or_else(|error| unreadable(&error));
+    let (command, is_whole) =
+        C::decode_watched(bytes).unwrap_or_else(|error| unreadable(&C::locate_error(bytes, error)));
+    if !is_whole {
+        command.check_whole(bytes).unwrap_or_else(|error| unreadable(&error));
+    }
     command
 }
 

@@ -93,6 +93,8 @@ pub trait CoreHost {
     /// A monotonic clock. The core reads it after a sync, so that a slow sync does not make the next sync due
     /// at once.
     fn now(&self) -> Instant;
+    /// A number that no client can guess. It seeds the hash of the table of idempotency keys.
+    fn seed(&self) -> u64;
     /// The identity of the set, if it has one.
     fn set_identity(&self) -> Option<SetId>;
     /// Reports when the application wants its next batch. Called after each batch and each load, if the

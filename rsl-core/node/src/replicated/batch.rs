@@ -10,7 +10,7 @@ use super::state_check::answers::Answers;
 use super::{Answer, ValueCheck};
 use crate::service_data::clients::Known;
 use crate::service_data::{
-    Clients, Fingerprint, Key, Kind, NoAnswer, Position, Request, RequestId, Rules, Time,
+    Clients, Fingerprint, Key, KeyedCommand, Kind, NoAnswer, Position, Request, RequestId, Rules, Time,
 };
 
 /// The outcome of a request.
@@ -100,7 +100,10 @@ impl<T: Answer> Batch<'_, T> {
                 Kind::Numbered(id) | Kind::Checked(id) => {
                     Some(DedupId::Numbered(id, (self.fingerprint)(request.command)))
                 }
-                Kind::Keyed(key) => Some(DedupId::Keyed(key, (self.fingerprint)(request.command))),
+                Kind::Keyed(key) => {
+                    let command = KeyedCommand { bytes: request.command, fingerprint_of: self.fingerprint };
+                    Some(DedupId::Keyed(key, command))
+                }
                 _ => None,
             };
             let done = match request.kind {
@@ -116,7 +119,7 @@ impl<T: Answer> Batch<'_, T> {
                     // Remember the skipped request. Otherwise the command would be applied when the client
                     // retries it.
                     if let Some(id) = id {
-                        self.remember(id, None);
+                        id.remember(self.time, None, self.clients, &mut self.notebook);
                     }
                     Done::Skipped
                 }
@@ -140,15 +143,14 @@ impl<T: Answer> Batch<'_, T> {
     /// is to be applied.
     fn outcome_if_duplicate(
         &mut self,
-        dedup_id: DedupId,
+        dedup_id: DedupId<'_>,
         request: &Request<'_>,
     ) -> Option<Result<T, NoAnswer>> {
         let (id, fingerprint) = match dedup_id {
             DedupId::Numbered(id, fingerprint) => (id, fingerprint),
-            DedupId::Keyed(key, fingerprint) => {
+            DedupId::Keyed(key, command) => {
                 let clients = self.clients.read();
-                let found =
-                    clients.keys.find((key, fingerprint), request.time.unwrap_or_default(), self.time)?;
+                let found = clients.keys.find((key, command), request.time.unwrap_or_default(), self.time)?;
                 return Some(found.and_then(|answer| T::decode(answer).map_err(|_| NoAnswer::Lost)));
             }
         };
@@ -164,43 +166,50 @@ impl<T: Answer> Batch<'_, T> {
         refuse_if_evicted(id, clients.agreed_forgotten(id.client)).map(Err)
     }
 
-    fn note_answer(&mut self, index: u32, id: Option<DedupId>, answer: &T) {
+    fn note_answer(&mut self, index: u32, id: Option<DedupId<'_>>, answer: &T) {
         let encoded = self.answers.add(index, answer);
         let Some(id) = id else { return };
         if let Err(error) = &encoded {
             tracing::warn!(%error, "an answer cannot be encoded, so it cannot be repeated");
         }
-        let answer = encoded.ok().map(<[u8]>::to_vec);
-        self.remember(id, answer);
-    }
-
-    /// Records the request and its answer for later duplicates, in memory and in the notes of a store.
-    fn remember(&mut self, dedup_id: DedupId, answer: Option<Vec<u8>>) {
-        let (id, fingerprint) = match dedup_id {
-            DedupId::Numbered(id, fingerprint) => (id, fingerprint),
-            DedupId::Keyed(key, fingerprint) => {
-                let time = self.time;
-                let answer = answer.as_deref();
-                if let Some((notebook, _)) = &mut self.notebook {
-                    notebook.keyed((key, fingerprint.stored), time, answer);
-                }
-                return self.clients.write().keys.remember((key, fingerprint), time, answer);
-            }
-        };
-        if let Some((notebook, _)) = &mut self.notebook {
-            notebook.answered(id, Some(fingerprint.stored), answer.as_deref());
-        }
-        let mut clients = self.clients.write();
-        clients.answered(id.client, id.number, answer);
-        clients.set_fingerprint(id.client, Some(fingerprint));
+        id.remember(self.time, encoded.ok(), self.clients, &mut self.notebook);
     }
 }
 
-/// What identifies a request for the detection of duplicates, with the fingerprint of its command.
+/// What identifies a request for the detection of duplicates, with its command or that command's fingerprint.
 #[derive(Clone, Copy)]
-enum DedupId {
+enum DedupId<'a> {
     Numbered(RequestId, Fingerprint),
-    Keyed(Key, Fingerprint),
+    Keyed(Key, KeyedCommand<'a>),
+}
+
+impl DedupId<'_> {
+    /// Records the request and its answer for later duplicates, in memory and in the notes of a store.
+    fn remember(
+        self,
+        time: Time,
+        answer: Option<&[u8]>,
+        clients: &RwLock<Clients>,
+        notebook: &mut Option<(&mut Notebook, StoredPosition)>,
+    ) {
+        let (id, fingerprint) = match self {
+            DedupId::Numbered(id, fingerprint) => (id, fingerprint),
+            DedupId::Keyed(key, command) => {
+                let fingerprint = command.to_keep(key);
+                if let Some((notebook, _)) = notebook {
+                    notebook.keyed((key, fingerprint.stored), time, answer);
+                }
+                return clients.write().keys.remember((key, fingerprint), time, answer);
+            }
+        };
+        if let Some((notebook, _)) = notebook {
+            notebook.answered(id, Some(fingerprint.stored), answer);
+        }
+        let answer = answer.map(<[u8]>::to_vec);
+        let mut clients = clients.write();
+        clients.answered(id.client, id.number, answer);
+        clients.set_fingerprint(id.client, Some(fingerprint));
+    }
 }
 
 /// Returns the stored answer or an error for a duplicate request, and `None` for a new request.

@@ -104,18 +104,21 @@ pub(super) fn read_position(note: ReadNote<'_>) -> io::Result<StoredPosition> {
 }
 
 impl Notebook {
-    /// Reads all of the library's metadata entries (notes) from a store.
-    pub fn read(note: ReadNote<'_>) -> io::Result<(Notebook, Time, Rules, Clients)> {
+    /// Reads all of the library's metadata entries (notes) from a store. `seed` is that of the
+    /// [`CoreHost`](super::CoreHost::seed).
+    pub fn read(note: ReadNote<'_>, seed: u64) -> io::Result<(Notebook, Time, Rules, Clients)> {
         let (_, time, last_key) = read_head(note)?;
         let verdict = read_verdict(&note(HEAD_KEY)?.unwrap_or_default())?;
         let mut notebook = Notebook { last_key, verdict, ..Notebook::default() };
         let mut clients = Clients::default();
+        clients.keys.build_index(seed);
         let mut rules = Rules::default();
         for key in TABLE_KEY..=last_key {
             let bytes = note(key)?.ok_or_else(|| io::Error::other(format!("note {key} is missing")))?;
             let mut unread = &bytes[..];
             if key == TABLE_KEY {
                 (rules, clients, _) = load_head(&mut unread)?;
+                clients.keys.build_index(seed);
                 notebook.table_len = bytes.len();
                 continue;
             }
@@ -261,7 +264,7 @@ mod tests {
                 &Clients::default(),
             ));
             assert!(store[&0].starts_with(magic));
-            assert_eq!(Notebook::read(&|key| Ok(store.get(&key).cloned())).unwrap().0.verdict, verdict);
+            assert_eq!(Notebook::read(&|key| Ok(store.get(&key).cloned()), 0).unwrap().0.verdict, verdict);
             assert_eq!(read_verdict(&store[&0][..HEAD_LEN]).is_err(), verdict.is_certain);
         }
     }
@@ -284,7 +287,7 @@ mod tests {
             store.extend(notebook.notes(position, Time(number), &Rules::default(), &clients));
             if number % 100 == 0 {
                 let note = |key| Ok(store.get(&key).cloned());
-                let (read, time, _, found) = Notebook::read(&note).unwrap();
+                let (read, time, _, found) = Notebook::read(&note, 0).unwrap();
                 assert_eq!(
                     (read_head(&note).unwrap().0, time, saved(&found)),
                     (position, Time(number), saved(&clients))

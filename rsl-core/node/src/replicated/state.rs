@@ -247,11 +247,13 @@ impl<A: ByteApplication> State<A> {
             // A store's own notes say what it holds, whether or not a checkpoint was loaded into it.
             let note = |key| store.note(key);
             let notebook;
-            (notebook, self.time, self.rules, clients) = Notebook::read(&note)?;
+            (notebook, self.time, self.rules, clients) = Notebook::read(&note, host.seed())?;
             TooOld::check(self.rules.version, own_version)?;
             self.on_disk = Some(OnDisk { notebook, synced_at: host.now() });
             let (stored, ..) = read_head(&note)?;
             self.decree = stored.decree;
+        } else {
+            clients.keys.build_index(host.seed());
         }
         application.loaded(self.rules.version);
         Ok(clients)

@@ -18,7 +18,7 @@ use byteorder::{LE, ReadBytesExt as _, WriteBytesExt as _};
 
 use super::SUMMED_ENTRIES;
 use super::keys::{Keys, read_request_hash};
-use super::{Fingerprint, Key, RequestHash, RequestId, Time};
+use super::{Fingerprint, Key, KeyedCommand, RequestHash, RequestId, Time};
 
 /// The maximum number of remembered clients. The client that has been silent longest is forgotten first.
 pub(crate) const MAX_CLIENTS: usize = 10_000;
@@ -223,13 +223,15 @@ impl Clients {
         from.read_u64_into::<LE>(&mut numbers)?;
         let [retention, memory, fingerprint, time, length] = numbers;
         let turned_back = self.keys.turned_back();
-        let key = (Key { hash, retention, memory, turned_back, request }, fingerprint.into());
+        let key = Key { hash, retention, memory, turned_back, request };
         let time = Time(time);
         let answer = read_bytes(length, u64::MAX, from)?;
-        if self.keys.find(key, time, time).is_some() {
+        // Whether a request is applied does not depend on its command.
+        let any_command = KeyedCommand { bytes: &[], fingerprint_of: Fingerprint::of };
+        if self.keys.find((key, any_command), time, time).is_some() {
             return Err(io::Error::other("the note of an idempotency key does not fit the earlier ones"));
         }
-        self.keys.remember(key, time, answer.as_deref());
+        self.keys.remember((key, fingerprint.into()), time, answer.as_deref());
         Ok(())
     }
 

@@ -10,6 +10,8 @@
 //! | stored | the order of the fields in a JSON object | in checkpoints and stores |
 //! | loose | also the order in arrays, and fields with an empty value | only in memory |
 //! | fields | also fields that only one of two commands has | only in memory |
+//!
+//! An idempotency key has a fingerprint only if it comes without a request hash.
 
 mod loose;
 mod stored;

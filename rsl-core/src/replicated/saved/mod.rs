@@ -9,6 +9,7 @@
 //! | `digest`, `hashes`, `std_types` | Hash a state, and find the format that it needs. |
 //! | `write`, `read` | Encode and decode CBOR. |
 //! | `load`, `watched`, `names` | Load a state, and find the saved values for which it has no field. |
+//! | `plain` | Uses `watched` to see that the decoding of a command has dropped nothing. |
 //! | `copy` | Saves a state into memory, as a snapshot. |
 
 mod copy;
@@ -17,6 +18,7 @@ mod hashes;
 mod load;
 mod macros;
 mod names;
+mod plain;
 mod read;
 mod std_types;
 #[cfg(test)]
@@ -35,6 +37,7 @@ pub use self::copy::copy;
 use self::digest::{Format, Survey};
 pub use self::load::{Kept, Loader, locate, replace};
 pub use self::macros::{NotTimed, Traits};
+pub use self::plain::decode_watched;
 use super::StoreResult;
 
 /// The version of the digest algorithm; see [`StateDigest::scheme`](super::StateDigest::scheme). A log can

@@ -16,6 +16,7 @@ use std::io;
 use ciborium_ll::{Header, simple};
 use serde::Serialize;
 
+use super::watched::Observer;
 use super::write::{Sink, write_to};
 
 /// The most names that a load reports.
@@ -69,49 +70,6 @@ impl Names {
     fn add_place(&mut self, parent: PlaceId, name: Option<&str>) -> PlaceId {
         self.places.push(Place { parent, name: name.map(Box::from), ..Place::default() });
         self.places.len() - 1
-    }
-
-    /// Moves to the next part of `parent`. That part counts as an item, unless
-    /// [`enter_field`](Self::enter_field) follows because its key turns out to be a name.
-    #[inline]
-    pub(super) fn enter_item(&mut self, parent: PlaceId) {
-        let items = match self.places[parent].items {
-            Some(items) => items,
-            None => self.add_place(parent, None),
-        };
-        self.places[parent].items = Some(items);
-        self.current = items;
-    }
-
-    /// Moves from the current item to the field `name` of the same parent, and counts that name.
-    pub(super) fn enter_field(&mut self, name: &str) {
-        let parent = self.places[self.current].parent;
-        if let Some(known) = self.places[parent].fields.get(name) {
-            self.current = *known;
-        } else {
-            self.current = self.add_place(parent, Some(name));
-            self.places[parent].fields.insert(name.into(), self.current);
-        }
-        self.places[self.current].unmatched_count += 1;
-    }
-
-    /// Marks the current place and all its ancestors as buffered.
-    pub(super) fn mark_buffered(&mut self) {
-        // The root is its own parent, so the loop ends there at the latest.
-        let mut place = self.current;
-        while !self.places[place].is_buffered {
-            self.places[place].is_buffered = true;
-            place = self.places[place].parent;
-        }
-    }
-
-    /// Undoes the count of the last [`enter_field`](Self::enter_field).
-    pub(super) fn uncount_name(&mut self) {
-        self.places[self.current].unmatched_count -= 1;
-    }
-
-    pub(super) fn mark_ignored(&mut self) {
-        self.places[self.current].is_ignored = true;
     }
 
     /// The names that lead to a place, such as `accounts.credit`.
@@ -173,6 +131,66 @@ impl Names {
             }
         }
         paths
+    }
+}
+
+impl Observer for Names {
+    #[inline]
+    fn current(&self) -> PlaceId {
+        self.current
+    }
+
+    #[inline]
+    fn return_to(&mut self, place: PlaceId) {
+        self.current = place;
+    }
+
+    /// Moves to the next part of `parent`. That part counts as an item, unless
+    /// [`enter_field`](Self::enter_field) follows because its key turns out to be a name.
+    #[inline]
+    fn enter_item(&mut self, parent: PlaceId) {
+        let items = match self.places[parent].items {
+            Some(items) => items,
+            None => self.add_place(parent, None),
+        };
+        self.places[parent].items = Some(items);
+        self.current = items;
+    }
+
+    /// Moves from the current item to the field `name` of the same parent, and counts that name.
+    fn enter_field(&mut self, name: &str) {
+        let parent = self.places[self.current].parent;
+        if let Some(known) = self.places[parent].fields.get(name) {
+            self.current = *known;
+        } else {
+            self.current = self.add_place(parent, Some(name));
+            self.places[parent].fields.insert(name.into(), self.current);
+        }
+        self.places[self.current].unmatched_count += 1;
+    }
+
+    /// Marks the current place and all its ancestors as buffered.
+    fn mark_buffered(&mut self) {
+        // The root is its own parent, so the loop ends there at the latest.
+        let mut place = self.current;
+        while !self.places[place].is_buffered {
+            self.places[place].is_buffered = true;
+            place = self.places[place].parent;
+        }
+    }
+
+    /// Undoes the count of the last [`enter_field`](Self::enter_field).
+    fn uncount_name(&mut self) {
+        self.places[self.current].unmatched_count -= 1;
+    }
+
+    fn mark_ignored(&mut self) {
+        self.places[self.current].is_ignored = true;
+    }
+
+    #[inline]
+    fn texts(&self) -> Texts {
+        self.texts
     }
 }
 

@@ -1,5 +1,5 @@
-//! Observes a load, and reports to [`Names`] each field name that is read and each value that is ignored.
-//! `Names` can then tell which saved values the load has dropped. The data passes through unchanged.
+//! Watches a type being read, and reports to an [`Observer`] each field name that is read and each value that
+//! is ignored. The observer can then tell which values were dropped. The data passes through unchanged.
 //!
 //! `serde` reads a value in four steps, each through its own trait:
 //!
@@ -21,8 +21,28 @@ use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::names::{Names, PlaceId, Texts};
+use super::names::{PlaceId, Texts};
 use super::read::SERDE_JSON_PRIVATE_PREFIX;
+
+/// What a [`Watched`] reports to. [`Names`](super::names::Names) explains the places.
+pub(super) trait Observer {
+    /// The place that is being read.
+    fn current(&self) -> PlaceId {
+        0
+    }
+    fn return_to(&mut self, _: PlaceId) {}
+    fn enter_item(&mut self, _parent: PlaceId) {}
+    fn enter_field(&mut self, _name: &str) {}
+    fn uncount_name(&mut self) {}
+    fn mark_buffered(&mut self) {}
+    /// The type skips the current value.
+    fn mark_ignored(&mut self);
+    /// The type takes the current value whatever it is, so what becomes of its parts cannot be seen.
+    fn mark_untyped(&mut self) {}
+    fn texts(&self) -> Texts {
+        Texts::AsGiven
+    }
+}
 
 /// What a wrapper is reading. The role decides whether a text counts as a name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,23 +60,23 @@ enum Role {
 }
 
 /// Wraps a deserializer, a visitor, an access or a seed.
-pub(super) struct Watched<'a, T> {
+pub(super) struct Watched<'a, T, O> {
     inner: T,
-    names: &'a mut Names,
+    observer: &'a mut O,
     role: Role,
-    /// Where the value that this wrapper reads is in the tree of `names`. In contrast, `names.current` moves
+    /// Where the value that this wrapper reads is. In contrast, the observer's current place moves
     /// on to the parts of that value.
     place: PlaceId,
 }
 
-impl<'a, T> Watched<'a, T> {
-    fn new(inner: T, names: &'a mut Names, role: Role) -> Self {
-        Watched { inner, place: names.current, names, role }
+impl<'a, T, O: Observer> Watched<'a, T, O> {
+    fn new(inner: T, observer: &'a mut O, role: Role) -> Self {
+        Watched { inner, place: observer.current(), observer, role }
     }
 
     /// Wraps something that reads an ordinary value.
-    pub(super) fn value(inner: T, names: &'a mut Names) -> Self {
-        Watched::new(inner, names, Role::Value)
+    pub(super) fn value(inner: T, observer: &'a mut O) -> Self {
+        Watched::new(inner, observer, Role::Value)
     }
 
     /// The role of a visitor that asks for no particular type. A real map knows the type of its keys, so such
@@ -65,7 +85,7 @@ impl<'a, T> Watched<'a, T> {
         if self.role == Role::MapKey { Role::BufferedKey } else { self.role }
     }
 
-    /// Reports `text` to `names` if the role makes it a name.
+    /// Reports `text` to the observer if the role makes it a name.
     #[inline]
     fn report_if_name(&mut self, text: &str) {
         let is_name = matches!(self.role, Role::Name | Role::BufferedKey);
@@ -73,9 +93,9 @@ impl<'a, T> Watched<'a, T> {
         if !is_name || text.starts_with(SERDE_JSON_PRIVATE_PREFIX) {
             return;
         }
-        self.names.enter_field(text);
+        self.observer.enter_field(text);
         if self.role == Role::BufferedKey {
-            self.names.mark_buffered();
+            self.observer.mark_buffered();
         }
     }
 }
@@ -85,12 +105,12 @@ impl<'a, T> Watched<'a, T> {
 macro_rules! forward_deserialize {
     ($($method:ident($($argument:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, D::Error> {
-            self.inner.$method($($argument,)* Watched::new(visitor, self.names, self.role))
+            self.inner.$method($($argument,)* Watched::new(visitor, self.observer, self.role))
         }
     )*};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watched<'_, D> {
+impl<'de, D: Deserializer<'de>, O: Observer> Deserializer<'de> for Watched<'_, D, O> {
     type Error = D::Error;
 
     forward_deserialize! {
@@ -100,7 +120,6 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watched<'_, D> {
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
         deserialize_option() deserialize_unit() deserialize_seq() deserialize_map()
         deserialize_unit_struct(name: &'static str)
-        deserialize_newtype_struct(name: &'static str)
         deserialize_tuple(length: usize)
         deserialize_tuple_struct(name: &'static str, length: usize)
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
@@ -112,22 +131,35 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watched<'_, D> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_struct(name, fields, Watched::new(visitor, self.names, Role::Struct))
+        self.inner.deserialize_struct(name, fields, Watched::new(visitor, self.observer, Role::Struct))
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        // This is how a `RawValue` asks for its text.
+        if name.starts_with(SERDE_JSON_PRIVATE_PREFIX) {
+            self.observer.mark_untyped();
+        }
+        self.inner.deserialize_newtype_struct(name, Watched::new(visitor, self.observer, self.role))
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.observer.mark_untyped();
         let role = self.role_of_untyped_request();
-        self.inner.deserialize_any(Watched::new(visitor, self.names, role))
+        self.inner.deserialize_any(Watched::new(visitor, self.observer, role))
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         let role = self.role_of_untyped_request();
-        self.inner.deserialize_identifier(Watched::new(visitor, self.names, role))
+        self.inner.deserialize_identifier(Watched::new(visitor, self.observer, role))
     }
 
     /// A struct calls this to skip a value for which it has no field.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.names.mark_ignored();
+        self.observer.mark_ignored();
         self.inner.deserialize_ignored_any(visitor)
     }
 
@@ -159,18 +191,18 @@ macro_rules! visit_texts {
 macro_rules! visit_compounds {
     ($($method:ident($trait:ident))*) => {$(
         fn $method<A: $trait<'de>>(self, access: A) -> Result<V::Value, A::Error> {
-            let result = self.inner.$method(Watched::new(access, self.names, self.role));
+            let result = self.inner.$method(Watched::new(access, self.observer, self.role));
             // Return from the last part to the value itself. After an error, stay at the part that has
             // failed, so that the message can name it.
             if result.is_ok() {
-                self.names.current = self.place;
+                self.observer.return_to(self.place);
             }
             result
         }
     )*};
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Watched<'_, V> {
+impl<'de, V: Visitor<'de>, O: Observer> Visitor<'de> for Watched<'_, V, O> {
     type Value = V::Value;
 
     visit_scalars! {
@@ -183,25 +215,25 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Watched<'_, V> {
 
     fn visit_borrowed_str<E: Error>(mut self, text: &'de str) -> Result<V::Value, E> {
         self.report_if_name(text);
-        match self.names.texts {
+        match self.observer.texts() {
             Texts::AsGiven => self.inner.visit_borrowed_str(text),
             Texts::Transient => self.inner.visit_str(text),
         }
     }
 
     fn visit_borrowed_bytes<E: Error>(self, bytes: &'de [u8]) -> Result<V::Value, E> {
-        match self.names.texts {
+        match self.observer.texts() {
             Texts::AsGiven => self.inner.visit_borrowed_bytes(bytes),
             Texts::Transient => self.inner.visit_bytes(bytes),
         }
     }
 
     fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
-        self.inner.visit_some(Watched::value(from, self.names))
+        self.inner.visit_some(Watched::value(from, self.observer))
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<V::Value, D::Error> {
-        self.inner.visit_newtype_struct(Watched::value(from, self.names))
+        self.inner.visit_newtype_struct(Watched::value(from, self.observer))
     }
 
     fn visit_none<E: Error>(self) -> Result<V::Value, E> {
@@ -217,20 +249,20 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Watched<'_, V> {
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Watched<'_, S> {
+impl<'de, S: DeserializeSeed<'de>, O: Observer> DeserializeSeed<'de> for Watched<'_, S, O> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<S::Value, D::Error> {
-        self.inner.deserialize(Watched::new(from, self.names, self.role))
+        self.inner.deserialize(Watched::new(from, self.observer, self.role))
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Watched<'_, A> {
+impl<'de, A: SeqAccess<'de>, O: Observer> SeqAccess<'de> for Watched<'_, A, O> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        self.names.enter_item(self.place);
-        self.inner.next_element_seed(Watched::value(seed, self.names))
+        self.observer.enter_item(self.place);
+        self.inner.next_element_seed(Watched::value(seed, self.observer))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -238,18 +270,18 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Watched<'_, A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Watched<'_, A> {
+impl<'de, A: MapAccess<'de>, O: Observer> MapAccess<'de> for Watched<'_, A, O> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
         // The entry counts as an item, until `report_if_name` finds that its key is a name.
-        self.names.enter_item(self.place);
+        self.observer.enter_item(self.place);
         let role = if self.role == Role::Struct { Role::Name } else { Role::MapKey };
-        self.inner.next_key_seed(Watched::new(seed, self.names, role))
+        self.inner.next_key_seed(Watched::new(seed, self.observer, role))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.inner.next_value_seed(Watched::value(seed, self.names))
+        self.inner.next_value_seed(Watched::value(seed, self.observer))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -257,33 +289,33 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Watched<'_, A> {
     }
 }
 
-impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Watched<'a, A> {
+impl<'a, 'de, A: EnumAccess<'de>, O: Observer> EnumAccess<'de> for Watched<'a, A, O> {
     type Error = A::Error;
-    type Variant = Watched<'a, A::Variant>;
+    type Variant = Watched<'a, A::Variant, O>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), A::Error> {
-        self.names.enter_item(self.place);
-        let (variant, content) = self.inner.variant_seed(Watched::new(seed, self.names, Role::Name))?;
-        Ok((variant, Watched::value(content, self.names)))
+        self.observer.enter_item(self.place);
+        let (variant, content) = self.inner.variant_seed(Watched::new(seed, self.observer, Role::Name))?;
+        Ok((variant, Watched::value(content, self.observer)))
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Watched<'_, A> {
+impl<'de, A: VariantAccess<'de>, O: Observer> VariantAccess<'de> for Watched<'_, A, O> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {
         // `variant_seed` has counted the variant's name. But `Names` compares keys, and a variant without
         // content is saved as a text, not as a key.
-        self.names.uncount_name();
+        self.observer.uncount_name();
         self.inner.unit_variant()
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        self.inner.newtype_variant_seed(Watched::value(seed, self.names))
+        self.inner.newtype_variant_seed(Watched::value(seed, self.observer))
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, A::Error> {
-        self.inner.tuple_variant(length, Watched::value(visitor, self.names))
+        self.inner.tuple_variant(length, Watched::value(visitor, self.observer))
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -291,6 +323,6 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Watched<'_, A> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, A::Error> {
-        self.inner.struct_variant(fields, Watched::new(visitor, self.names, Role::Struct))
+        self.inner.struct_variant(fields, Watched::new(visitor, self.observer, Role::Struct))
     }
 }

@@ -265,6 +265,10 @@ impl CoreHost for Alone {
         types::Instant(0)
     }
 
+    fn seed(&self) -> u64 {
+        0
+    }
+
     fn set_identity(&self) -> Option<SetId> {
         None
     }

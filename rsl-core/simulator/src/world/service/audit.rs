@@ -56,7 +56,7 @@ struct KeyUse {
     /// The end of its retention, on a clock without resets.
     until: u64,
     answer: Vec<u8>,
-    fingerprint: u64,
+    command: Vec<u8>,
     request: Option<RequestHash>,
 }
 
@@ -221,7 +221,6 @@ impl Audit {
         time: Time,
         done: &Done<Vec<u8>>,
     ) -> Check {
-        let fingerprint = fingerprint(request.command);
         let hash = key.hash[0];
         let now = self.time_without_resets(time, position.decree);
         let retained = self.retained_use(hash, position, now);
@@ -240,10 +239,12 @@ impl Audit {
             }
         }
 
-        // The hashes of the requests decide if both have one, and the fingerprints otherwise.
+        // The hashes of the requests decide if both have one. Beside its hash, the first request has no
+        // fingerprint, so only the same bytes repeat it.
         let is_repeat_of = |first: &KeyUse| match (first.request, key.request) {
             (Some(first_hash), Some(later_hash)) => first_hash == later_hash,
-            _ => first.fingerprint == fingerprint,
+            (Some(_), None) => first.command == request.command,
+            (None, _) => fingerprint(&first.command) == fingerprint(request.command),
         };
         let is_table_full = || {
             let retained_keys = (0..KEYS).filter(|hash| self.retained_use(*hash, position, now).is_some());
@@ -262,7 +263,7 @@ impl Audit {
                 self.keys.entry((hash, position)).or_insert(KeyUse {
                     until: now + key.retention,
                     answer: answer.clone(),
-                    fingerprint,
+                    command: request.command.to_vec(),
                     request: key.request,
                 });
                 Ok(())

@@ -105,6 +105,11 @@ impl CoreHost for Member<'_> {
         self.clock.now(self.now)
     }
 
+    /// The time differs between the loads, and is the same in each run of a seed.
+    fn seed(&self) -> u64 {
+        self.now.0
+    }
+
     fn set_identity(&self) -> Option<SetId> {
         self.set
     }

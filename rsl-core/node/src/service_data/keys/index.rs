@@ -1,0 +1,136 @@
+//! Finds the address of an idempotency key's entry by the key's hash.
+//!
+//! A hash table moves all its cells when it grows or shrinks, and execution waits meanwhile. So the index
+//! consists of many small tables, the *shards*.
+
+use std::hash::BuildHasher as _;
+
+use foldhash::quality::FixedState;
+use hashbrown::HashTable;
+
+use super::Hash;
+
+/// One for each value of a byte.
+const SHARDS: usize = 256;
+/// A shard shrinks when it has more than this many buckets for each cell.
+const MAX_BUCKETS_PER_CELL: usize = 8;
+
+/// Where an entry is: the `place` among all entries that expire at `until`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Address {
+    pub(super) until: u64,
+    pub(super) place: u32,
+}
+
+/// An `Address` and a part of the seeded hash, so that a shard moves its cells without reading the entries.
+#[derive(Clone, Copy, Debug)]
+struct Cell {
+    until: u64,
+    place: u32,
+    tag: u32,
+}
+
+impl Cell {
+    const fn address(&self) -> Address {
+        Address { until: self.until, place: self.place }
+    }
+
+    fn table_hash(&self) -> u64 {
+        table_hash(self.tag)
+    }
+}
+
+/// A `HashTable` uses the lowest and the highest bits of a hash.
+fn table_hash(tag: u32) -> u64 {
+    u64::from(tag) << 32 | u64::from(tag)
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    /// Clients choose the keys. Without the seed, they could search for keys that pile up in one place. No
+    /// result depends on it, so each member has its own.
+    seed: u64,
+    /// Empty until the first key comes.
+    shards: Vec<HashTable<Cell>>,
+}
+
+impl Index {
+    pub(super) const fn new(seed: u64) -> Index {
+        Index { seed, shards: Vec::new() }
+    }
+
+    /// The shard and the tag of a key.
+    fn locate(&self, hash: Hash) -> (usize, u32) {
+        let whole = u128::from(hash[0]) << 64 | u128::from(hash[1]);
+        let [shard, _, _, _, tag @ ..] = FixedState::with_seed(self.seed).hash_one(whole).to_le_bytes();
+        (shard.into(), u32::from_le_bytes(tag))
+    }
+
+    /// The address of the key with this hash. `has_hash` says whether the entry at an address is that key's.
+    pub(super) fn find(&self, hash: Hash, has_hash: impl Fn(Address) -> bool) -> Option<Address> {
+        let (shard, tag) = self.locate(hash);
+        let is_wanted = |cell: &Cell| cell.tag == tag && has_hash(cell.address());
+        self.shards.get(shard)?.find(table_hash(tag), is_wanted).map(Cell::address)
+    }
+
+    pub(super) fn insert(&mut self, hash: Hash, Address { until, place }: Address) {
+        if self.shards.is_empty() {
+            self.shards.resize_with(SHARDS, HashTable::new);
+        }
+        let (shard, tag) = self.locate(hash);
+        self.shards[shard].insert_unique(table_hash(tag), Cell { until, place, tag }, Cell::table_hash);
+    }
+
+    pub(super) fn remove(&mut self, hash: Hash, address: Address) {
+        let (shard, tag) = self.locate(hash);
+        let shard = &mut self.shards[shard];
+        let cell = shard.find_entry(table_hash(tag), |cell| cell.address() == address);
+        cell.expect("each entry has a cell").remove();
+        if shard.num_buckets() > MAX_BUCKETS_PER_CELL * (shard.len() + 1) {
+            shard.shrink_to(2 * shard.len(), Cell::table_hash);
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.shards.iter().map(HashTable::len).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn address(place: u32) -> Address {
+        Address { until: 1, place }
+    }
+
+    fn largest_shard(index: &Index) -> usize {
+        index.shards.iter().map(HashTable::len).max().unwrap()
+    }
+
+    #[test]
+    fn keys_that_pile_up_under_one_seed_spread_under_another() {
+        let mut indexes = [1, 2].map(Index::new);
+        let hashes = (0..).map(|number| [number, 0]).filter(|hash| Index::new(1).locate(*hash).0 == 0);
+        for (place, hash) in (0..1000).zip(hashes) {
+            indexes.iter_mut().for_each(|index| index.insert(hash, address(place)));
+        }
+        let [known_seed, other_seed] = indexes.each_ref().map(largest_shard);
+        assert_eq!(known_seed, 1000);
+        assert!(other_seed < 20, "{other_seed}");
+    }
+
+    #[test]
+    fn no_shard_is_large_and_their_memory_comes_back() {
+        let mut index = Index::new(1);
+        let bytes = |index: &Index| index.shards.iter().map(HashTable::allocation_size).sum::<usize>();
+        (0..50_000).for_each(|place| index.insert([place.into(), 0], address(place)));
+        assert!(largest_shard(&index) < 300);
+        let full = bytes(&index);
+        (500..50_000).for_each(|place| index.remove([place.into(), 0], address(place)));
+        assert!(bytes(&index) < full / 10, "{} of {full}", bytes(&index));
+        for place in 0..500 {
+            assert_eq!(index.find([place.into(), 0], |_| true), Some(address(place)));
+        }
+    }
+}

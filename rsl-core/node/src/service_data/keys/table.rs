@@ -1,0 +1,288 @@
+//! Holds the entries of the idempotency keys, in the order in which they expire.
+//!
+//! The keys of a batch usually expire at the same time. Their entries lie side by side in *chunks*, and are
+//! freed together. So a new key needs no allocation of its own, and no search but that in the [`Index`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::index::{Address, Index};
+use super::{FirstUse, Hash};
+use crate::service_data::SUMMED_ENTRIES;
+
+/// Limits how much a growing chunk moves and leaves unused.
+const CHUNK_LEN: u32 = 128;
+/// An answer of up to this length takes no more room in an entry than a pointer to it.
+const SHORT_ANSWER: usize = 22;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    pub(super) hash: Hash,
+    pub(super) first: FirstUse,
+    answer: Answer,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Answer {
+    Lost,
+    Short { len: u8, bytes: [u8; SHORT_ANSWER] },
+    Long(Box<[u8]>),
+}
+
+impl Entry {
+    pub(super) fn new(hash: Hash, first: FirstUse, answer: Option<&[u8]>) -> Entry {
+        let answer = match answer.map(|answer| (answer, u8::try_from(answer.len()))) {
+            None => Answer::Lost,
+            Some((answer, Ok(len))) if answer.len() <= SHORT_ANSWER => {
+                let mut bytes = [0; SHORT_ANSWER];
+                bytes[..answer.len()].copy_from_slice(answer);
+                Answer::Short { len, bytes }
+            }
+            Some((answer, _)) => Answer::Long(answer.into()),
+        };
+        Entry { hash, first, answer }
+    }
+
+    pub(super) fn answer(&self) -> Option<&[u8]> {
+        match &self.answer {
+            Answer::Lost => None,
+            Answer::Short { len, bytes } => Some(&bytes[..usize::from(*len)]),
+            Answer::Long(bytes) => Some(bytes),
+        }
+    }
+
+    fn answer_len(&self) -> u64 {
+        self.answer().map_or(0, |answer| answer.len() as u64)
+    }
+}
+
+/// When the entries of a chunk expire, and the place of its first entry among all that expire then.
+type ChunkId = (u64, u32);
+
+impl Address {
+    /// The entry's chunk, and its position there.
+    const fn in_chunk(self) -> (ChunkId, usize) {
+        let position = self.place % CHUNK_LEN;
+        ((self.until, self.place - position), position as usize)
+    }
+}
+
+fn with_addresses((until, start): ChunkId, chunk: &[Entry]) -> impl Iterator<Item = (Address, &Entry)> {
+    chunk.iter().zip(start..).map(move |(entry, place)| (Address { until, place }, entry))
+}
+
+#[derive(Debug)]
+pub(super) struct Table {
+    chunks: BTreeMap<ChunkId, Vec<Entry>>,
+    /// `None` in a table that is only loaded and saved.
+    index: Option<Index>,
+    len: usize,
+    answer_bytes: u64,
+    /// The expiry, hash and place of each entry that has an answer and expires by `queued_until`. Answers are
+    /// dropped in this order. It is worked out only as far as needed, because most tables never drop one.
+    drop_queue: BTreeSet<(u64, Hash, u32)>,
+    queued_until: Option<u64>,
+}
+
+impl Default for Table {
+    fn default() -> Table {
+        Table { index: Some(Index::default()), ..Table::without_index() }
+    }
+}
+
+impl PartialEq for Table {
+    fn eq(&self, other: &Table) -> bool {
+        self.len == other.len && self.by_hash().eq(other.by_hash())
+    }
+}
+
+impl Eq for Table {}
+
+impl Table {
+    /// An empty table that needs [`build_index`](Self::build_index) before a search.
+    pub(super) const fn without_index() -> Table {
+        Table {
+            chunks: BTreeMap::new(),
+            index: None,
+            len: 0,
+            answer_bytes: 0,
+            drop_queue: BTreeSet::new(),
+            queued_until: None,
+        }
+    }
+
+    pub(super) fn build_index(&mut self, seed: u64) {
+        let mut index = Index::new(seed);
+        for (address, entry) in self.entries() {
+            index.insert(entry.hash, address);
+        }
+        self.index = Some(index);
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.len
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (Address, &Entry)> {
+        self.chunks.iter().flat_map(|(id, chunk)| with_addresses(*id, chunk))
+    }
+
+    fn at(&self, address: Address) -> &Entry {
+        let (id, position) = address.in_chunk();
+        &self.chunks[&id][position]
+    }
+
+    /// The entry of a key, and when it expires.
+    pub(super) fn get(&self, hash: Hash) -> Option<(u64, &Entry)> {
+        let index = self.index.as_ref().expect("a loaded table gets its index before it is searched");
+        let address = index.find(hash, |address| self.at(address).hash == hash)?;
+        Some((address.until, self.at(address)))
+    }
+
+    /// All entries in the order of their hashes, each with its expiry.
+    pub(super) fn by_hash(&self) -> impl Iterator<Item = (u64, &Entry)> {
+        // Half of the hash is copied, so that the sort seldom reads an entry.
+        let mut all = Vec::with_capacity(self.len);
+        all.extend(self.entries().map(|(address, entry)| (entry.hash[0], address.until, entry)));
+        all.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| one.2.hash.cmp(&other.2.hash)));
+        all.into_iter().map(|(_, until, entry)| (until, entry))
+    }
+
+    /// Adds the entry of a key that the table does not have.
+    pub(super) fn insert(&mut self, until: u64, entry: Entry) {
+        let hash = entry.hash;
+        let has_answer = entry.answer().is_some();
+        self.len += 1;
+        self.answer_bytes += entry.answer_len();
+        let place = self.append(until, entry);
+        if let Some(index) = &mut self.index {
+            index.insert(hash, Address { until, place });
+        }
+        if has_answer && Some(until) <= self.queued_until {
+            self.drop_queue.insert((until, hash, place));
+        }
+    }
+
+    /// Puts an entry after the others that expire at `until`, and returns its place.
+    fn append(&mut self, until: u64, entry: Entry) -> u32 {
+        // The last chunk is the usual one, and is found without a search.
+        let is_latest = self.chunks.last_key_value().is_some_and(|((last, _), _)| *last <= until);
+        let previous = if is_latest {
+            self.chunks.iter_mut().next_back()
+        } else {
+            self.chunks.range_mut(..=(until, u32::MAX)).next_back()
+        };
+        let Some((&(_, start), chunk)) = previous.filter(|((end, _), _)| *end == until) else {
+            self.chunks.insert((until, 0), vec![entry]);
+            return 0;
+        };
+        let place = u32::try_from(start as usize + chunk.len()).expect("no memory holds so many keys");
+        if place < start + CHUNK_LEN {
+            chunk.push(entry);
+        } else {
+            self.chunks.insert((until, place), vec![entry]);
+        }
+        place
+    }
+
+    /// Whether at least `count` keys have expired.
+    pub(super) fn has_expired(&self, count: usize, now: u64) -> bool {
+        let mut expired = 0;
+        self.chunks.range(..=(now, u32::MAX)).any(|(_, chunk)| {
+            expired += chunk.len();
+            expired >= count
+        })
+    }
+
+    pub(super) fn drop_expired(&mut self, now: u64) {
+        while let Some(first) = self.chunks.first_entry().filter(|first| first.key().0 <= now) {
+            let (id, chunk) = first.remove_entry();
+            self.len -= chunk.len();
+            for (address, entry) in with_addresses(id, &chunk) {
+                self.answer_bytes -= entry.answer_len();
+                if let Some(index) = &mut self.index {
+                    index.remove(entry.hash, address);
+                }
+            }
+        }
+        while self.drop_queue.first().is_some_and(|(until, ..)| *until <= now) {
+            self.drop_queue.pop_first();
+        }
+    }
+
+    /// Drops the answers that expire first, until the rest fit into `limit` bytes. Of those that expire at
+    /// the same time, that of the lowest hash goes first.
+    pub(super) fn limit_answers(&mut self, limit: u64) {
+        while self.answer_bytes > limit {
+            let Some((until, _, place)) = self.drop_queue.pop_first() else {
+                self.queue_next_expiry();
+                continue;
+            };
+            let (id, position) = Address { until, place }.in_chunk();
+            let entry = &mut self.chunks.get_mut(&id).expect("an expired key is not queued")[position];
+            self.answer_bytes -= entry.answer_len();
+            entry.answer = Answer::Lost;
+        }
+    }
+
+    /// Fills the empty `drop_queue` from the entries that expire next after `queued_until`.
+    fn queue_next_expiry(&mut self) {
+        let from = self.queued_until.map_or(0, |until| until + 1);
+        let (&(until, _), _) = self.chunks.range((from, 0)..).next().expect("an entry has the counted bytes");
+        let chunks = self.chunks.range((until, 0)..=(until, u32::MAX));
+        self.drop_queue = chunks
+            .flat_map(|(id, chunk)| with_addresses(*id, chunk))
+            .filter(|(_, entry)| entry.answer().is_some())
+            .map(|(address, entry)| (until, entry.hash, address.place))
+            .collect();
+        self.queued_until = Some(until);
+    }
+
+    pub(super) fn check_invariants(&self) {
+        let Some(index) = &self.index else { panic!("the table of a member has its index") };
+        assert!(index.len() == self.len, "each key expires exactly once [V7-62]");
+        if let Some((address, entry)) = self.entries().next() {
+            let is_due_then = self.get(entry.hash).is_some_and(|(until, _)| until == address.until);
+            assert!(is_due_then, "a key expires at the end of its retention [V7-62]");
+        }
+        if self.len <= SUMMED_ENTRIES {
+            assert!(self.entries().count() == self.len, "exactly the stored keys count against the memory");
+            let bytes: u64 = self.entries().map(|(_, entry)| entry.answer_len()).sum();
+            assert!(self.answer_bytes == bytes, "exactly the stored answers count against the memory");
+            let is_queued = |(address, entry): &(Address, &Entry)| {
+                entry.answer().is_some() && Some(address.until) <= self.queued_until
+            };
+            let queued = self.entries().filter(is_queued).count();
+            assert!(self.drop_queue.len() == queued, "no answer is passed over when answers are dropped");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service_data::KEY_COST;
+
+    fn entry(number: u64) -> Entry {
+        Entry::new([number, 0], FirstUse::Command(7.into()), Some(b"yes"))
+    }
+
+    /// The other half of `KEY_COST` is for the answers.
+    #[test]
+    fn an_entry_leaves_room_for_its_cell() {
+        assert!(size_of::<Entry>() as u64 + 40 <= KEY_COST / 2, "{}", size_of::<Entry>());
+    }
+
+    #[test]
+    fn a_lasting_key_keeps_no_memory_of_those_around_it() {
+        let mut table = Table::default();
+        for number in 0..10_000 {
+            table.insert(if number % 1000 == 0 { 5000 + number } else { 1 + number / 300 }, entry(number));
+        }
+        assert!(table.chunks.values().all(|chunk| chunk.capacity() <= CHUNK_LEN as usize));
+        table.limit_answers(100);
+        table.drop_expired(4999);
+        assert_eq!(table.chunks.values().map(Vec::capacity).sum::<usize>(), 10);
+        assert_eq!((table.answer_bytes, table.drop_queue.len()), (30, 0));
+        table.check_invariants();
+    }
+}
