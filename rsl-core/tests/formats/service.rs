@@ -1,9 +1,18 @@
 //! What `Replicated` puts into log entries and checkpoints beside the bytes of the application.
 
-use rsl_core::types::{CommandPosition, Decree};
-use rsl_core_node::replicated::{Clients, Key, Kind, RequestId, Rules, Time};
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+
+use rsl_core::types::{CommandPosition, Decree, Instant, ProtocolVersion, SetId};
+use rsl_core_node::ServiceState;
+use rsl_core_node::replicated::{
+    Alarm, Batch, ByteApplication, Callers, Clients, Core, CoreHost, Done, Key, Kind, RequestId, Rules,
+    Snapshot, Store, Time, Traits,
+};
+use rsl_core_protocol::wire::{Vote, VoteContent};
 use rsl_core_storage::StoredPosition;
 
+use crate::legacy::Samples;
 use crate::{Dump, SET};
 
 #[test]
@@ -56,7 +65,57 @@ fn idempotency_keys_keep_their_bytes() {
         assert_eq!(saved, bytes);
         dump.add(&format!("checkpoint with keys of {name}"), saved);
     }
+    for (name, request) in [("fingerprint", None), ("checksum", Some([0x99; 32]))] {
+        let key = Key { hash: [1, 2], retention: 4, memory: 512, turned_back: 0, request };
+        let request = [&Kind::Keyed(key).bare(Some(Time(0x7171)))[..], br#"{"a":[1],"b":2}"#].concat();
+        dump.add(&format!("checkpoint with the {name} of a command"), saved_after(request));
+    }
     dump.check("keys");
+}
+
+/// The checkpoint of a member that has applied this request.
+fn saved_after(request: Vec<u8>) -> Vec<u8> {
+    let core = Core::new(Idle, Some(Box::new(|| Idle)), 0);
+    let content = VoteContent { requests: vec![request.into()], ..VoteContent::default() };
+    let vote = Vote::new(Samples::new(ProtocolVersion::V6).header, &content).unwrap();
+    core.execute(&vote, &Idle, &mut Idle).unwrap();
+    let mut saved = Vec::new();
+    core.save(&mut saved).unwrap();
+    saved
+}
+
+/// An application without a state, its member and its callers.
+struct Idle;
+
+#[rustfmt::skip]
+impl ByteApplication for Idle {
+    type Answer = Vec<u8>;
+    fn traits(&mut self) -> Traits { Traits::default() }
+    fn loaded(&mut self, _: u32) {}
+    fn digest(&self) -> io::Result<u64> { unreachable!() }
+    fn apply(&mut self, batch: Batch<'_, Vec<u8>>) -> io::Result<()> {
+        batch.run(|_, _| Ok(b"yes".to_vec())).map(drop)
+    }
+    fn alarm(&mut self) -> io::Result<Option<Time>> { Ok(None) }
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> { Ok(None) }
+    fn save(&self, _: &mut dyn Write) -> io::Result<()> { Ok(()) }
+    fn load(&mut self, _: &mut dyn Read) -> io::Result<()> { Ok(()) }
+    fn as_store(&mut self) -> Option<&mut dyn Store> { None }
+}
+
+#[rustfmt::skip]
+impl CoreHost for Idle {
+    fn now(&self) -> Instant { Instant(0) }
+    fn seed(&self) -> u64 { 0 }
+    fn set_identity(&self) -> Option<SetId> { None }
+    fn set_alarm(&self, _: Alarm) {}
+    fn service(&self) -> Arc<ServiceState> { Arc::default() }
+}
+
+impl Callers<Vec<u8>> for Idle {
+    fn hold(&mut self, _: Done<Vec<u8>>) {}
+    fn release(&mut self) {}
+    fn applied(&mut self, _: Decree) {}
 }
 
 fn numbers(numbers: &[u64]) -> Vec<u8> {

@@ -95,24 +95,49 @@ async fn the_first_key_of_a_set_needs_only_a_majority() {
     assert_eq!(send(&never_heard, "k", "first", "a=2").await.unwrap(), "0");
 }
 
-/// The directory is never changed.
-#[tokio::test(flavor = "multi_thread")]
-async fn kept_request_hashes_open() {
-    let place = Place::new();
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories/request-hashes");
+/// Starts a member on a copy of a kept directory.
+async fn open_kept(name: &str, place: &Place) -> Replicated<Texts> {
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories").join(name);
     std::fs::create_dir(place.0.join("1")).unwrap();
     for file in kept.read_dir().unwrap().map(Result::unwrap) {
         std::fs::copy(file.path(), place.0.join("1").join(file.file_name())).unwrap();
     }
-    let member = start(&place.0, 1, &members(1)).await;
+    start(&place.0, 1, &members(1)).await
+}
+
+async fn send_without_request(
+    member: &Replicated<Texts>,
+    key: &str,
+    command: &str,
+) -> Result<String, WriteError> {
+    let key = bindings::key(member, key.as_bytes(), HOUR).unwrap();
+    bindings::write_keyed(member, key, &command.to_owned(), TEST_TIMEOUT).await
+}
+
+/// [V7-62]
+#[tokio::test(flavor = "multi_thread")]
+async fn kept_command_checksums_open() {
+    let place = Place::new();
+    let member = open_kept("command-checksums", &place).await;
+    for (key, command, answer) in [("saved", r#"["a=2"]"#, r#"1"]"#), ("logged", r#"["a=3"]"#, r#"2"]"#)] {
+        assert_eq!(send(&member, key, "first", r#"["a=9"]"#).await.unwrap(), answer);
+        assert!(matches!(send(&member, key, "second", command).await, Err(WriteError::OtherCommand)));
+        assert_eq!(send_without_request(&member, key, command).await.unwrap(), answer);
+        let other = send_without_request(&member, key, r#"["a=9"]"#).await;
+        assert!(matches!(other, Err(WriteError::OtherCommand)));
+    }
+    assert_eq!(member.read(|texts| texts.0[r#"["a"#].clone()).await.unwrap(), r#"3"]"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kept_request_hashes_open() {
+    let place = Place::new();
+    let member = open_kept("request-hashes", &place).await;
     for (key, command, answer) in [("saved", "a=2", "1"), ("logged", "a=3", "2")] {
         assert_eq!(send(&member, key, "first", "a=9").await.unwrap(), answer);
         let error = send(&member, key, "second", command).await.unwrap_err();
         assert!(error.to_string().contains("first command stands") && error.advice() == Advice::Refused);
-        let without_request = bindings::key(&member, key.as_bytes(), HOUR).unwrap();
-        let command = command.to_owned();
-        let repeat = bindings::write_keyed(&member, without_request, &command, TEST_TIMEOUT);
-        assert_eq!(repeat.await.unwrap(), answer);
+        assert_eq!(send_without_request(&member, key, command).await.unwrap(), answer);
     }
     assert_eq!(send(&member, "plain", "any", "a=1").await.unwrap(), "0");
     assert!(matches!(send(&member, "plain", "any", "a=9").await, Err(WriteError::OtherCommand)));
