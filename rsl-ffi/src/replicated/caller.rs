@@ -157,10 +157,10 @@ async fn run_calls(mut woken: mpsc::UnboundedReceiver<(Kind, Runnable)>, stopwat
         while let Ok((kind, call)) = woken.try_recv() {
             turns.push(kind, call);
         }
-        // Another task of this thread passes the answers to the writes.
-        if turns.run_round(Instant::now, run) {
-            tokio::task::yield_now().await;
-        }
+        turns.run_round(Instant::now, run);
+        // Another task of this thread passes the answers to the writes. Even a short round must yield to it,
+        // because a callback that repeats a refused write has the next call ready at once.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -346,5 +346,34 @@ impl From<ChangeError> for Outcome {
             // added as a non-voting member.
             error => Outcome::failure(RSL_OUTCOME_FAILED, error, false),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn a_call_that_is_ready_again_at_once_lets_the_other_tasks_run() {
+        let runtime = Builder::new_current_thread().build().unwrap();
+        let (woken, calls) = mpsc::unbounded_channel();
+        runtime.spawn(run_calls(calls, Arc::default()));
+        let count_repeats = async {
+            let is_answered = Arc::new(AtomicBool::new(false));
+            let answer = Arc::clone(&is_answered);
+            tokio::spawn(async move { answer.store(true, Ordering::SeqCst) });
+            let mut repeats = 0;
+            while !is_answered.load(Ordering::SeqCst) {
+                repeats += 1;
+                yield_once().await;
+            }
+            repeats
+        };
+        let (call, repeats) =
+            async_task::spawn(count_repeats, move |call| drop(woken.send((Kind::Write, call))));
+        call.schedule();
+        assert_eq!(runtime.block_on(repeats), 1);
     }
 }

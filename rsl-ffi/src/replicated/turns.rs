@@ -94,14 +94,13 @@ impl<Call> Turns<Call> {
         Some((kind, true))
     }
 
-    /// Runs calls for about a turn. Returns true if the round has ended before the calls did, so that the
-    /// thread has been busy for long enough to yield.
-    pub(super) fn run_round(&mut self, now: impl Fn() -> Instant, mut run: impl FnMut(Call)) -> bool {
+    /// Runs calls for about a turn, or until none is left.
+    pub(super) fn run_round(&mut self, now: impl Fn() -> Instant, mut run: impl FnMut(Call)) {
         let mut round = Duration::ZERO;
         for _ in 0..CALLS_PER_ROUND {
-            let Some((kind, do_others_wait)) = self.next() else { return false };
+            let Some((kind, do_others_wait)) = self.next() else { return };
             let queue = self.queue(kind);
-            let Some((_, call)) = queue.calls.pop_front() else { return false };
+            let Some((_, call)) = queue.calls.pop_front() else { return };
             // Writes alone are not timed, because the clock would cost a good part of a quick callback.
             if kind == Kind::Write && !do_others_wait {
                 run(call);
@@ -118,7 +117,6 @@ impl<Call> Turns<Call> {
                 break;
             }
         }
-        true
     }
 }
 
@@ -147,7 +145,9 @@ mod tests {
             let takes = if call.is_uppercase() { write_takes } else { read_takes };
             clock.set(clock.get() + Duration::from_millis(takes));
         };
-        while turns.run_round(|| clock.get(), &mut run) {}
+        while !turns.is_empty() {
+            turns.run_round(|| clock.get(), &mut run);
+        }
         order
     }
 
