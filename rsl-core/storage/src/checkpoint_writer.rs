@@ -128,6 +128,9 @@ impl From<HeaderError> for PublishError {
 const SYNC_INTERVAL: u64 = 1024 * 1024;
 /// A long write is split into parts of this size, so that a sync can begin between them.
 const WRITE_LEN: usize = 256 * 1024;
+/// How many bytes at the end of a growing file may lack a successful sync: those of the running sync, and
+/// those that were written meanwhile.
+pub(super) const MAX_UNCONFIRMED: u64 = 2 * (SYNC_INTERVAL + WRITE_LEN as u64);
 
 /// A temporary checkpoint file in the `Temp` directory. It is deleted on drop, unless it has been given its
 /// final name [HARD-381].

@@ -9,7 +9,9 @@ use std::net::SocketAddrV4;
 use std::path::PathBuf;
 
 use super::checkpoint_reader::read_header;
-use super::checkpoint_writer::{CopyRequest, PublishError, TempFile, begin_copy, finish_copy};
+use super::checkpoint_writer::{
+    CopyRequest, MAX_UNCONFIRMED, PublishError, TempFile, begin_copy, finish_copy,
+};
 use super::directory::Directory;
 use super::disk::{DiskFile, OpenMode};
 use crate::engine::CheckpointInfo;
@@ -172,6 +174,8 @@ impl Directory {
         if !own_preamble.ends_with(&source_checksum) {
             return Err(mismatch());
         }
+        // The last attempt may have been killed before it learned that a sync had failed [HARD-63].
+        file.rewrite(position.saturating_sub(MAX_UNCONFIRMED))?;
         Ok((TempFile::resumable(self, path, file), header, position))
     }
 }

@@ -90,3 +90,23 @@ fn a_copy_is_not_continued_after_a_failed_sync() {
         assert_eq!(directory.partial_copy().is_some(), is_kept);
     }
 }
+
+/// The process is killed before it learns of the failure, so the next one finds the bytes in the cache
+/// [XFER-55] [HARD-63].
+#[test]
+fn a_resumed_copy_does_not_trust_the_last_syncs_of_a_killed_one() {
+    let (file, request) = source_file();
+    let disk = disk();
+    let directory = open(&disk);
+    directory.copy_resumably(SOURCE, request, &mut &file[..MIB]).unwrap_err();
+    let partial = disk.open(&root().join("Temp/Copy-127.0.0.1-4001.tmp"), OpenMode::Write).unwrap();
+    partial.sync().unwrap();
+    partial.write_at(MIB as u64, &file[MIB..3 * MIB]).unwrap();
+    disk.set_broken(true);
+    partial.sync().unwrap_err();
+    disk.set_broken(false);
+
+    let (preamble, _) = crate::continuation(&*partial, directory.partial_copy().unwrap().offset).unwrap();
+    directory.copy_resumably(SOURCE, request, &mut preamble.as_slice().chain(&file[3 * MIB..])).unwrap();
+    assert!(disk.after_power_failure(|_, _| 0).get(&path("9.codex")) == Some(file));
+}
