@@ -16,7 +16,7 @@
 
 namespace rsl {
 
-// Why a call has failed. Up to KeysFull these are the RSL_OUTCOME codes of rsl_replicated_c.h, which explains them.
+// Why a call has failed. Up to Cancelled these are the RSL_OUTCOME codes of rsl_replicated_c.h, which explains them.
 enum class Code {
     NotLeader = RSL_OUTCOME_NOT_LEADER,
     NotTaken = RSL_OUTCOME_NOT_TAKEN,
@@ -33,6 +33,7 @@ enum class Code {
     Failed = RSL_OUTCOME_FAILED,
     OtherCommand = RSL_OUTCOME_OTHER_COMMAND,
     KeysFull = RSL_OUTCOME_KEYS_FULL,
+    MaybeOtherCommand = RSL_OUTCOME_MAYBE_OTHER_COMMAND,
     Cancelled = RSL_OUTCOME_CANCELLED,  // The wait has ended by a Cancellation. A call with an effect continues.
     Stale = 101,  // For read_recent, this member has no state or has not been current within the age.
     WrongSetting = RSL_E_CONFIG,  // The text names the setting as it was written.

@@ -80,7 +80,8 @@ public:
     // Replicates a command, and completes with its answer when this member has applied it. It works at any member, waits through
     // elections, and is applied once at most. After a failure, Error::is_not_executed says whether a repeat is harmless.
     Call<Answer> write(const Command& command, Timeout timeout = std::chrono::seconds(30)) const { return submit(command, 0, {}, timeout); }
-    // Like write, and repeats the request while its outcome is unknown. A later call with the same id gets the first answer.
+    // Like write, and repeats the request while its outcome is unknown. A later call with the same id gets the first answer
+    // if its command has the same bytes, and otherwise OtherCommand or MaybeOtherCommand.
     Call<Answer> write_once(RequestId id, const Command& command, Timeout timeout = std::chrono::seconds(30)) const {
         return submit(command, RSL_WRITE_ONCE, id, timeout);
     }

@@ -52,6 +52,9 @@ public enum Failure
     /// <summary>The set has no room for another idempotency key until earlier ones end. See the setting KeyMemory.</summary>
     KeysFull = 15,
 
+    /// <summary>The number was used before, and the set cannot tell whether for this command or for another. Do not retry, but read the state.</summary>
+    MaybeOtherCommand = 16,
+
     /// <summary>A setting is missing or wrong. The message has its name as it was written.</summary>
     WrongSetting = 100,
 

@@ -35,7 +35,7 @@ public static class ReplicatedExtensions
         CancellationToken cancellationToken = default) =>
         WriteCall<TCommand, TAnswer>.Start(member.Replica, command, options, cancellationToken);
 
-    /// <summary>Replicates a command exactly once. A repeat with the same id, at any member, gets the first answer.</summary>
+    /// <summary>Replicates a command exactly once. A repeat with the same id and command, at any member, gets the first answer.</summary>
     /// <exception cref="ReplicatedException">There is no answer. A repeat with the same id is always harmless.</exception>
     /// <exception cref="WriteCanceledException">The token has ended the wait. The command may be applied all the same.</exception>
     public static ValueTask<TAnswer> WriteOnceAsync<TCommand, TAnswer>(

@@ -68,6 +68,13 @@ pub enum WriteError {
         "the number or the key of the request was used for another command, and that first command stands"
     )]
     OtherCommand,
+    /// The request number was already used, and the set cannot tell whether for this command or for another.
+    /// This call has executed nothing, and the first command stands. Do not retry, but read the state.
+    #[error(
+        "the outcome is unknown: the number of the request was used before, and the set cannot tell whether for this command \
+         or for another"
+    )]
+    MaybeOtherCommand,
     /// The set has no room for another idempotency key until earlier keys expire. Nothing was executed.
     #[error("the table of idempotency keys is full: raise key_memory, or shorten the retention")]
     KeysFull,
@@ -125,6 +132,7 @@ impl WriteError {
         match why {
             NoAnswer::Outdated => WriteError::Outdated,
             NoAnswer::OtherCommand => WriteError::OtherCommand,
+            NoAnswer::MaybeOtherCommand => WriteError::MaybeOtherCommand,
             NoAnswer::KeysFull => WriteError::KeysFull,
             NoAnswer::KeyExpired => WriteError::KeyExpired,
             NoAnswer::Lost => WriteError::AnswerLost,
@@ -140,6 +148,7 @@ impl WriteError {
             WriteError::Unknown(_)
                 | WriteError::Outdated
                 | WriteError::AnswerLost
+                | WriteError::MaybeOtherCommand
                 | WriteError::KeyExpired
                 | WriteError::Forgotten { .. }
         )

@@ -163,9 +163,10 @@ impl<A: Replicable> Replicated<A> {
     /// Once the last row applies, a new client with a low number gets that error too, because the set cannot
     /// distinguish it from a forgotten client. The error names the number to exceed.
     ///
-    /// A repeat must have the same command, or it gets [`WriteError::OtherCommand`]. The set compares the
-    /// encoded forms. In JSON it ignores all order, and fields that are zero, empty or `null`. Any other
-    /// codec must give equal bytes for equal commands.
+    /// A repeat gets the answer only if its command is encoded as the first one was, apart from the order of
+    /// the fields in a JSON object. Otherwise it gets [`WriteError::OtherCommand`], or
+    /// [`WriteError::MaybeOtherCommand`] if it may be another encoding of the same command. It also gets that
+    /// error if a checkpoint had no room for the first command's hash, which begins at 5,000 clients.
     ///
     /// # Errors
     /// Like [`write`](Self::write), and the errors in the table above.

@@ -306,6 +306,7 @@ impl From<WriteError> for Outcome {
             WriteError::Unknown(_) | WriteError::KeyExpired => RSL_OUTCOME_UNKNOWN,
             WriteError::Outdated => RSL_OUTCOME_OUTDATED,
             WriteError::OtherCommand => RSL_OUTCOME_OTHER_COMMAND,
+            WriteError::MaybeOtherCommand => RSL_OUTCOME_MAYBE_OTHER_COMMAND,
             WriteError::AnswerLost => RSL_OUTCOME_ANSWER_LOST,
             WriteError::Forgotten { .. } => RSL_OUTCOME_FORGOTTEN,
             _ => RSL_OUTCOME_FAILED,

@@ -48,6 +48,9 @@ pub const RSL_OUTCOME_FAILED: i32 = 13;
 pub const RSL_OUTCOME_OTHER_COMMAND: i32 = 14;
 /// The set has no room for another idempotency key until earlier keys expire.
 pub const RSL_OUTCOME_KEYS_FULL: i32 = 15;
+/// The request number was already used, and the set cannot tell whether for this command or for another. The
+/// first command stands. Do not retry, but read the state.
+pub const RSL_OUTCOME_MAYBE_OTHER_COMMAND: i32 = 16;
 /// The call was cancelled with `rsl_cancel_wait`.
 pub const RSL_OUTCOME_CANCELLED: i32 = 100;
 
@@ -257,8 +260,8 @@ pub struct rsl_application {
     /// Otherwise it is 0.
     pub digest_scheme: u32,
     /// Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash
-    /// set. The library then ignores the order when it checks that a repeated request has the same command.
-    /// JSON commands do not need this.
+    /// set. A repeat of a request number with another order then gets RSL_OUTCOME_MAYBE_OTHER_COMMAND, and
+    /// not RSL_OUTCOME_OTHER_COMMAND. JSON commands do not need this.
     pub has_unordered_commands: u32,
     /// The version of the service that has last changed the digest on purpose, or 0. The build ignores the
     /// digests of lower versions.

@@ -220,7 +220,9 @@ pub(super) fn duplicate_outcome<T: Answer>(
 ) -> Option<Result<T, NoAnswer>> {
     match clients.find(id.client, id.number) {
         Known::New => None,
-        Known::Answered(_) if clients.has_other_command(id, fingerprint) => Some(Err(NoAnswer::OtherCommand)),
+        Known::Answered(_) if let Err(refusal) = clients.check_repeat(id.client, fingerprint) => {
+            Some(Err(refusal))
+        }
         Known::Answered(answer) => {
             Some(answer.and_then(|answer| T::decode(answer).ok()).ok_or(NoAnswer::Lost))
         }

@@ -54,7 +54,7 @@ struct Client {
     /// dropped.
     answer: Option<Box<[u8]>>,
     /// The fingerprint of the last request's command. `None` if this client's entry was saved by an earlier
-    /// release.
+    /// release, or into a checkpoint that had no room for it.
     fingerprint: Option<Fingerprint>,
     /// The value of the counter `Clients::requests` at the client's last request. It orders the clients by
     /// last use.
@@ -172,10 +172,14 @@ impl Clients {
         }
     }
 
-    /// Whether the client is known to have used this request number for a different command [V7-61].
-    pub(crate) fn has_other_command(&self, id: RequestId, fingerprint: Fingerprint) -> bool {
-        let known = self.clients.get(&id.client).filter(|known| known.number == id.number);
-        known.and_then(|known| known.fingerprint).is_some_and(|known| known.contradicts(fingerprint))
+    /// Checks that a request with the client's last number has the same command as the first one. Only equal
+    /// stored hashes show that. The other hashes merely choose the error [V7-61].
+    pub(crate) fn check_repeat(&self, client: u64, repeat: Fingerprint) -> Result<(), NoAnswer> {
+        match self.clients.get(&client).and_then(|known| known.fingerprint) {
+            Some(first) if first.stored == repeat.stored => Ok(()),
+            Some(first) if first.contradicts(repeat) => Err(NoAnswer::OtherCommand),
+            Some(_) | None => Err(NoAnswer::MaybeOtherCommand),
+        }
     }
 
     /// Sets the fingerprint of the client's last request.
@@ -457,6 +461,8 @@ pub enum NoAnswer {
     Lost,
     /// The request number or idempotency key was already used for a different command.
     OtherCommand,
+    /// The request number was already used, and nothing shows whether for this command or for another.
+    MaybeOtherCommand,
     /// The idempotency key is new, and the table of keys is full.
     KeysFull,
     /// The request is older than the retention period of its idempotency key, so it may be a duplicate.

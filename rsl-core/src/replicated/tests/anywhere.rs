@@ -80,6 +80,24 @@ async fn another_command_under_a_used_number_is_refused() {
     }
 }
 
+/// A checkpoint keeps only one hash, which may also differ between two forms of such a command [V7-61].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_used_number_gets_no_answer_where_nobody_can_tell_the_commands_apart() {
+    let (mut set, id) = (TestSet::start(1, Texts::default).await, RequestId { client: 1, number: 1 });
+    let [first, other] = [5, 900].map(|amount| format!(r#"{{"pay=":{amount},"urgent":false}}"#));
+    set.member(0).write_once_anywhere(id, &first, TEST_TIMEOUT).await.unwrap();
+    set.member(0).checkpoint().await.unwrap();
+    set.restart(0).await;
+    let member = set.member(set.leader().await);
+    for refused in
+        [member.write_once_anywhere(id, &other, TEST_TIMEOUT).await, member.write_once(id, &other).await]
+    {
+        assert!(matches!(refused, Err(WriteError::MaybeOtherCommand)), "{refused:?}");
+        assert_eq!(refused.unwrap_err().advice(), Advice::Unknown);
+    }
+    assert_eq!(member.write_once(id, &first).await.unwrap(), "");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_has_each_command_once_until_its_reader_falls_behind() {
     let set = TestSet::start(3, Texts::default).await.with(|settings| settings.stream_memory(8 << 10)).await;

@@ -68,7 +68,6 @@ fn the_first_layout_is_read_and_written() {
 /// [V7-61]
 #[test]
 fn a_checkpoint_has_as_many_fingerprints_as_fit() {
-    let first = |client| RequestId { client, number: 1 };
     for (count, kept) in [(3, 3), (MAX_CLIENTS as u64 - 2, 2)] {
         let mut clients = Clients::default();
         for client in 0..count {
@@ -76,10 +75,13 @@ fn a_checkpoint_has_as_many_fingerprints_as_fit() {
             clients.set_fingerprint(client, Some(client.into()));
         }
         let loaded = Clients::load(&mut &saved(&clients)[..]).unwrap().0;
-        let refusing = (0..count).filter(|client| loaded.has_other_command(first(*client), u64::MAX.into()));
-        assert!(refusing.eq(count - kept..count));
         for client in 0..count {
-            assert!(!loaded.has_other_command(first(client), client.into()));
+            let same_and_other = [client, u64::MAX].map(|hash| loaded.check_repeat(client, hash.into()));
+            if client < count - kept {
+                assert_eq!(same_and_other, [Err(NoAnswer::MaybeOtherCommand); 2]);
+            } else {
+                assert_eq!(same_and_other, [Ok(()), Err(NoAnswer::OtherCommand)]);
+            }
             assert_eq!(loaded.find(client, 1), Known::Answered(Some(&[7; 8])));
         }
     }
@@ -88,6 +90,29 @@ fn a_checkpoint_has_as_many_fingerprints_as_fit() {
     clients.set_fingerprint(7, Some(9.into()));
     let records = [2, 7, 3, 8, 9, 7, 3, 3].map(u64::to_le_bytes);
     assert_eq!(saved(&clients), [b"RSLAPP01", records.as_flattened(), b"yes"].concat());
+}
+
+/// [V7-61]
+#[test]
+fn only_equal_stored_hashes_pass_as_a_repeat() {
+    const OTHER: Result<(), NoAnswer> = Err(NoAnswer::OtherCommand);
+    const MAYBE: Result<(), NoAnswer> = Err(NoAnswer::MaybeOtherCommand);
+    // The results while the first command is known, and after a load.
+    for (first, repeat, results) in [
+        (r#"{"a":5,"b":false}"#, r#"{"b":false,"a":5}"#, [Ok(()), Ok(())]),
+        (r#"{"a":5}"#, r#"{"a":900}"#, [OTHER, OTHER]),
+        (r#"{"a":5,"b":false}"#, r#"{"a":900,"b":false}"#, [OTHER, MAYBE]),
+        (r#"{"from,to":["x","y"]}"#, r#"{"from,to":["y","x"]}"#, [MAYBE, MAYBE]),
+        (r#"{"a":5}"#, r#"{"a":5,"b":null}"#, [MAYBE, MAYBE]),
+        (r#"{"a":5}"#, r#"{"a":5,"times":3}"#, [MAYBE, OTHER]),
+    ] {
+        let mut clients = Clients::default();
+        clients.answered(7, 1, Some(b"paid".to_vec()));
+        clients.set_fingerprint(7, Some(Fingerprint::of(first.as_bytes())));
+        let loaded = Clients::load(&mut &saved(&clients)[..]).unwrap().0;
+        let check = |clients: Clients| clients.check_repeat(7, Fingerprint::of(repeat.as_bytes()));
+        assert_eq!([clients, loaded].map(check), results, "{first} {repeat}");
+    }
 }
 
 /// A key without the hash of a request has the shorter form [V7-62].
