@@ -35,7 +35,7 @@ enum class Code {
     KeysFull = RSL_OUTCOME_KEYS_FULL,
     MaybeOtherCommand = RSL_OUTCOME_MAYBE_OTHER_COMMAND,
     Cancelled = RSL_OUTCOME_CANCELLED,  // The wait has ended by a Cancellation. A call with an effect continues.
-    Stale = 101,  // For read_recent, this member has no state or has not been current within the age.
+    Stale = 101,  // This member has no state of the set, or for read_recent none that is recent enough.
     WrongSetting = RSL_E_CONFIG,  // The text names the setting as it was written.
     Reentrant = RSL_E_REENTRANT,  // A callback has made a call that could wait for that callback.
     Exception = RSL_E_CALLBACK,   // The function of a read has thrown, or a command of the stream cannot be decoded.

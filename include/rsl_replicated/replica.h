@@ -130,7 +130,8 @@ public:
     template <class Read> Result<detail::ReadResult<State, Read>> read_recent(Timeout max_age, Read function) const {
         return read_here(function, [&](auto call, void* ctx) { return rsl_replica_read_recent(handle(), detail::limit_of(max_age), call, ctx); });
     }
-    // Like read_recent, with whatever state this member has. That may be of any age, or the empty state of a member with a new disk.
+    // Like read_recent, with a state of any age. It gives Stale if this member's state is missing, as on a new disk, half applied, or known
+    // to differ from that of the set.
     template <class Read> Result<detail::ReadResult<State, Read>> read_local(Read function) const {
         return read_here(function, [&](auto call, void* ctx) { return rsl_replica_read_local(handle(), call, ctx); });
     }

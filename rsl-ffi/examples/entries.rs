@@ -157,7 +157,7 @@ where
             member.write_anywhere(&command, Duration::from_secs(100)).await?
         }
         ("read", _) => member.read(|_| 0).await?,
-        ("digest", _) => member.read_local(time_digest)?,
+        ("digest", _) => member.read_local(time_digest)??,
         ("run", _) => member.watch().borrow().run,
         ("lead", [id]) => {
             member.transfer_leadership_to(id.parse()?).await.then_some(0).ok_or("it does not lead")?

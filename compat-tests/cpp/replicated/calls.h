@@ -166,6 +166,7 @@ inline void repeat_write(const Replica& bank, int& left) {
 
 // Everyday mistakes end in an error, and not in a hang or a crash.
 inline void mistakes() {
+    FAILS(Stale, "no state of the set", Replica::start(founder(1, 3, "alone")).value().read_local(total_of));
     const Replica bank = Replica::start(founder(1, 1)).value();
     CHECK(bank.write_once({1, 1}, add(1)).get().value == 1);
     CHECK(FAILS(OtherCommand, "another command", bank.write_once({1, 1}, add(2))).advice() == rsl::Advice::Refused);

@@ -58,7 +58,7 @@ public enum Failure
     /// <summary>A setting is missing or wrong. The message has its name as it was written.</summary>
     WrongSetting = 100,
 
-    /// <summary>For ReadRecent, this member has no state or has not been current within the age.</summary>
+    /// <summary>This member has no state of the set, or for ReadRecent none that is recent enough.</summary>
     Stale = 101,
 }
 

@@ -96,9 +96,10 @@ public interface IReplicated<out TState> : IReplicated
     /// <remarks>It has a body so that a program's own implementation of this interface, such as a test double, needs none.</remarks>
     T ReadRecent<T>(TimeSpan maxAge, Func<TState, T> read) => throw new NotSupportedException();
 
-    /// <summary>
-    /// Like <see cref="ReadRecent"/>, with whatever state this member has. That may be of any age, or the empty state of a member with a new disk.
-    /// </summary>
+    /// <summary>Like <see cref="ReadRecent"/>, with a state of any age.</summary>
+    /// <exception cref="ReplicatedException">
+    /// <see cref="Failure.Stale"/>: this member's state is missing, as on a new disk, half applied, or known to differ from that of the set.
+    /// </exception>
     T ReadLocal<T>(Func<TState, T> read);
 
     /// <summary>Reads like <see cref="ReadAsync"/>, and also returns the position from which StreamAsync continues that state.</summary>

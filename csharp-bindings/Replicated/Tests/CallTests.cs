@@ -5,6 +5,17 @@ namespace Tests;
 static class CallTests
 {
     [Test]
+    static async Task ANewDiskHasNoStateToRead()
+    {
+        await using var set = await TestSet.StartAsync<Bank>(3);
+        await set[0].WriteAsync(new Deposit(7));
+        await set.StopAsync(0);
+        await set.StopAsync(1);
+        await set.WipeAsync(2);
+        Equal(Advice.Retry, (await Fails(Failure.Stale, () => Task.FromResult(set[2].ReadLocal(bank => bank.Total)))).Advice);
+    }
+
+    [Test]
     static async Task EveryMemberWritesAndReads()
     {
         await using var set = await TestSet.StartAsync<Bank>(3);

@@ -112,7 +112,7 @@ async fn answer<A: Replicable<Command = String>>(
     let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
     Ok(match command {
         "status" => {
-            let state = member.read_local(chain);
+            let state = rsl_core::replicated::bindings::read_unchecked(member, chain);
             json!({
                 "isPrimary": member.is_leader(),
                 "recovered": true,

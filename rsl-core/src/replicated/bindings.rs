@@ -160,6 +160,11 @@ pub async fn read<A: Replicable, R>(
     member.read_state(|state| (read(&state.application().0), state.next_position())).await
 }
 
+/// Reads the application's object, even if it holds no state of the set.
+pub fn read_unchecked<A: Replicable, R>(member: &Replicated<A>, read: impl FnOnce(&A) -> R) -> R {
+    member.read_unchecked(read)
+}
+
 /// Checks whether the member has room for a write with commands of these lengths, before a binding copies
 /// them. The write must end with the error, because the metrics have counted it.
 ///

@@ -178,8 +178,9 @@ pub enum ReadError {
     /// The replica has ended.
     #[error("the replica has ended")]
     Stopped,
-    /// This member has no state, or its state may be older than the given maximum age.
-    #[error("this member has no state, or is not known to have been current within that age")]
+    /// This member's state is missing, half applied or known to be wrong. For `read_recent`, it may also be
+    /// older than the given maximum age.
+    #[error("this member has no state of the set, or none that is known to be recent enough")]
     Stale,
 }
 

@@ -9,7 +9,7 @@
 //! *demand*, which shortens the interval. A member without a recent confirmation is *cut off*.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -33,6 +33,8 @@ const DEMAND_LIFETIME: Duration = Duration::from_secs(60);
 pub(super) struct Freshness {
     tracker: Mutex<Tracker>,
     is_cut_off: AtomicBool,
+    /// The latest run in which any consistent read has succeeded.
+    confirmed_run: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -100,6 +102,7 @@ impl Freshness {
     /// Records that a consistent read has succeeded. `begun` is its start time, and `run` is how many times
     /// the state had been loaded (`Progress::run`).
     pub(super) fn confirm(&self, run: u64, begun: Instant) {
+        self.confirm_run(run);
         let tracker = &mut *self.tracker.lock();
         tracker.confirmed = tracker.confirmed.max(Some(Confirmation { run, begun }));
         // A read that has taken too long does not show that the member is current now.
@@ -108,6 +111,19 @@ impl Freshness {
         {
             self.is_cut_off.store(false, Ordering::SeqCst);
         }
+    }
+
+    /// Like [`confirm`](Self::confirm), for a read whose start time is not known. It takes no lock.
+    #[inline]
+    pub(super) fn confirm_run(&self, run: u64) {
+        if !self.was_ever_confirmed(run) {
+            self.confirmed_run.fetch_max(run, Ordering::SeqCst);
+        }
+    }
+
+    #[inline]
+    pub(super) fn was_ever_confirmed(&self, run: u64) -> bool {
+        self.confirmed_run.load(Ordering::SeqCst) >= run
     }
 
     /// If the state was confirmed as up to date within the last `age`, returns how many times it had been

@@ -41,7 +41,7 @@ impl<A: Replicable> Replicated<A> {
     /// the copy.
     pub(crate) fn save_and_load<R>(&self, empty: &mut A, view: impl Fn(&A) -> R) -> io::Result<[R; 2]> {
         let mut bytes = Vec::new();
-        let before = self.read_local(|state| {
+        let before = self.read_unchecked(|state| {
             match state.take_snapshot()? {
                 Some(snapshot) => snapshot(&mut bytes)?,
                 None => state.write_state(&mut bytes)?,

@@ -204,8 +204,8 @@ impl Run {
                 for id in &ids {
                     let member = set.get(*id);
                     set.kill(*id).await;
-                    has_lost |=
-                        member.read_local(Sums::store) != *DiskStore::open(set.store_file(*id)).sums();
+                    has_lost |= rsl_core::replicated::bindings::read_unchecked(&member, Sums::store)
+                        != *DiskStore::open(set.store_file(*id)).sums();
                 }
                 for id in ids {
                     set.run(id).await;

@@ -294,17 +294,21 @@ pub unsafe extern "C" fn rsl_replica_read_recent(
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
         let (member, _) = replica.running(Inside::Completion)?;
         let max_age = Duration::from_millis(max_age_ms.into());
-        match member.read_recent(max_age, |foreign| call_reader(read, Opaque::new(ctx), foreign)) {
-            Ok(result) => result.map_err(super::replica::failed),
-            Err(error @ ReadError::Stale) => Err(Fail::new(RSL_FAST_READ_STALE, error.to_string())),
-            Err(error) => Err(Fail::new(RSL_E_STATE, error.to_string())),
-        }
+        let result = member.read_recent(max_age, |foreign| call_reader(read, Opaque::new(ctx), foreign));
+        result.map_err(refused_read)?.map_err(super::replica::failed)
     })
 }
 
-/// Passes this member's current state to the callback `read`, and then returns. The state may be of any age,
-/// or the empty state of a member with a new disk. The call blocks while a batch is applied. No callback that
-/// receives a state may call this function.
+fn refused_read(error: ReadError) -> Fail {
+    let status = if error == ReadError::Stale { RSL_FAST_READ_STALE } else { RSL_E_STATE };
+    Fail::new(status, error.to_string())
+}
+
+/// Passes this member's current state to the callback `read`, and then returns. The state may be of any age.
+/// The call returns RSL_FAST_READ_STALE if the state is missing, half applied, or known to differ from that
+/// of the set. On a new directory it is missing until the member has applied an entry, or has been confirmed
+/// as up to date. The call blocks while a batch is applied. No callback that receives a state may call this
+/// function.
 ///
 /// # Safety
 /// All pointers follow the rules of the header.
@@ -318,7 +322,7 @@ pub unsafe extern "C" fn rsl_replica_read_local(
         let read = read.ok_or_else(|| Fail::argument("read: is NULL"))?;
         let (member, _) = replica.running(Inside::Completion)?;
         let result = member.read_local(|foreign| call_reader(read, Opaque::new(ctx), foreign));
-        result.map_err(super::replica::failed)
+        result.map_err(refused_read)?.map_err(super::replica::failed)
     })
 }
 

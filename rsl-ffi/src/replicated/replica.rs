@@ -124,7 +124,7 @@ fn start(settings: Settings, table: &Arc<Table>) -> Result<Running, Fail> {
             error => failed(error),
         })?;
     // A callback may have failed during the load. Its error is stored in place of the state.
-    member.read_local(|loaded| loaded.state().map_err(failed))?;
+    bindings::read_unchecked(&member, |loaded| loaded.state().map_err(failed))?;
     Ok((member, caller))
 }
 

@@ -23,7 +23,7 @@ async fn a_job_outlives_its_worker_and_the_leader() {
     let (mut now, mut changes) = set.member(other).follow(jobs).await.unwrap();
     while now[0].0 == first {
         assert!(changes.next().await.unwrap().command.is_none());
-        now = set.member(other).read_local(jobs);
+        now = set.member(other).read_local(jobs).unwrap();
     }
     assert_eq!(set.write(&Command::Finish(now[0].0)).await, Answer::LeaseOver);
     let Answer::Taken(job) = set.write(&Command::Take { millis: 600_000 }).await else { panic!("no job") };

@@ -27,6 +27,7 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// The loaded application, together with the library's metadata about its state.
 pub struct State<A> {
     pub(super) application: A,
+    /// 0 unless the last load of this object has succeeded.
     pub(super) run: u64,
     /// The last decree whose commands the state contains.
     pub(super) decree: Decree,
@@ -88,6 +89,11 @@ impl<A: ByteApplication> State<A> {
     /// A number that changes whenever the replica restarts. While it stays the same, the state only advances.
     pub const fn run(&self) -> u64 {
         self.run
+    }
+
+    /// Whether a load has made this state. It has not before the first one, or after one that has failed.
+    pub const fn is_loaded(&self) -> bool {
+        self.run != 0
     }
 
     /// Read access to the application.
@@ -221,6 +227,8 @@ impl<A: ByteApplication> State<A> {
     ) -> io::Result<Clients> {
         let mut clients = Clients::default();
         let application = &mut self.application;
+        // A store is loaded in place, so a failure leaves a half of it behind.
+        self.run = 0;
         self.decree = position.decree;
         if let Some(from) = from {
             (self.rules, clients, self.time) = load_head_as(own_version, from)?;

@@ -67,6 +67,10 @@ pub struct NodeState {
     pub(crate) history: Arc<Mutex<History>>,
     /// True if the replica has stopped because it has diverged from a majority of the members.
     pub(crate) differs: AtomicBool,
+    /// True while a restart in place may still show the unusable state of the run before it.
+    pub(crate) has_inherited_flaw: AtomicBool,
+    /// True if the replica has started from a directory that has voted, and is not known to have lost data.
+    pub(crate) has_history: AtomicBool,
     allows_saving: AtomicBool,
     /// Why the application cannot continue.
     failure: OnceLock<String>,
@@ -90,6 +94,8 @@ impl NodeState {
             features: Mutex::default(),
             history: Arc::default(),
             differs: AtomicBool::new(false),
+            has_inherited_flaw: AtomicBool::new(false),
+            has_history: AtomicBool::new(false),
             allows_saving: AtomicBool::new(true),
             failure: OnceLock::new(),
         }
@@ -121,6 +127,22 @@ impl NodeState {
     /// Whether the replica has stopped because it has diverged from a majority of the members [V7-47].
     pub fn differs(&self) -> bool {
         self.differs.load(Ordering::Relaxed)
+    }
+
+    /// Whether the application's state is missing, or is known not to be one of the set.
+    pub fn has_flawed_state(&self) -> bool {
+        // A start clears this flag after it has published its own findings, so it is read first.
+        self.has_inherited_flaw.load(Ordering::SeqCst) || !self.progress.has_usable_state() || self.differs()
+    }
+
+    /// Begins a restart in place. Readers see the state of the `previous` run until another one is loaded.
+    pub fn inherit_from(&self, previous: &NodeState) {
+        self.has_inherited_flaw.store(previous.has_flawed_state(), Ordering::SeqCst);
+    }
+
+    /// Whether the replica has started from a history of the set. If not, its empty state stands for nothing.
+    pub fn has_history(&self) -> bool {
+        self.has_history.load(Ordering::SeqCst)
     }
 
     /// Returns whether other members can copy this replica's live state.

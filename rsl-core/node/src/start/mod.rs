@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 pub use errors::{OtherMember, StartError};
 
@@ -22,7 +23,7 @@ use crate::files::{FileSettings, Files, Timer};
 use crate::shared::NodeState;
 use rsl_core_protocol::engine::{FoundingSigns, Recovered};
 use rsl_core_protocol::format::{DirectoryRecord, JournalKey, JournalMark, Progress, REPAIRS_FILE, Repairs};
-use rsl_core_protocol::types::{Configuration, MemberSet, Node, ProtocolVersion};
+use rsl_core_protocol::types::{Ballot, Configuration, MemberSet, Node, ProtocolVersion};
 use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::{
     Directory, DirectoryError, Disk, EarlierRuns, IdentityAtStart, LockError, LogWriter, Note, Provenance,
@@ -361,6 +362,7 @@ impl NodeState {
         let is_refuted =
             !progress.lacks_state() && self.service.verdict().is_some_and(|verdict| verdict.stops);
         progress.set_refuted(is_refuted);
+        self.has_inherited_flaw.store(false, Ordering::SeqCst);
 
         progress.set_executed(recovered.executed);
         progress.set_finished(recovered.executed);
@@ -368,6 +370,8 @@ impl NodeState {
         progress.set_version(version);
         // A directory that may have lost data does not know its promise.
         let may_have_lost_data = recovered.relearn.is_some();
+        let has_voted = recovered.accepted.ballot() != Ballot::EMPTY;
+        self.has_history.store(has_voted && !may_have_lost_data, Ordering::SeqCst);
         *self.stored.promised.lock() = if may_have_lost_data { None } else { Some(recovered.promised) };
         *self.configuration.lock() = recovered.state_configuration.clone();
     }

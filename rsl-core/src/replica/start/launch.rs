@@ -134,6 +134,7 @@ impl Reload for Launcher {
         let mut next = previous.next_run(&self.setup);
         let payload = previous.vote_payload.load(Ordering::Relaxed);
         next.vote_payload.store(payload, Ordering::Relaxed);
+        next.inherit_from(previous);
         next.last_stop = Some(reason.clone());
         let next = Arc::new(next);
         next.mailbox.event(Event::Command(Command::SetVotePayload(payload)));

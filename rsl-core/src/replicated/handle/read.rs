@@ -13,6 +13,7 @@ use crate::replicated::calls::with_deadline;
 use crate::replicated::machine::Machine;
 use crate::replicated::state::State;
 use crate::replicated::{ReadError, Replicable};
+use crate::types::Decree;
 
 /// The pause between two reads of `ready`. A read fails without waiting if the member's state contradicts the
 /// log.
@@ -39,7 +40,7 @@ impl<A: Replicable> Replicated<A> {
         let mut until = None;
         'confirm: loop {
             let confirmed_run = self.catch_up(&mut until).await?;
-            let Machine { core, turnstile, .. } = &*self.inner.machine;
+            let Machine { core, turnstile, freshness, .. } = &*self.inner.machine;
             // While a woken read holds its ticket, the execution thread leaves the lock to it.
             let mut ticket = None;
             loop {
@@ -62,7 +63,10 @@ impl<A: Replicable> Replicated<A> {
                         Some(state) if state.run() != confirmed_run => continue 'confirm,
                         // A failed batch has left the state half changed, and the replica stops.
                         Some(state) if state.is_torn() => return Err(ReadError::Stopped),
-                        Some(state) => return Ok(read(&state)),
+                        Some(state) => {
+                            freshness.confirm_run(confirmed_run);
+                            return Ok(read(&state));
+                        }
                         // The lock is still taken, so do not hold up the execution thread.
                         None => drop(ticket.take()),
                     }
@@ -102,7 +106,7 @@ impl<A: Replicable> Replicated<A> {
         };
 
         // Loading may keep the state locked for a long time, so check before taking the lock.
-        let is_usable = || replica.shared().progress.has_usable_state();
+        let is_usable = || !replica.shared().has_flawed_state();
         if !is_usable() {
             return Err(ReadError::Stale);
         }
@@ -116,12 +120,32 @@ impl<A: Replicable> Replicated<A> {
         Ok(read(&state.application().0))
     }
 
-    /// Reads whatever state this member has. The state may be arbitrarily stale, and even older than the
-    /// state that an earlier call saw. It may also be **empty**, if the member has a new disk or has failed
-    /// to load a state. To answer a client, use [`read_recent`](Self::read_recent). The call blocks its
-    /// thread while a batch is applied. With `prove_checkpoints` off, it also blocks while a copy of the
-    /// state is loaded.
-    pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> R {
+    /// Reads a state of the set without contacting other members. The state may be of any age, and even older
+    /// than the state that an earlier call saw. The call blocks its thread while a batch is applied. With
+    /// `prove_checkpoints` off, it also blocks while a copy of the state is loaded.
+    ///
+    /// # Errors
+    /// [`ReadError::Stale`] when this member's state is missing, half applied, or known to differ from that
+    /// of the set. On a new directory it is missing until the member has applied an entry, or has been
+    /// confirmed as up to date.
+    pub fn read_local<R>(&self, read: impl FnOnce(&A) -> R) -> Result<R, ReadError> {
+        let state = self.inner.machine.core.state();
+        if self.is_state_of_set(&state) { Ok(read(&state.application().0)) } else { Err(ReadError::Stale) }
+    }
+
+    /// Whether the set has had this state at some time, as far as this member knows [V7-70].
+    fn is_state_of_set(&self, state: &State<A>) -> bool {
+        let Inner { replica, machine, .. } = &*self.inner;
+        let node = replica.shared();
+        // A new disk has the same empty object as a new set.
+        let stands_for_set = state.decree() > Decree::ZERO
+            || node.has_history()
+            || machine.freshness.was_ever_confirmed(state.run());
+        stands_for_set && state.is_loaded() && !state.is_torn() && !node.has_flawed_state()
+    }
+
+    /// Reads the application's object, whatever it holds.
+    pub(crate) fn read_unchecked<R>(&self, read: impl FnOnce(&A) -> R) -> R {
         read(&self.inner.machine.core.state().application().0)
     }
 

@@ -11,7 +11,7 @@ async fn each_member_answers_its_writes_and_has_them() {
         let (member, id) = (set.member(round % 3), RequestId { client: 1, number: round as u64 });
         let old = member.write_once_anywhere(id, &format!("a={round}"), TEST_TIMEOUT).await.unwrap();
         assert_eq!(old, if round == 1 { String::new() } else { (round - 1).to_string() });
-        assert_eq!(member.read_local(|texts| texts.0["a"].clone()), round.to_string());
+        assert_eq!(member.read_local(|texts| texts.0["a"].clone()).unwrap(), round.to_string());
         assert_eq!(
             set.member(0).write_once_anywhere(id, &format!("a={round}"), TEST_TIMEOUT).await.unwrap(),
             old

@@ -216,8 +216,8 @@ async fn a_state_that_only_one_build_has_gets_into_no_checkpoint() {
     set.pop().unwrap().shutdown().await;
     let settings = Settings::new(&place.0, "3", &members).unwrap();
     let mended = Replicated::start(settings, || Total(0, Build::First)).await.unwrap();
-    until(|| mended.read_local(|total| total.0) > 0).await;
-    assert_eq!(mended.read_local(|total| total.0), 5);
+    until(|| mended.read_local(|total| total.0).is_ok_and(|total| total > 0)).await;
+    assert_eq!(mended.read_local(|total| total.0), Ok(5));
     set.push(mended);
     set.iter().for_each(|member| member.replica().unload());
 }

@@ -68,7 +68,8 @@ async fn fail_over_during_a_save(has_snapshot: bool) {
     }
     set.write(&"a=2".to_owned()).await;
     let value = |slow: &Slow| slow.texts.0.get("a").cloned().unwrap_or_default();
-    let current = || (0..3).filter(|member| set.member(*member).read_local(value) == "2").count();
+    let current =
+        || (0..3).filter(|member| set.member(*member).read_local(value).as_deref() == Ok("2")).count();
     until(|| current() >= if has_snapshot { 3 } else { 2 }).await;
     assert_eq!(saves.begun.load(Ordering::SeqCst), 1);
     set.stop(leader).await;

@@ -78,7 +78,7 @@ async fn a_leader_takes_a_slow_digest_only_if_the_others_need_it() {
     let digests_at_checkpoint = async |set: &TestSet<Slow>| {
         set.write(&1).await;
         set.member(leader).checkpoint().await.unwrap();
-        set.member(leader).read_local(|slow| slow.digests.load(Ordering::SeqCst))
+        set.member(leader).read_unchecked(|slow| slow.digests.load(Ordering::SeqCst))
     };
     // The first digests confirm the members' states, and show how long a digest takes.
     digests_at_checkpoint(&set).await;
@@ -93,14 +93,14 @@ async fn a_leader_takes_a_slow_digest_only_if_the_others_need_it() {
 async fn a_leader_whose_digest_has_failed_takes_the_next_one() {
     let (set, leader) = with_wrong_leader(Slow::default).await;
     let member = set.member(leader);
-    member.read_local(|slow| {
+    member.read_unchecked(|slow| {
         slow.sum.fetch_sub(1000, Ordering::SeqCst);
         slow.fails.store(true, Ordering::SeqCst);
     });
     let has_failed = || findings(member).service.is_some_and(|report| report.failed_digest.is_some());
     member.inner.replica.ask(|done| LoopMessage::Order(Order::Check, done)).unwrap().unwrap();
     until(has_failed).await;
-    member.read_local(|slow| slow.fails.store(false, Ordering::SeqCst));
+    member.read_unchecked(|slow| slow.fails.store(false, Ordering::SeqCst));
     set.write(&1).await;
     member.checkpoint().await.unwrap();
     until(|| !has_failed()).await;
@@ -144,7 +144,7 @@ async fn with_wrong_leader(
         set.write(&1).await;
         set.member(leader).checkpoint().await.unwrap();
     }
-    set.member(leader).read_local(|slow| slow.sum.fetch_add(1000, Ordering::SeqCst));
+    set.member(leader).read_unchecked(|slow| slow.sum.fetch_add(1000, Ordering::SeqCst));
     (set, leader)
 }
 
@@ -155,7 +155,7 @@ async fn a_leader_is_compared_before_it_becomes_the_only_voter() {
         let (set, leader) = with_wrong_leader(Slow::default).await;
         let member = set.member(leader);
         if !is_wrong {
-            member.read_local(|slow| slow.sum.fetch_sub(1000, Ordering::SeqCst));
+            member.read_unchecked(|slow| slow.sum.fetch_sub(1000, Ordering::SeqCst));
         }
         let alone = vec![member.members().swap_remove(leader)];
         let is_refuted = tokio::select! {

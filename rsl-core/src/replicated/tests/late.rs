@@ -82,7 +82,7 @@ async fn a_read_sees_no_state_of_a_later_run() {
         }
     }
     assert_eq!(primary.members().len(), 3);
-    let after_ready = async { ready.await.map(|()| primary.read_local(|count| count.0)) };
+    let after_ready = async { ready.await.and_then(|()| primary.read_local(|count| count.0)) };
     assert_eq!(tokio::join!(read, after_ready), (Ok(20), Ok(20)));
     set.iter().for_each(|member| member.replica().unload());
 }

@@ -254,7 +254,7 @@ async fn sets_grow_and_move() {
         let primary = leader(&set).await;
         set[primary].add_member(added.clone()).await.unwrap();
         set.last().unwrap().ready().await.unwrap();
-        assert_eq!(set.last().unwrap().read_local(|texts| texts.0.len()), 10);
+        assert_eq!(set.last().unwrap().read_local(|texts| texts.0.len()).unwrap(), 10);
     }
     assert_eq!(set[2].members(), all[..3]);
     let primary = leader(&set).await;

@@ -133,7 +133,7 @@ async fn a_restart_applies_only_what_follows_and_repeats_answers() {
     set.restart(0).await;
     assert_eq!(once(set.member(0)).await, 2);
     assert_eq!(commands(&set).await, "a once b");
-    assert_eq!(set.member(0).read_local(|ledger| (ledger.applied, ledger.loads)), (1, 0));
+    assert_eq!(set.member(0).read_local(|ledger| (ledger.applied, ledger.loads)).unwrap(), (1, 0));
 }
 
 /// A set that has deleted its first log while member 0 was stopped.
@@ -160,14 +160,14 @@ async fn a_member_without_its_state_or_far_behind_gets_a_copy() {
     let mut set = with_one_far_behind().await;
     set.restart(0).await;
     let all = commands(&set).await;
-    assert_eq!((set.member(0).read_local(|ledger| ledger.loads), once(set.member(0)).await), (1, 1));
+    assert_eq!((set.member(0).read_local(|ledger| ledger.loads).unwrap(), once(set.member(0)).await), (1, 1));
 
     set.stop(1).await;
     fs::remove_file(set.directory(1).join("store/ledger")).unwrap();
     set.restart(1).await;
     assert_eq!(commands(&set).await, all);
     set.restart(1).await;
-    assert_eq!((commands(&set).await, set.member(1).read_local(|ledger| ledger.loads)), (all, 0));
+    assert_eq!((commands(&set).await, set.member(1).read_local(|ledger| ledger.loads).unwrap()), (all, 0));
 }
 
 /// [XFER-54]
@@ -187,7 +187,7 @@ async fn a_member_keeps_its_store_while_the_others_have_the_logs() {
         }
         set.restart(0).await;
         commands(&set).await;
-        assert_eq!(set.member(0).read_local(|ledger| ledger.loads), 0);
+        assert_eq!(set.member(0).read_local(|ledger| ledger.loads).unwrap(), 0);
     }
 }
 
@@ -202,7 +202,7 @@ async fn a_snapshot_that_hangs_hides_no_other_source_and_a_slow_one_is_waited_fo
         until(|| stores[1..].iter().all(|store| store.join("hangs").exists())).await;
         fs::remove_file(stores[goes_on].join("hang")).unwrap();
         commands(&set).await;
-        assert_eq!(set.member(0).read_local(|ledger| ledger.loads), 1);
+        assert_eq!(set.member(0).read_local(|ledger| ledger.loads).unwrap(), 1);
         fs::remove_file(stores[3 - goes_on].join("hang")).unwrap();
     }
 }
@@ -227,6 +227,7 @@ async fn a_store_that_fails_in_a_load_is_not_taken_for_an_empty_one() {
     fs::write(first.directory(0).join("store/half-load"), "").unwrap();
     first.restart(0).await;
     assert!(matches!(first.member(0).ended().await, Some(StopReason::ApplicationFailed(_))));
+    assert_eq!(first.member(0).read_local(|_| ()), Err(ReadError::Stale));
 
     // This log begins at decree 0, so it could be executed on top of the half.
     set.write(&"a".to_owned()).await;
@@ -282,6 +283,7 @@ async fn an_error_of_the_store_ends_its_member_alone() {
     fs::write(&broken, "").unwrap();
     set.write(&"a".to_owned()).await;
     assert_eq!(set.member(member).read(|_| ()).await, Err(ReadError::Stopped));
+    assert_eq!(set.member(member).read_local(|_| ()), Err(ReadError::Stale));
     assert_eq!(
         set.member(member).ended().await,
         Some(StopReason::ApplicationFailed("the disk is broken".to_owned()))
@@ -308,7 +310,7 @@ async fn a_backup_holds_the_whole_state() {
         let settings = Settings::new(&place.0, "1", &members).unwrap();
         let restored = Replicated::start_on_disk(settings, Ledger::open(&place.0).unwrap()).await.unwrap();
         assert_eq!(once(&restored).await, 1);
-        assert_eq!(restored.read_local(|ledger| (ledger.kept.0.len(), ledger.loads)), (1, loads));
+        assert_eq!(restored.read_local(|ledger| (ledger.kept.0.len(), ledger.loads)).unwrap(), (1, loads));
         restored.shutdown().await;
     }
 }

@@ -90,7 +90,7 @@ async fn a_repeat_in_a_long_queue_is_not_executed() {
     let clients = (0..=MANY).chain([0]);
     let mut calls: Vec<_> = clients.map(|client| Box::pin(only.write_once(first_of(client), &()))).collect();
     // A reader keeps the commands from being applied.
-    only.read_local(|_| calls.iter_mut().for_each(|call| begin(call.as_mut())));
+    only.read_unchecked(|_| calls.iter_mut().for_each(|call| begin(call.as_mut())));
     for call in calls {
         // The repeat gets either, depending on how far the execution is.
         assert!(matches!(call.await, Ok(()) | Err(WriteError::Forgotten { .. })));

@@ -42,15 +42,37 @@ async fn a_member_that_is_cut_off_fails_its_subscribers_and_recent_reads() {
     assert_eq!(member.read_recent(Duration::MAX, count), Err(ReadError::Stopped));
 }
 
+/// [V7-70]
 #[tokio::test(flavor = "multi_thread")]
-async fn the_empty_object_of_a_new_disk_has_no_age() {
-    let place = Place::new();
-    let alone = start(&place.0, 1, &members(3)).await;
-    assert_eq!(
-        (alone.read_local(count), alone.read_recent(Duration::MAX, count)),
-        (0, Err(ReadError::Stale))
-    );
-    alone.shutdown().await;
+async fn the_empty_object_of_a_new_disk_is_no_state_of_the_set() {
+    let (place, members) = (Place::new(), members(3));
+    // The second start finds the files of the first, but no history.
+    for _ in 0..2 {
+        let alone = start(&place.0, 1, &members).await;
+        assert_eq!(alone.read_local(count), Err(ReadError::Stale));
+        assert_eq!(alone.read_recent(Duration::MAX, count), Err(ReadError::Stale));
+        alone.shutdown().await;
+    }
+}
+
+/// [V7-70]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_member_reads_locally_without_the_others() {
+    let (place, members) = (Place::new(), members(2));
+    for commands in [&[][..], &["a=1", "a=2", "a=3"]] {
+        let set = [start(&place.0, 1, &members).await, start(&place.0, 2, &members).await];
+        for command in commands {
+            write(&set, command).await;
+        }
+        let state = set[0].read(count).await.unwrap();
+        assert_eq!(set[0].read_local(count), Ok(state));
+        for member in set {
+            member.shutdown().await;
+        }
+        let alone = start(&place.0, 1, &members).await;
+        assert_eq!(alone.read_local(count), Ok(state));
+        alone.shutdown().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -183,7 +205,7 @@ impl SlowSet {
         }
         let again = self.start(member).await;
         again.ready().await.unwrap();
-        assert_eq!(again.read_local(|slow| slow.count), count);
+        assert_eq!(again.read_local(|slow| slow.count).unwrap(), count);
     }
 }
 
@@ -226,7 +248,7 @@ async fn an_end_gives_up_the_load_of_a_copy() {
         .await
         .unwrap();
     again.ready().await.unwrap();
-    assert_eq!(again.read_local(|slow| slow.count), 1);
+    assert_eq!(again.read_local(|slow| slow.count).unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

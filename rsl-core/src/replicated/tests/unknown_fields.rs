@@ -85,7 +85,7 @@ async fn a_new_disk_replays_commands_with_a_field_that_the_service_has_dropped()
         std::fs::remove_dir_all(place.0.join("3")).unwrap();
         later.push(start_count(&place, &members, 3, has_digest).await);
         later[2].ready().await.unwrap();
-        assert_eq!(later[2].read_local(|count| count.0), 1);
+        assert_eq!(later[2].read_local(|count| count.0).unwrap(), 1);
         later.iter().for_each(|member| member.replica().unload());
     }
 }

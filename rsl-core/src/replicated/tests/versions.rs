@@ -67,7 +67,7 @@ async fn the_version_rises_when_the_last_member_has_it_and_stays() {
     let leader = set.leader().await;
     set.member(leader).checkpoint().await.unwrap();
     set.restart(leader).await;
-    assert_eq!(set.member(leader).read_local(|state| state.set), 2);
+    assert_eq!(set.member(leader).read_local(|state| state.set).unwrap(), 2);
     build.store(1, Ordering::Relaxed);
     let refused = set.try_restart(leader).await.unwrap_err().to_string();
     assert!(

@@ -167,7 +167,8 @@ async fn apply_knows_its_position_time_and_version() {
     let set = TestSet::start(1, Last::default).await;
     let ((), mut stream) = set.member(0).follow(|_| ()).await.unwrap();
     set.write(&()).await;
-    let (applied, seen) = (stream.next().await.unwrap(), set.member(0).read_local(|last| last.0.unwrap()));
+    let (applied, seen) =
+        (stream.next().await.unwrap(), set.member(0).read_local(|last| last.0.unwrap()).unwrap());
     assert_eq!((seen.position, seen.time, seen.version), (applied.position, applied.time, 4));
     assert!(seen.time > std::time::UNIX_EPOCH && Applying::current().is_none());
 }

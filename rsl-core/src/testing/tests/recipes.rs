@@ -52,7 +52,7 @@ mod timed {
         }
         set.write(&1).await;
         let mut wait = Wait::begin();
-        while set.member(0).read_local(|holds| holds.0.len()) != 3 {
+        while set.member(0).read_local(|holds| holds.0.len()) != Ok(3) {
             tokio::time::sleep(wait.next_pause("the short hold does not end")).await;
         }
     }

@@ -85,7 +85,7 @@ impl InMemory {
     async fn all_have(&self, sum: u64) {
         for member in self.running.iter().flatten() {
             member.ready().await.unwrap();
-            assert_eq!(member.read_local(|sum| sum.0), sum);
+            assert_eq!(member.read_local(|sum| sum.0).unwrap(), sum);
         }
     }
 }
@@ -278,7 +278,7 @@ async fn a_kept_directory_of_an_upgrade_opens_with_either_build() {
             Replicated::start(Settings::new(&place.0, "2", &members).unwrap(), move || Sum(0, build))
                 .await
                 .unwrap();
-        assert_eq!(member.read_local(|sum| sum.0), sum);
+        assert_eq!(member.read_unchecked(|sum| sum.0), sum);
         until(|| findings(&member).differences.contains(says)).await;
         member.replica().unload();
     }

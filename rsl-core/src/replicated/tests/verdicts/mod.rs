@@ -89,7 +89,7 @@ async fn choose<A: Replicable>(members: &[&Replicated<A>], sum: fn(&A) -> u64, r
             is_confirmed
                 && found.differences.is_empty()
                 && !found.is_under_repair
-                && member.read_local(sum) == right
+                && member.read_local(sum) == Ok(right)
         })
     })
     .await;
