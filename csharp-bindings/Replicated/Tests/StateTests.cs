@@ -65,6 +65,14 @@ static class StateTests
         await using (var first = await Replicated.StartOnDiskAsync(place.Alone(), directory => store = new Stored(directory)))
         {
             await first.WriteOnceAsync(new(1, 1), 5);
+            using Place other = new();
+            ReplicatedSettings sharing = other.Alone();
+            sharing.Store = store!.Directory;
+            if (!OperatingSystem.IsWindows())
+            {
+                var second = () => Replicated.StartOnDiskAsync(sharing, directory => new Stored(directory));
+                Contains("the store is in use", (await Fails(Failure.Failed, second)).Message);
+            }
             // A store is synced after a batch, about once a second.
             while (new Stored(store!.Directory).Value != 5)
             {

@@ -21,6 +21,7 @@ pub use super::keys::with_request;
 pub use super::named::{for_restore, for_test_set, make_store};
 pub use crate::node::replicated::{Key, Objects, ValueCheck, note_unknown_value};
 pub use crate::runtime::service_threads::{Stopwatch, service_thread, set_service_stack};
+pub use crate::storage::StoreLock;
 
 /// A function that creates an empty in-memory state.
 pub type Create<A> = Arc<dyn Fn() -> A + Send + Sync>;

@@ -10,7 +10,7 @@ use super::settings::members_of;
 use super::{Member, Settings};
 use crate::settings::forms::{is_quoted, switch};
 use crate::settings::{ConfigError, Group, Setting, Setup, check, normalized};
-use crate::storage::OsDisk;
+use crate::storage::{OsDisk, StoreLock};
 use crate::types::MemberId;
 
 /// The names that are no rows of the table of settings, and have no environment variable. A test set chooses
@@ -112,13 +112,13 @@ fn founding_or_joining(pairs: &Pairs) -> Result<Settings, String> {
     }
 }
 
-/// Creates the directory of the application's store if it does not exist, and returns its path. Other users
-/// lose their rights to an existing store, unless a setting names it [STOR-84].
+/// Creates the directory of the application's store if it does not exist, and returns its path and its lock.
+/// Other users lose their rights to an existing store, unless a setting names it [STOR-84] [STOR-85].
 ///
 /// # Errors
 /// When the parent directory of the store or of the data directory is missing, for example because a volume
-/// is not mounted yet.
-pub fn make_store(settings: &Settings) -> Result<PathBuf, String> {
+/// is not mounted yet. Also when the store is in use.
+pub fn make_store(settings: &Settings) -> Result<(PathBuf, StoreLock), String> {
     let directory = settings.setup.config.working_dir();
     let id = settings.setup.node.id;
     let store = settings.store.clone().unwrap_or_else(|| directory.join(format!("{id}.store")));
@@ -129,10 +129,13 @@ pub fn make_store(settings: &Settings) -> Result<PathBuf, String> {
             return Err(format!("{}: {error}", path.display()));
         }
     }
-    if settings.store.is_none() {
+    // The default store has the member's id in its name, so other members do not come to it by a slip.
+    let is_named = settings.store.is_some();
+    let lock = StoreLock::take(&store, is_named).map_err(|error| format!("{}: {error}", store.display()))?;
+    if !is_named {
         settings.setup.close_to_others(&store);
     }
-    Ok(store)
+    Ok((store, lock))
 }
 
 /// Returns the data directory, the member id and the member list with which a backup is restored.
@@ -193,6 +196,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let make = |name| {
             make_store(&settings(&[("directory", place.path().join(name).to_str().unwrap())]).unwrap())
+                .map(|(store, _)| store)
         };
         assert!(make("volume/data").unwrap_err().contains("volume"));
         assert_eq!([make("data"), make("data")], [(); 2].map(|()| Ok(place.path().join("data/1.store"))));

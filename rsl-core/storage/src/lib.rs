@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `disk.rs` | [`Disk`]: the file system operations, and what survives a power failure |
 //! | `os.rs` | [`OsDisk`]: the file system of the operating system |
+//! | `store_lock.rs` | [`StoreLock`]: one user for an application's store |
 //! | `background_sync.rs` | syncs a file on another thread while it is written |
 //! | `sys.rs` | the system calls that differ between operating systems |
 //! | `windows/` | shares files with other programs on Windows, and waits for those that are in use |
@@ -104,6 +105,8 @@ mod restore;
 mod retention;
 mod rewrite;
 mod right_to_vote;
+#[cfg(feature = "os")]
+mod store_lock;
 mod stored_state;
 #[cfg(feature = "os")]
 mod sys;
@@ -154,6 +157,8 @@ pub use right_to_vote::founder::{has_had_history, holds_history};
 pub use right_to_vote::identity::{IdentityAtStart, difference, read_identity, read_lineage, read_record};
 pub use right_to_vote::progress::vouch;
 pub use right_to_vote::takeover::{SIGN_DIRECTORY, SIGN_FILE, Takeover, checkpoint_fingerprint};
+#[cfg(feature = "os")]
+pub use store_lock::{StoreInUse, StoreLock};
 pub use stored_state::{Mismatch, Provenance, Resume, StoredPosition};
 #[cfg(feature = "os")]
 pub use tool_disk::ToolDisk;

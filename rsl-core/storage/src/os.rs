@@ -421,13 +421,7 @@ impl OsDisk {
         // The lock's holder is recorded in a separate file, because Windows does not allow reading a locked
         // file.
         let owner = directory.join(OWNER_FILE);
-        let deadline = Instant::now() + sys::LOCK_TIMEOUT;
-        let mut tried = file.try_lock();
-        while matches!(tried, Err(TryLockError::WouldBlock)) && Instant::now() < deadline {
-            std::thread::sleep(LOCK_PAUSE);
-            tried = file.try_lock();
-        }
-        match tried {
+        match try_lock_patiently(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let holder = fs::read_to_string(owner).unwrap_or_default();
@@ -446,4 +440,15 @@ impl OsDisk {
         let directory_id = sys::file_id(&metadata()?);
         Ok(Box::new(OsLock { _not_inherited: NotInherited::new(&file), file, directory, directory_id }))
     }
+}
+
+/// Locks a file. Waits as long as the system may need to release the lock of a process that has ended.
+pub(super) fn try_lock_patiently(file: &File) -> Result<(), TryLockError> {
+    let deadline = Instant::now() + sys::LOCK_TIMEOUT;
+    let mut tried = file.try_lock();
+    while matches!(tried, Err(TryLockError::WouldBlock)) && Instant::now() < deadline {
+        std::thread::sleep(LOCK_PAUSE);
+        tried = file.try_lock();
+    }
+    tried
 }

@@ -51,16 +51,22 @@ use rsl_core::replicated::{Batch, DiskApplication, Notes, Snapshot};
 use std::io::{self, Read, Write};
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
-/// The sum, the notes of the library, and their directory.
-struct Stored(u64, BTreeMap<u32, Vec<u8>>, PathBuf);
+struct Stored {
+    sum: u64,
+    notes: BTreeMap<u32, Vec<u8>>,
+    directory: PathBuf,
+    _lock: fs::File,
+}
 
 fn open(directory: PathBuf) -> StoreResult<Stored> {
     fs::create_dir_all(&directory)?;
+    let lock = fs::File::create(directory.join("lock"))?;
+    lock.try_lock().map_err(|error| format!("the store is in use: {error}"))?;
     let (sum, notes) = match fs::read(directory.join("sum")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Default::default(),
         bytes => serde_json::from_slice(&bytes?)?,
     };
-    Ok(Stored(sum, notes, directory))
+    Ok(Stored { sum, notes, directory, _lock: lock })
 }
 
 impl DiskApplication for Stored {
@@ -68,34 +74,34 @@ impl DiskApplication for Stored {
     type Answer = u64;
 
     fn apply(&mut self, batch: Batch<'_, u64, u64>) -> StoreResult<()> {
-        self.1.extend(batch.run(|more, _| {
-            self.0 += more;
-            StoreResult::Ok(self.0)
+        self.notes.extend(batch.run(|more, _| {
+            self.sum += more;
+            StoreResult::Ok(self.sum)
         })?);
         Ok(())
     }
 
     fn sync(&mut self, notes: Notes) -> StoreResult<()> {
-        self.1.extend(notes);
-        let mut file = fs::File::create(self.2.join("new"))?;
-        file.write_all(&serde_json::to_vec(&(self.0, &self.1))?)?;
+        self.notes.extend(notes);
+        let mut file = fs::File::create(self.directory.join("new"))?;
+        file.write_all(&serde_json::to_vec(&(self.sum, &self.notes))?)?;
         file.sync_all()?;
-        fs::rename(self.2.join("new"), self.2.join("sum"))?;
+        fs::rename(self.directory.join("new"), self.directory.join("sum"))?;
         // Windows opens no directory. There the new name becomes durable with its file.
-        Ok(if cfg!(windows) { file } else { fs::File::open(&self.2)? }.sync_all()?)
+        Ok(if cfg!(windows) { file } else { fs::File::open(&self.directory)? }.sync_all()?)
     }
 
     fn note(&self, key: u32) -> StoreResult<Option<Vec<u8>>> {
-        Ok(self.1.get(&key).cloned())
+        Ok(self.notes.get(&key).cloned())
     }
 
     fn snapshot(&self) -> StoreResult<Snapshot> {
-        let sum = self.0;
+        let sum = self.sum;
         Ok(Box::new(move |file| write!(file, "{sum}")))
     }
 
     fn load(&mut self, file: &mut dyn Read) -> StoreResult<()> {
-        self.0 = io::read_to_string(file)?.parse()?;
+        self.sum = io::read_to_string(file)?.parse()?;
         Ok(())
     }
 }

@@ -55,6 +55,8 @@ impl Released {
 pub(crate) struct Table {
     pub(super) application: rsl_application,
     pub(super) released: Arc<Released>,
+    /// The lock of a state on disk. It outlives the state, because every state holds this table.
+    pub(super) store_lock: Mutex<Option<bindings::StoreLock>>,
 }
 
 // SAFETY: the C header requires that the callbacks can run on any thread.
@@ -68,6 +70,8 @@ impl Drop for Table {
             // SAFETY: this is the only call of `release`, and no other callback follows.
             Inside::Log.call(|| unsafe { release(self.application.ctx) });
         }
+        // Whoever waits for the release may start the next member on this store at once.
+        drop(self.store_lock.get_mut().take());
         self.released.signal();
     }
 }
@@ -76,7 +80,7 @@ impl Table {
     /// Checks the application's callbacks, and creates the table. The `release` callback is called even if
     /// the check fails.
     pub(super) fn new(application: rsl_application) -> Result<Arc<Table>, Fail> {
-        let table = Arc::new(Table { application, released: Arc::default() });
+        let table = Arc::new(Table { application, released: Arc::default(), store_lock: Mutex::default() });
         let callbacks = application;
         let is_on_disk = table.is_on_disk();
         let has_snapshots = callbacks.snapshot.is_some();

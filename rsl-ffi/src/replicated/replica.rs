@@ -101,8 +101,13 @@ pub(super) fn starting<T>(
 fn start(settings: Settings, table: &Arc<Table>) -> Result<Running, Fail> {
     let log = super::logs::open(table);
     let settings = bindings::with_log(settings, log);
-    let store =
-        if table.is_on_disk() { bindings::make_store(&settings).map_err(failed)? } else { PathBuf::new() };
+    let store = if table.is_on_disk() {
+        let (store, lock) = bindings::make_store(&settings).map_err(failed)?;
+        *table.store_lock.lock() = Some(lock);
+        store
+    } else {
+        PathBuf::new()
+    };
     let caller = Caller::start(table)?;
     let first = table.create(&store);
     let shared_table = Arc::clone(table);

@@ -1,0 +1,102 @@
+//! Keeps a second member from using an application's store [STOR-85].
+//!
+//! The contents of a store belong to the application, which may expect an empty directory, or take every file
+//! for data. So no lock file lies in it.
+
+use std::fs::{File, TryLockError};
+use std::io;
+use std::path::Path;
+
+use super::os::try_lock_patiently;
+use crate::descriptors::NotInherited;
+
+/// Is appended to the name of a store, to name the lock file beside it.
+const SUFFIX: &str = ".rsl-lock";
+
+/// The exclusive use of a store, until this value is dropped.
+#[derive(Debug, Default)]
+pub struct StoreLock(Vec<(NotInherited, File)>);
+
+/// Another member or process holds the lock of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the store is in use by another member or process: give each member a store of its own \
+     (see docs/RECOVERY.md#a-refused-store)"
+)]
+pub struct StoreInUse;
+
+impl StoreLock {
+    /// Locks the directory `store` itself. Windows cannot do that, and on a network share that lock reaches
+    /// only one machine. So if the store `may_be_shared`, a file beside it is locked too.
+    ///
+    /// # Errors
+    /// When somebody else holds one of the locks. A lock that the system does not offer is left out.
+    pub fn take(store: &Path, may_be_shared: bool) -> Result<StoreLock, StoreInUse> {
+        let mut lock = StoreLock::default();
+        if cfg!(unix) {
+            lock.add(File::open(store))?;
+        }
+        if may_be_shared {
+            lock.add(open_beside(store))?;
+            if lock.0.is_empty() {
+                let store = store.display();
+                tracing::warn!(%store, "the store cannot be locked, so nothing keeps a second member from using it");
+            }
+        }
+        Ok(lock)
+    }
+
+    fn add(&mut self, opened: io::Result<File>) -> Result<(), StoreInUse> {
+        let Ok(file) = opened else { return Ok(()) };
+        match try_lock_patiently(&file) {
+            Ok(()) => self.0.push((NotInherited::new(&file), file)),
+            Err(TryLockError::WouldBlock) => return Err(StoreInUse),
+            Err(TryLockError::Error(_)) => {}
+        }
+        Ok(())
+    }
+}
+
+fn open_beside(store: &Path) -> io::Result<File> {
+    let mut path = store.canonicalize()?.into_os_string();
+    path.push(SUFFIX);
+    let mut options = File::options();
+    // Whoever can open the file can lock it, and so keep the member from starting.
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o660);
+    options.write(true).create(true).truncate(false).open(path)
+}
+
+impl Drop for StoreLock {
+    fn drop(&mut self) {
+        // Closing is not enough while another thread starts a child process, which has the files open too.
+        for (_, file) in &self.0 {
+            let _ = file.unlock();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// [STOR-85]
+    #[test]
+    fn a_store_has_one_user_and_gets_no_file() {
+        let place = tempfile::tempdir().unwrap();
+        let store = place.path().join("store");
+        std::fs::create_dir(&store).unwrap();
+        let first = StoreLock::take(&store, true).unwrap();
+        assert_eq!(StoreLock::take(&store.join("."), true).unwrap_err(), StoreInUse);
+        assert_eq!(StoreLock::take(&store, false).is_err(), cfg!(unix));
+        assert_eq!(store.read_dir().unwrap().count(), 0);
+        drop(first);
+
+        // Of a member on another machine, only the lock of the file is seen.
+        let remote = open_beside(&store).unwrap();
+        remote.try_lock().unwrap();
+        assert_eq!(StoreLock::take(&store, true).unwrap_err(), StoreInUse);
+        remote.unlock().unwrap();
+        StoreLock::take(&store, true).unwrap();
+    }
+}
