@@ -1,7 +1,7 @@
 //! Supports applications that keep their state on disk themselves. Their checkpoints hold only a *pointer*:
 //! the log position up to which the state was durable. After a restart, the replica executes the entries
-//! after the state's own position. If the state is behind the pointer, the replica copies the state from
-//! another member.
+//! after the state's own position. If the state is behind the pointer, a `Replicated` applies the missing
+//! entries from its own logs. If that is not possible, the replica copies the state from another member.
 //!
 //! A checkpoint can also hold the *full* state, for example after a restore from a backup. [`Resume`] decides
 //! what a restart does with the state on disk:
@@ -179,6 +179,8 @@ pub struct Resume {
     /// Whether the application's state on disk is unusable: it is older than the checkpoint, is partly
     /// loaded, or may be left over from before a restore.
     is_unusable: bool,
+    /// See [`Resume::pointer_ahead`].
+    pointer_ahead: Option<Decree>,
     /// Whether a checkpoint exists and holds the whole state, not just the position of a state on disk.
     has_full_checkpoint: bool,
     /// See [`Provenance::is_unused`].
@@ -225,10 +227,13 @@ impl Resume {
         let lacks_set_id = stored.set.is_none() && directory.set().is_some();
         let may_predate_restore = looks_restored && (is_at_most_one_past_backup || lacks_set_id);
 
+        let is_foreign = directory.is_foreign(stored, pointer);
+        let is_only_behind = is_behind && pointer.is_some() && !is_loading && !is_foreign;
         Ok(Resume {
             stored,
             set: directory.set(),
-            is_foreign: directory.is_foreign(stored, pointer),
+            is_foreign,
+            pointer_ahead: is_only_behind.then_some(required_decree),
             is_unusable: is_loading || is_behind || may_predate_restore,
             has_full_checkpoint,
             is_unused: directory.is_unused,
@@ -246,6 +251,12 @@ impl Resume {
     #[must_use]
     pub const fn lacks_state(&self) -> bool {
         self.is_unusable && !self.has_full_checkpoint
+    }
+
+    /// The decree of the checkpoint's pointer, if the state is unusable only because it has not reached that.
+    #[must_use]
+    pub const fn pointer_ahead(&self) -> Option<Decree> {
+        self.pointer_ahead
     }
 
     /// Returns the decree up to which the replay skips execution. The application has either executed those

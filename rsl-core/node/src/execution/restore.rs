@@ -2,8 +2,8 @@
 //!
 //! `storage` reads the checkpoint and the log, and calls `Restoring` for each step. A state in memory is
 //! loaded from the checkpoint. A state on disk usually *resumes* instead: it stays as it is, and the replay
-//! skips the decrees that it has already. During a *repair*, the application starts without a state, and
-//! waits for another member's.
+//! skips the decrees that it has already. One that has fallen behind the checkpoint first gets the older
+//! entries. During a *repair*, the application starts without a state, and waits for another member's.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::Executor;
 use crate::engine::CheckpointInfo;
 use crate::format::{FileName, Repair, Repairs};
 use crate::service_data::Kind;
-use crate::shared::{Notification, Traits};
+use crate::shared::{Cookie, Notification, Traits};
 use crate::start::StartTarget;
 use crate::state_check::History;
 use crate::storage::tools::read_chosen;
@@ -136,12 +136,10 @@ impl<'a> Restoring<'a> {
         }
         awaits_repair
     }
-}
 
-impl RestoreTarget for Restoring<'_> {
-    fn load(&mut self, mut checkpoint: Option<&mut CheckpointReader>) -> bool {
+    /// Loads the checkpoint into the application, or lets it resume from its state on disk.
+    fn load_once(&mut self, mut checkpoint: Option<&mut CheckpointReader>) -> bool {
         let Executor { state, host, .. } = self.executor;
-        let _inside = state.callbacks.unlocked();
         let decree = checkpoint.as_ref().map_or(Decree::ZERO, |reader| reader.header().executed);
         // Inside the callback, the current sequence number is the checkpoint's decree.
         state.progress.set_executed(decree);
@@ -168,6 +166,57 @@ impl RestoreTarget for Restoring<'_> {
                 false
             }
         }
+    }
+
+    /// Applies the entries that a store lacks to reach the pointer in `checkpoint`, if the logs prove all of
+    /// them. Returns whether it has. A store can lose what it has synced, and the other members may have
+    /// lost the same [XFER-60].
+    fn catch_up_store(&self, checkpoint: &CheckpointReader) -> bool {
+        let Executor { state, host, .. } = self.executor;
+        let (Some(resume), Some(disk)) = (self.resume, &self.disk) else { return false };
+        let Some(pointer) = resume.pointer_ahead() else { return false };
+        let stored = resume.stored_decree();
+        // Only a `Replicated` is sure not to ask for the members or the decree, which are the checkpoint's.
+        if !state.service.is_on() || self.check_for_repair(stored) {
+            return false;
+        }
+        // Emptying a store is how an operator asks for a copy.
+        let configuration = checkpoint.header().configuration.as_ref();
+        let has_others = configuration.is_none_or(|configuration| configuration.members.nodes.len() > 1);
+        if stored == Decree::ZERO && has_others {
+            return false;
+        }
+
+        // Only an entry with requests moves a store, and the pointer may name one without.
+        let mut last = None;
+        read_chosen(disk, self.directory, stored, Decree(u64::MAX), &mut |vote| {
+            if vote.decree() >= pointer && vote.request_count() > 0 {
+                last.get_or_insert(vote.decree());
+            }
+        });
+        let Some(last) = last else { return false };
+
+        tracing::warn!(%stored, %pointer, "the store is behind its checkpoint, and gets the missing entries from the logs");
+        self.read_ahead(stored);
+        read_chosen(disk, self.directory, stored, last, &mut |vote| {
+            if vote.request_count() > 0 && !self.has_failed() {
+                state.stored.execute(vote.decree(), || host.execute(vote, &mut || Cookie::NONE));
+            }
+        });
+        true
+    }
+}
+
+impl RestoreTarget for Restoring<'_> {
+    fn load(&mut self, mut checkpoint: Option<&mut CheckpointReader>) -> bool {
+        let _inside = self.executor.state.callbacks.unlocked();
+        if !self.load_once(checkpoint.as_deref_mut()) {
+            return false;
+        }
+        if checkpoint.as_deref().is_some_and(|checkpoint| self.catch_up_store(checkpoint)) {
+            return !self.has_failed() && self.load_once(checkpoint);
+        }
+        true
     }
 
     fn has_failed(&self) -> bool {

@@ -39,8 +39,8 @@ pub enum StartError {
     Mismatch(#[from] Mismatch),
     /// The state on disk of a sole member is too old.
     #[error(
-        "the application's state is older than the checkpoint, and there is no other member to copy it from \
-         (see docs/RECOVERY.md#a-refused-store)"
+        "the application's state is older than the checkpoint, the logs do not reach back to it, and there is no other \
+         member to copy it from (see docs/RECOVERY.md#a-refused-store)"
     )]
     NoSource,
     /// The log entries after the last executed decree cannot be read.

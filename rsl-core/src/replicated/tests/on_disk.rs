@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::*;
+use crate::engine::Event;
 use crate::net::tls::fixture::Place;
 use crate::replica::{ByteSize, Check, Cookie, StopReason};
 
@@ -134,6 +135,71 @@ async fn a_restart_applies_only_what_follows_and_repeats_answers() {
     assert_eq!(once(set.member(0)).await, 2);
     assert_eq!(commands(&set).await, "a once b");
     assert_eq!(set.member(0).read_local(|ledger| (ledger.applied, ledger.loads)).unwrap(), (1, 0));
+}
+
+/// Writes "c" and "d" with a checkpoint between them at every member, and stops the set.
+async fn stop_after_checkpoint(set: &mut Set, count: usize) {
+    set.write(&"c".to_owned()).await;
+    commands(set).await;
+    for member in 0..count {
+        let inner = &set.member(member).inner;
+        let (replica, machine) = (&inner.replica, &inner.machine);
+        let decree = machine.core.state().decree();
+        until(|| {
+            replica.shared().mailbox.event(Event::SaveCheckpoint(decree));
+            machine.checkpoint.borrow().as_ref().is_some_and(|(saved, _)| *saved >= decree)
+        })
+        .await;
+    }
+    set.write(&"d".to_owned()).await;
+    commands(set).await;
+    for member in 0..count {
+        set.stop(member).await;
+    }
+}
+
+/// The disks have lost what they had reported as synced, so no member has a state to copy [XFER-60].
+#[tokio::test(flavor = "multi_thread")]
+async fn stores_that_have_fallen_behind_their_checkpoints_catch_up_from_the_logs() {
+    for count in [1, 3] {
+        let mut set = TestSet::start_on_disk(count, Ledger::open).await;
+        let ledgers: Vec<_> =
+            (0..count).map(|member| set.directory(member.into()).join("store/ledger")).collect();
+        set.write(&"a".to_owned()).await;
+        commands(&set).await;
+        crate::node::Host::stored_position(&*set.member(0).inner.machine).unwrap();
+        let old = fs::read(&ledgers[0]).unwrap();
+        assert_eq!(once(set.member(0)).await, 2);
+        stop_after_checkpoint(&mut set, ledgers.len()).await;
+        for (member, ledger) in ledgers.iter().enumerate() {
+            fs::write(ledger, &old).unwrap();
+            set.restart(member).await;
+        }
+        assert_eq!(once(set.member(0)).await, 2);
+        assert_eq!(
+            set.same_state(|ledger| (ledger.kept.0.join(" "), ledger.loads)).await,
+            ("a once c d".into(), 0)
+        );
+    }
+}
+
+/// One of several members needs the step of the runbook, because it would wait for a copy [XFER-60].
+#[tokio::test(flavor = "multi_thread")]
+async fn whole_logs_fill_the_stores_when_all_are_lost() {
+    for count in [1, 3] {
+        let mut set = TestSet::start_on_disk(count, Ledger::open).await;
+        stop_after_checkpoint(&mut set, count.into()).await;
+        for file in set.directory(0).join("log/0").read_dir().unwrap().map(|file| file.unwrap().path()) {
+            if count > 1 && file.extension().is_some_and(|kind| kind == "codex") {
+                fs::remove_file(file).unwrap();
+            }
+        }
+        for member in 0..count.into() {
+            fs::remove_file(set.directory(member).join("store/ledger")).unwrap();
+            set.restart(member).await;
+        }
+        assert_eq!(commands(&set).await, "c d");
+    }
 }
 
 /// A set that has deleted its first log while member 0 was stopped.
