@@ -75,6 +75,10 @@
 // The set has no room for another idempotency key until earlier keys expire.
 #define RSL_OUTCOME_KEYS_FULL 15
 
+// The request number was already used, and the set cannot tell whether for this command or for another. The
+// first command stands. Do not retry, but read the state.
+#define RSL_OUTCOME_MAYBE_OTHER_COMMAND 16
+
 // The call was cancelled with `rsl_cancel_wait`.
 #define RSL_OUTCOME_CANCELLED 100
 
@@ -270,8 +274,8 @@ typedef struct rsl_application {
   // Otherwise it is 0.
   uint32_t digest_scheme;
   // Set this to non-zero if two encodings of one command may order their bytes differently, as with a hash
-  // set. The library then ignores the order when it checks that a repeated request has the same command.
-  // JSON commands do not need this.
+  // set. A repeat of a request number with another order then gets RSL_OUTCOME_MAYBE_OTHER_COMMAND, and
+  // not RSL_OUTCOME_OTHER_COMMAND. JSON commands do not need this.
   uint32_t has_unordered_commands;
   // The version of the service that has last changed the digest on purpose, or 0. The build ignores the
   // digests of lower versions.
@@ -541,9 +545,11 @@ rsl_status RSL_CALL rsl_replica_read_recent(const struct rsl_replica *replica,
                                             rsl_read_fn read,
                                             void *ctx);
 
-// Passes this member's current state to the callback `read`, and then returns. The state may be of any age,
-// or the empty state of a member with a new disk. The call blocks while a batch is applied. No callback that
-// receives a state may call this function.
+// Passes this member's current state to the callback `read`, and then returns. The state may be of any age.
+// The call returns RSL_FAST_READ_STALE if the state is missing, half applied, or known to differ from that
+// of the set. On a new directory it is missing until the member has applied an entry, or has been confirmed
+// as up to date. The call blocks while a batch is applied. No callback that receives a state may call this
+// function.
 rsl_status RSL_CALL rsl_replica_read_local(const struct rsl_replica *replica, rsl_read_fn read, void *ctx);
 
 // Completes when the set is available and this member is up to date. The only voter of a set also waits

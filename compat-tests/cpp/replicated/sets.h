@@ -196,6 +196,17 @@ inline void backups() {
 }
 
 inline void on_disk() {
+    auto sharing = [](const char* directory) {
+        rsl::Settings settings = founder(1, 1, directory);
+        settings.set("store", (scratch / "shared").string());
+        return rsl::Replicated<Leases>::start(settings);
+    };
+    {
+        const auto first = sharing("first").value();
+        FAILS(Failed, "the store is in use", sharing("second"));
+    }
+    CHECK(sharing("first").ok());
+
     rsl::TestSet<Leases> set(3);
     const auto began = std::chrono::system_clock::now();
     rsl::Position at = set.member(0).follow(&Leases::summary).get().next;

@@ -4,6 +4,32 @@ namespace Tests;
 
 static class CallTests
 {
+    /// <summary>Its field that is false keeps a checkpoint's hash from telling two commands apart.</summary>
+    sealed record Pay(long Amount, bool IsUrgent = false);
+
+    sealed class Purse : IReplicatedState<Pay, long>
+    {
+        long sum;
+
+        public long Apply(Pay command) => sum += command.Amount;
+
+        public void Save(Stream into) => into.Write(BitConverter.GetBytes(sum));
+
+        public void Load(Stream from) => sum = new BinaryReader(from).ReadInt64();
+    }
+
+    [Test]
+    static async Task AUsedNumberNeverGetsTheAnswerOfAnotherCommand()
+    {
+        await using var set = await TestSet.StartAsync<Purse>(1);
+        Equal(5, await set[0].WriteOnceAsync(new(1, 1), new Pay(5)));
+        await set[0].CheckpointAsync();
+        await set.RestartAsync(0);
+        ReplicatedException error = await Fails(Failure.MaybeOtherCommand, async () => await set[0].WriteOnceAsync(new(1, 1), new Pay(900)));
+        Equal(Advice.Unknown, error.Advice);
+        Equal(5, await set[0].WriteOnceAsync(new(1, 1), new Pay(5)));
+    }
+
     [Test]
     static async Task ANewDiskHasNoStateToRead()
     {

@@ -67,7 +67,7 @@ static class StateTests
             await first.WriteOnceAsync(new(1, 1), 5);
             using Place other = new();
             ReplicatedSettings sharing = other.Alone();
-            sharing.Store = store!.Directory;
+            sharing["Store"] = store!.Directory;
             if (!OperatingSystem.IsWindows())
             {
                 var second = () => Replicated.StartOnDiskAsync(sharing, directory => new Stored(directory));

@@ -350,16 +350,18 @@ static class TypeTests
 
     /// <summary>[V7-61]</summary>
     [Test]
-    static async Task ARepeatGetsItsAnswerAfterTheTypesHaveGainedProperties()
+    static async Task OnlyARepeatWithAKeyGetsItsAnswerAfterTheTypesHaveGainedProperties()
     {
         using Place place = new();
         await using (var earlier = await Replicated.StartAsync(place.Alone(), () => new Function<Card, Card>(card => card)))
         {
             await earlier.WriteOnceAsync(new(1, 1), new Card("a"));
+            await earlier.WriteIdempotentAsync("key", "a"u8.ToArray(), TimeSpan.FromHours(1), new Card("a"));
             await earlier.CheckpointAsync();
         }
         await using var later = await Replicated.StartAsync(place.Alone(), () => new Function<Noted, Noted>(_ => new("again")));
-        Equal(new Noted("a"), await later.WriteOnceAsync(new(1, 1), new Noted("a")));
+        await Fails(Failure.MaybeOtherCommand, async () => await later.WriteOnceAsync(new(1, 1), new Noted("a")));
+        Equal(new Noted("a"), await later.WriteIdempotentAsync("key", "a"u8.ToArray(), TimeSpan.FromHours(1), new Noted("a")));
     }
 
     static ulong Digest<T>(T value) => new Holder<Box<T>> { Data = { Value = value } }.Digest();

@@ -414,7 +414,9 @@ async fn a_kept_directory_opens() {
         fs::write(place.0.join(&file), fs::read(kept.join(&file)).unwrap()).unwrap();
     }
     let only = only(&place, &members(1)).await;
-    assert_eq!(once(&only).await, 1);
+    // These notes are older than the hashes of commands.
+    let repeat = only.write_once_anywhere(ID, &"once".to_owned(), TEST_TIMEOUT).await;
+    assert!(matches!(repeat, Err(WriteError::MaybeOtherCommand)), "{repeat:?}");
     let found = only.read(|ledger| (ledger.kept.0.join(" "), ledger.applied, ledger.loads)).await;
     assert_eq!(found, Ok(("once a b".to_owned(), 1, 0)));
     only.shutdown().await;

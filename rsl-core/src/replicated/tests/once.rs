@@ -53,11 +53,17 @@ async fn write_all(only: &Replicated<Count>, clients: impl Iterator<Item = u64>)
     clients.map(write).collect::<tokio::task::JoinSet<()>>().join_all().await;
 }
 
-/// Client 0 and `MANY` others have made one request each.
-async fn assert_first_is_forgotten(only: &Replicated<Count>) {
+/// Client 0 and `MANY` others have made one request each. A checkpoint of so many has no room for the hashes
+/// of their commands.
+async fn assert_first_is_forgotten(only: &Replicated<Count>, is_from_checkpoint: bool) {
     let error = only.write_once(first_of(0), &()).await.unwrap_err();
     assert!(matches!(error, WriteError::Forgotten { up_to: 1 }) && !error.is_not_executed(), "{error}");
-    only.write_once(first_of(MANY), &()).await.unwrap();
+    let repeat = only.write_once(first_of(MANY), &()).await;
+    if is_from_checkpoint {
+        assert!(matches!(repeat, Err(WriteError::MaybeOtherCommand)), "{repeat:?}");
+    } else {
+        repeat.unwrap();
+    }
     assert_eq!(only.read(|count| count.0).await, Ok(MANY + 1));
 }
 
@@ -68,11 +74,11 @@ async fn the_repeat_of_a_forgotten_client_is_not_executed() {
     let mut only = only_member(&directory.0, &members).await;
     write_all(&only, 0..1).await;
     write_all(&only, 1..=MANY).await;
-    for _ in 0..2 {
-        assert_first_is_forgotten(&only).await;
+    for has_checkpoint in [false, true] {
+        assert_first_is_forgotten(&only, false).await;
         only.shutdown().await;
         only = only_member(&directory.0, &members).await;
-        assert_first_is_forgotten(&only).await;
+        assert_first_is_forgotten(&only, has_checkpoint).await;
         only.checkpoint().await.unwrap();
     }
     only.write_once(RequestId { client: 0, number: 2 }, &()).await.unwrap();
@@ -129,6 +135,6 @@ async fn a_kept_directory_knows_its_forgotten_client() {
         std::fs::write(own.join(file.file_name()), std::fs::read(file.path()).unwrap()).unwrap();
     }
     let only = only_member(&directory.0, &members(1)).await;
-    assert_first_is_forgotten(&only).await;
+    assert_first_is_forgotten(&only, true).await;
     only.shutdown().await;
 }

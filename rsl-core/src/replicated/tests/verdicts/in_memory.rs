@@ -192,6 +192,29 @@ async fn a_declaration_above_the_version_of_its_build_exempts_no_member_from_the
     choose(&[set.at(0), set.at(1), set.at(2)], |sum| sum.0, RARE).await;
 }
 
+/// The repair restarts the member in place, and leaves it without a state for a while [V7-70].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refuted_member_has_nothing_to_read_until_it_is_repaired() {
+    let mut set = InMemory::start(3, OLD).await;
+    set.stop(2).await;
+    set.write(0, RARE).await;
+    set.install(2, Build { mistake: 7, ..OLD }).await;
+    set.until_says(&[2], "it neither serves nor leads").await;
+    let member = set.at(2).clone();
+    assert_eq!(member.read_local(|sum| sum.0), Err(ReadError::Stale));
+    let first_read = std::thread::spawn(move || {
+        let began = Instant::now();
+        loop {
+            match member.read_local(|sum| sum.0) {
+                Err(_) if began.elapsed() < TEST_TIMEOUT => std::thread::yield_now(),
+                read => return read,
+            }
+        }
+    });
+    choose(&[set.at(0), set.at(1), set.at(2)], |sum| sum.0, RARE).await;
+    assert_eq!(first_read.join().unwrap(), Ok(RARE));
+}
+
 /// [V7-58]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_whose_digest_fails_is_not_ready_and_holds_the_version_back() {

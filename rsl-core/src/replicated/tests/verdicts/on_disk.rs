@@ -169,6 +169,7 @@ async fn a_start_checks_a_store() {
     DiskApplication::sync(&mut store, Notes::default()).unwrap();
     rollout.install(0, OLD).await;
     assert!(findings(rollout.set.member(0)).has_stopped);
+    assert_eq!(rollout.set.member(0).read_local(|_| ()), Err(ReadError::Stale));
 }
 
 /// [V7-58]
