@@ -4,9 +4,7 @@ use std::io;
 use std::sync::mpsc::{self, SyncSender};
 use std::thread::{self, JoinHandle};
 
-/// How many requests may wait for the next sync. More let the writer run further ahead of a disk with slow
-/// syncs, and lengthen the sync that a log on the same disk may have to wait for.
-const WAITING_REQUESTS: usize = 7;
+use super::disk::WAITING_REQUESTS;
 
 /// A thread that runs one sync for all requests that wait, and ends at the first failure.
 #[derive(Debug)]

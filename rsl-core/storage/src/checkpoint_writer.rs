@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::checkpoint_reader::{CheckpointError, CheckpointReader};
 use super::directory::Directory;
-use super::disk::DiskFile;
+use super::disk::{DiskFile, WAITING_REQUESTS};
 use super::guard::LegacyBarrier;
 use super::rewrite::is_made;
 use crate::engine::CheckpointInfo;
@@ -130,7 +130,7 @@ const SYNC_INTERVAL: u64 = 1024 * 1024;
 const WRITE_LEN: usize = 256 * 1024;
 /// How many bytes at the end of a growing file may lack a successful sync: those of the running sync, and
 /// those that were written meanwhile.
-pub(super) const MAX_UNCONFIRMED: u64 = 2 * (SYNC_INTERVAL + WRITE_LEN as u64);
+pub(super) const MAX_UNCONFIRMED: u64 = 2 * (WAITING_REQUESTS as u64 + 2) * SYNC_INTERVAL;
 
 /// A temporary checkpoint file in the `Temp` directory. It is deleted on drop, unless it has been given its
 /// final name [HARD-381].

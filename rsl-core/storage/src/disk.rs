@@ -19,6 +19,10 @@ use std::time::Duration;
 
 use crate::format::{ReadAt, read_exact_at};
 
+/// How many calls of [`DiskFile::begin_sync`] may wait for the next sync. More let the writer run further
+/// ahead of a disk with slow syncs, and lengthen the sync that a log on the same disk may have to wait for.
+pub(super) const WAITING_REQUESTS: usize = 7;
+
 /// An open file. Reads and writes take an offset, so that several threads can share one handle.
 pub trait DiskFile: ReadAt + Send + Sync {
     /// Writes all of `bytes` at `offset` and extends the file if needed.
