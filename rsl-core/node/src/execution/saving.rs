@@ -65,6 +65,11 @@ impl Executor<'_> {
         self.state.progress.set_taking_snapshot(true);
         let concurrent_stage = match self.begin_save(&request, queued_vote, disk) {
             Ok(stage) => stage,
+            // Execution has a gap only when the replica ends, and whatever ends it has said why.
+            Err(_) if self.is_ending() || self.state.order.lock().has_gap() => {
+                self.end_save(SaveOutcome::Refused);
+                None
+            }
             Err(error) => {
                 self.give_up_save(&error);
                 None

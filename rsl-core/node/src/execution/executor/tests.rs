@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use super::*;
-use crate::engine::SaveRequest;
+use crate::engine::{SaveOutcome, SaveRequest};
 use crate::execution::{Recipient, Snapshot};
 use crate::files::Saved;
 use crate::shared::{CallbackLock, RequestQueue};
@@ -104,4 +104,41 @@ fn a_state_is_given_only_within_its_set() {
     assert_eq!(refusal_by_member_of(Some(ours)), None);
     assert_eq!(refusal_by_member_of(Some(theirs)), refusal);
     assert_eq!(refusal_by_member_of(None), refusal);
+}
+
+/// A driver that records how the saves have ended.
+#[derive(Default)]
+struct Outcomes(RefCell<Vec<SaveOutcome>>);
+
+#[rustfmt::skip]
+impl ExecutionDriver for Outcomes {
+    fn post(&self, event: Event, _: bool) { if let Event::Saved(outcome) = event { self.0.borrow_mut().push(outcome) } }
+    fn is_running(&self) -> bool { true }
+    fn stop(&self, _: StopReason) { unreachable!() }
+    fn finished(&self, _: &Vote) { unreachable!() }
+}
+
+/// A failed save raises an alert, and an unload within a batch is no reason for one [XFER-34].
+#[test]
+fn a_save_after_an_incomplete_decree_is_no_failure() {
+    let header = Header::new(ProtocolVersion::V6, MemberId::from_number(1), Decree(1), 1, Ballot::EMPTY);
+    let host = Machine(Vote::new(header, &VoteContent::default()).unwrap(), RefCell::default());
+    let state = NodeState::new(RequestQueue::new(1, 1), 0, CallbackLock::default());
+    let driver = Outcomes::default();
+    let save = || {
+        let request = SaveRequest {
+            at: Decree::ZERO,
+            next_vote: None,
+            promised: Ballot::EMPTY,
+            version: ProtocolVersion::V6,
+            configuration: state.configuration.lock().clone(),
+        };
+        let step = Step::Save(request, None);
+        Executor { state: &state, host: &host, driver: &driver }.perform(step, &host, Instant(0));
+    };
+    // Nobody knows the next vote, which is a failure in a replica that continues.
+    save();
+    state.order.lock().note_gap();
+    save();
+    assert_eq!(driver.0.take(), [SaveOutcome::Failed, SaveOutcome::Refused]);
 }
