@@ -29,6 +29,11 @@ impl Engine {
         if self.cx.stopped || !is_steady {
             return Concern::Everything;
         }
+        // Only a full turn sends held writes. Its timer starts anew with each turn for reads, so a stream of
+        // reads would keep them waiting [V7-68].
+        if self.forwarder.holds_writes() {
+            return Concern::Everything;
+        }
 
         match event {
             // Votes or a checkpoint may be waiting for this append.

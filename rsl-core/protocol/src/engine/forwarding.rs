@@ -148,6 +148,11 @@ impl Forwarder {
         !self.waiting.is_empty() || !self.sent.is_empty()
     }
 
+    /// Whether the limit for an overload keeps requests waiting.
+    pub(super) fn holds_writes(&self) -> bool {
+        self.overload.is_limiting() && !self.waiting.is_empty()
+    }
+
     /// Called when the time in `apply` has grown.
     pub(super) fn on_applied(&mut self, cx: &Context) {
         self.overload.trips.steps.note(cx, cx.apply_time.longest_step);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::harness::*;
 
-use crate::engine::{Apply, Command, Event, Fate, Parameters, RequestToken, Write};
+use crate::engine::{Apply, Command, Concern, Event, Fate, Parameters, ReadToken, RequestToken, Role, Write};
 use crate::types::Position;
 use crate::wire::{Kind, Message};
 
@@ -273,6 +273,32 @@ fn a_lost_refusal_does_not_hold_back_later_writes() {
     forward(&mut cluster, member, 3, "small");
     cluster.run(5 * SECOND);
     assert_eq!(cluster.replicas[&member].ended(), [(3, None)]);
+}
+
+/// A turn for reads would put off the next look at the held writes [V7-68].
+#[test]
+fn reads_take_a_full_turn_while_writes_are_held() {
+    let (mut cluster, primary) = fast(None);
+    let member = others(primary)[0];
+    let concern = |cluster: &Cluster| cluster.replicas[&member].engine.concern(&Event::Read(ReadToken(1)));
+    let replica = cluster.replicas.get_mut(&member).unwrap();
+    replica.engine.cx.settings.limits_overload = true;
+    assert_eq!(concern(&cluster), Concern::Reads);
+
+    // The first write is late, because no other member can store it.
+    for other in others(member) {
+        cluster.replicas.get_mut(&other).unwrap().hold_disk = true;
+    }
+    forward(&mut cluster, member, 1, "first");
+    let mut token = 1;
+    while !cluster.replicas[&member].engine.forwarder.holds_writes() {
+        token += 1;
+        assert!(token < 100, "no write is held");
+        cluster.run(SECOND / 10);
+        forward(&mut cluster, member, token, token.to_string());
+    }
+    assert_eq!(cluster.replicas[&member].engine.role(), Role::Secondary);
+    assert_eq!(concern(&cluster), Concern::Everything);
 }
 
 /// Forwards a request at a secondary, which is then cut off while the others commit that request and an equal
