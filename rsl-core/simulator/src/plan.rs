@@ -29,8 +29,7 @@ use rsl_core_protocol::engine::{Parameters, Window};
 use rsl_core_protocol::types::{MemberId, MemberSet, Node, ProtocolVersion};
 use rsl_core_storage::Retention;
 pub(super) use service::{Incident, Service};
-use slips::Slips;
-pub(super) use slips::Step;
+pub(super) use slips::{Slips, Step};
 
 /// Learn port of every member.
 pub(super) const LEARN_PORT: u16 = 20001;

@@ -2,6 +2,7 @@
 //! changes, so each test names its faults, and asserts that a run gets where it is meant to.
 
 mod founding;
+mod guarantees;
 mod overload;
 mod successors;
 

@@ -149,6 +149,13 @@ impl Engine {
         self.proposer.is_primary()
     }
 
+    /// The bytes of the votes that this primary has yet to propose, with all requests that members have
+    /// forwarded.
+    #[must_use]
+    pub fn queued_len(&self) -> u64 {
+        self.proposer.queued_len()
+    }
+
     /// Whether the set has switched to pipelining, which allows several votes in flight.
     #[must_use]
     pub fn is_pipelining(&self) -> bool {

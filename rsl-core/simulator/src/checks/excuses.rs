@@ -39,6 +39,8 @@ const ONE_HISTORY: &[&str] = &[
 /// The rules that take their place after an operator's mistake that may fork the history.
 const NO_FORK: &[&str] =
     &["lost request", "two histories", "stale leader", "consistent reads", "false success"];
+/// The rules by which members in contact must notice a fork.
+const UNNOTICED_FORK: &[&str] = &["own history", "ready and different"];
 /// The rules that keep the state of a bad build from spreading.
 const SOUND_STATE: &[&str] = &["V7-58", "V7-59", "V7-63", "PROTO-24"];
 const LIVENESS: &[&str] = &["liveness", "no service", "no fail-over"];
@@ -102,8 +104,16 @@ excuses! {
         "All machines are put back from snapshots, and a majority begins to serve without the member",
     ];
     /// Ends when all members follow one history again.
-    ShortFork: Safety, waives [NO_FORK, LIVENESS, &["own history", "ready and different"]], rows [
+    ShortFork: Safety, waives [NO_FORK, LIVENESS, UNNOTICED_FORK], rows [
         "For decrees before its checkpoint, a member keeps only some hashes",
+    ];
+    /// Holds only for a fork that has another excuse, and lies before the checkpoint with which a member has
+    /// started on a damaged `identity.dat`. Ends when all members follow one history again.
+    LostHashes: Safety, waives [NO_FORK, UNNOTICED_FORK], rows ["A damaged `identity.dat` loses those hashes."];
+    /// Holds only for a fork that has another excuse, and lies among the entries that a store had applied at
+    /// a start, and that its log did not show as committed. Ends when all members follow one history again.
+    StoreAhead: Safety, waives [NO_FORK, UNNOTICED_FORK], rows [
+        "only that reveals a store with entries that the set has replaced",
     ];
     /// Ends when the member has caught up with its own set, or a listed member could claim it.
     OtherSet: Safety, waives [&["foreign identity", "foreign data"]], rows [
@@ -161,6 +171,11 @@ excuses! {
     /// Holds once in a run, while a service with callbacks commits writes whose callers have given up. Ends
     /// when that backlog is committed.
     Overload: Service, waives [&["liveness"]], rows ["Clients keep forwarding more writes than the set can commit"];
+    /// Holds only while a slow primary has a backlog to apply, in a set that does not watch the execution.
+    /// Ends when its application is quick again.
+    SlowPrimary: Service, waives [&["liveness"]], rows [
+        "An application is slow or hangs. | The service has the defaults of a new service.",
+    ];
 
     /// Ends with the next successful start.
     TornAppend: Member, waives [&["XFER-44", "PROTO-14", "PROTO-26"]], rows [

@@ -12,8 +12,8 @@ use crate::world::clients::Load;
 use crate::world::disk::Crash;
 use crate::world::process::{Process, Work};
 use crate::world::{Check, Conditions, Event, Phase, World};
-use rsl_core_node::{RequestQueue, Step};
-use rsl_core_protocol::engine::Role;
+use rsl_core_node::Step;
+use rsl_core_protocol::engine::{Engine, Role};
 use rsl_core_protocol::types::{Decree, Instant};
 
 /// Requests that must be acknowledged after the cluster was healed.
@@ -275,10 +275,12 @@ impl World<'_> {
     }
 
     /// The bytes of the requests that the primaries have accepted, and not yet executed. Their callers may
-    /// have given up.
+    /// have given up. Only the engine knows those that other members have forwarded.
     pub(crate) fn queued_bytes(&self) -> u64 {
-        let queues = self.processes().map(|process| &process.state.request_queue);
-        queues.filter(|queue| queue.is_open()).map(RequestQueue::queued).sum()
+        let queued_at = |process: &Process| {
+            process.state.request_queue.queued() + process.node.engine().map_or(0, Engine::queued_len)
+        };
+        self.processes().filter(|process| process.state.request_queue.is_open()).map(queued_at).sum()
     }
 
     /// A measure that falls while the set works off the requests that are open at `nodes`, or queued at a

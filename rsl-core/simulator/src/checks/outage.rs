@@ -13,7 +13,7 @@ use crate::plan::{Stop, node_of};
 use crate::world::clients::Load;
 use crate::world::disk::Crash;
 use crate::world::{Check, Conditions, Event, Phase, World};
-use rsl_core_protocol::engine::{Command, Wait};
+use rsl_core_protocol::engine::{Command, Role, Wait};
 use rsl_core_protocol::types::{Decree, Instant};
 
 /// The duration of a fault that must outlast its outage.
@@ -325,7 +325,7 @@ impl World<'_> {
             outage.answers_left = outage.answers_left.saturating_sub(1);
             outage.begin_pause(self.now, current);
         } else if is_pause_too_long {
-            let gets_more_time = self.adjust_load_for_overload(earlier.chosen);
+            let gets_more_time = self.adjust_load_for_overload(earlier.chosen) || self.cure_slow_primary();
             if !gets_more_time {
                 let text = format!("a sound majority without {:?} serves nothing", self.broken_members);
                 return Err(self.stuck(&text, bound));
@@ -388,6 +388,24 @@ impl World<'_> {
             Load::Full | Load::Light => return false,
         };
         self.excuse(Excuse::Overload, "liveness");
+        true
+    }
+
+    /// Ends the slowness of a primary that has a backlog to apply, if the settings of the set do not let it
+    /// hand over. Returns whether there was one.
+    fn cure_slow_primary(&mut self) -> bool {
+        if self.plan.all_watch_execution() {
+            return false;
+        }
+        let is_slow_primary = |node: &usize| {
+            let Some(process) = self.process_at(*node) else { return false };
+            let is_slow = self.nodes[*node].conditions.slow_execution_until > self.now;
+            let has_backlog = process.state.progress.executed() < process.node.passed();
+            is_slow && has_backlog && process.node.role() == Role::Primary
+        };
+        let Some(node) = self.broken_members.iter().copied().find(is_slow_primary) else { return false };
+        self.excuse(Excuse::SlowPrimary, "liveness");
+        self.nodes[node].conditions.slow_execution_until = self.now;
         true
     }
 

@@ -50,6 +50,10 @@ impl World<'_> {
             StopReason::LogFailed(why) => down = self.expect_disk_failure(node, why)?,
             // An injected failure of the store explains this.
             StopReason::ApplicationFailed(_) if self.nodes[node].store.has_died() => {}
+            // So does the planted flaw of the member whose state it has copied.
+            StopReason::ApplicationFailed(why)
+                if why.contains("cannot load the state of another member")
+                    && self.process_at(node).is_some_and(|process| process.has_unloadable_copy) => {}
             StopReason::ApplicationFailed(why) if self.nodes[node].build.may_end_with(why) => {
                 self.note_service_end(node, why)?
             }

@@ -147,6 +147,8 @@ pub(crate) struct Process {
     pub(crate) relearns: bool,
     /// The start found that damage has destroyed promises or votes.
     pub(crate) is_repaired: bool,
+    /// The last state that it has copied is from a build that saves what nobody can load.
+    pub(crate) has_unloadable_copy: bool,
 }
 
 impl Process {
@@ -208,6 +210,7 @@ impl Process {
             indexed_reads: VecDeque::new(),
             relearns: false,
             is_repaired: false,
+            has_unloadable_copy: false,
         }
     }
 

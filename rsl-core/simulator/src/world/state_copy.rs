@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::network::ProcessId;
 use super::process::Work;
-use super::service::Store;
+use super::service::{Flaw, Store};
 use super::transfer::STALLS_PER_MILLE;
 use super::{Check, Event, World};
 use rsl_core_node::files::Watch;
@@ -29,6 +29,8 @@ pub(crate) struct StateCopy {
     connections: Vec<Connection>,
     /// All that a source has sent.
     received: Option<Vec<u8>>,
+    /// The build of that source saves states that nobody can load.
+    is_unloadable: bool,
     /// The simulated duration of the load has passed.
     has_waited_for_load: bool,
     /// The position of a complete copy that waits for the log, and the time since which it waits. The
@@ -44,6 +46,8 @@ struct Connection {
     server: Option<ProcessId>,
     /// The bytes that the source sends, and the remaining time of their transmission.
     sending: Option<(Vec<u8>, Duration)>,
+    /// They are from a build that saves states that nobody can load.
+    is_unloadable: bool,
     /// The fault of this connection, and the time at which it begins.
     fault: Option<(Fault, Instant)>,
 }
@@ -83,6 +87,9 @@ impl World<'_> {
             LoadAttempt::ProcessGone => Ok(()),
             LoadAttempt::Loaded => {
                 self.counts.copied += 1;
+                if let Some(process) = self.process(pid) {
+                    process.has_unloadable_copy = copy.is_unloadable;
+                }
                 self.check_calls(pid)
             }
             LoadAttempt::RetryAfter(pause) => {
@@ -149,6 +156,7 @@ impl World<'_> {
         for connection in &mut copy.connections {
             copy.received = self.let_source_send(pid, connection);
             if copy.received.is_some() {
+                copy.is_unloadable = connection.is_unloadable;
                 connection.watch.end();
                 return;
             }
@@ -171,12 +179,19 @@ impl World<'_> {
         self.trace.note(now, &[42, pid.node as u64, source as u64], || {
             format!("node {} asks {source} for its state, with the fault {fault:?}", pid.node)
         });
-        copy.connections.push(Connection { source, watch, server: None, sending: None, fault });
+        copy.connections.push(Connection {
+            source,
+            watch,
+            server: None,
+            sending: None,
+            is_unloadable: false,
+            fault,
+        });
     }
 
     /// Advances one connection. When it closes, returns all that the source has sent.
     fn let_source_send(&mut self, pid: ProcessId, connection: &mut Connection) -> Option<Vec<u8>> {
-        let Connection { source, watch, server, sending, fault } = connection;
+        let Connection { source, watch, server, sending, is_unloadable, fault } = connection;
         let source = *source;
         let fault = match *fault {
             Some((fault, begins_at)) if begins_at <= self.now => Some(fault),
@@ -222,6 +237,7 @@ impl World<'_> {
             if matches!(answer, Some(Answer::State(..) | Answer::RolledBackState(..))) {
                 let duration = self.rng.between(Duration::ZERO, POLL_INTERVAL * 8 + self.plan.copy_takes);
                 *sending = Some((bytes, duration));
+                *is_unloadable = self.nodes[source].build.has(Flaw::SavesWhatNobodyLoads);
                 return None;
             }
             if matches!(answer, Some(Answer::Failed(why)) if why.starts_with("it is primary")) {

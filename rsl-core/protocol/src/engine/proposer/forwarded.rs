@@ -68,6 +68,10 @@ impl Proposer {
         self.leads(cx) && !self.draining
     }
 
+    pub(in crate::engine) fn queued_len(&self) -> u64 {
+        self.queue.len()
+    }
+
     /// While writes are throttled, the bytes that a batch of this primary's own writes may have. The present
     /// average would shrink to one request, and such votes waste a narrow link.
     pub(in crate::engine) fn throttled_batch_len(&self, cx: &Context) -> Option<u64> {

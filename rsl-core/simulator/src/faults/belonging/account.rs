@@ -9,6 +9,7 @@
 //! This file has the records, and enters events such as a start or a loss into them. `account/review.rs` adds
 //! what the members learn from each other over time, and `account/excuses.rs` draws the conclusions.
 
+mod blind_spots;
 mod excuses;
 mod review;
 
@@ -16,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::blind_spots::BlindSpot;
 use super::histories::State;
 use super::second_set::SecondSet;
 use super::snapshots::Snapshot;
@@ -85,7 +87,9 @@ pub(crate) struct Observations {
     pub(super) loss: Option<(Loss, Instant)>,
     /// The directory has lost some of its files, or is a copy whose files may not fit each other.
     pub(super) is_damaged: bool,
-    /// A state that the set has acknowledged since that loss. The loss is over once the member has that state
+    /// The identity file, which has the hashes of the history, was lost since the last start.
+    has_lost_hashes: bool,
+    /// A state that the set has acknowledged since the loss. The loss is over once the member has that state
     /// and is ready.
     catch_up_target: Option<State>,
     /// When the member first participated in an election since its last loss.
@@ -109,6 +113,7 @@ impl Observations {
             configuration: None,
             loss: Some((Loss::EMPTY, Instant(0))),
             is_damaged: false,
+            has_lost_hashes: false,
             catch_up_target: None,
             first_election_at: None,
             has_founded_blindly: false,
@@ -198,6 +203,9 @@ pub(crate) struct Account {
     pub(super) moved_at: Option<Instant>,
     /// A member has met a fork that was so short that it may not notice it.
     pub(super) has_short_fork: bool,
+    blind_spots: Vec<BlindSpot>,
+    /// The host in whose place the set has admitted the twin, so that its own directory is an old one.
+    pub(super) replaced_by_twin: Option<usize>,
     /// The hosts that have run on an old directory while too few members could know that it was old.
     pub(super) ran_unnoticed: BTreeSet<usize>,
     /// A wiped member has founded a set, and could not know better.
@@ -240,6 +248,8 @@ impl Account {
             is_refounded: false,
             moved_at: None,
             has_short_fork: false,
+            blind_spots: Vec::new(),
+            replaced_by_twin: None,
             ran_unnoticed: BTreeSet::new(),
             has_blind_founder: false,
             forked_since: BTreeMap::new(),
@@ -316,6 +326,9 @@ impl World<'_> {
     pub(crate) fn account_for_start(&mut self, host: usize) {
         self.update_observations(host);
         self.nodes[host].observed.started_at = self.now;
+        if self.plan.slips.is_some() {
+            self.note_blind_spots(host);
+        }
         if self.has_other_list(host) {
             self.account_for_wrong_list(host);
         }
@@ -370,6 +383,7 @@ impl World<'_> {
         observed.first_election_at = None;
         observed.has_founded_blindly = false;
         observed.founders_met.clear();
+        observed.has_lost_hashes = matches!(loss, Loss::Identity);
 
         match loss {
             Loss::Identity => self.account_for_lost_identity(host),

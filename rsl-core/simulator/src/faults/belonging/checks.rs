@@ -166,7 +166,7 @@ impl World<'_> {
                 let text = format!(
                     "node {host} acknowledges a history of its own, though node {other} serves and has reached it"
                 );
-                let excuse = self.account.has_short_fork.then_some(Excuse::ShortFork);
+                let excuse = self.excuse_for_unnoticed_fork(host, other);
                 return self.forgive(Violation::new("own history", text), excuse.as_slice());
             }
         }
@@ -232,13 +232,18 @@ impl World<'_> {
             let since = forked_before.get(&(one, other)).copied().unwrap_or(self.now);
             self.account.forked_since.insert((one, other), since);
             if self.now.since(since) >= FORK_DETECTION_TIMEOUT && are_ready() {
-                if !self.account.has_short_fork {
+                // A digest sees into a blind spot, and may be twenty digests away [V7-58].
+                let is_digest_overdue = self.plan.service.has_digest
+                    && self.now.since(since) >= FORK_DETECTION_TIMEOUT + self.plan.durations.digest * 20;
+                let excuse = self.excuse_for_unnoticed_fork(one, other);
+                let Some(excuse) = excuse.filter(|excuse| *excuse == Excuse::ShortFork || !is_digest_overdue)
+                else {
                     let text =
                         format!("nodes {one} and {other} are ready, with different states since {decree}");
                     return Err(Violation::new("ready and different", text));
-                }
-                self.checker.excuses.add(Excuse::ShortFork, "ready and different");
-                self.account.cause_of_fork.get_or_insert(Excuse::ShortFork);
+                };
+                self.checker.excuses.add(excuse, "ready and different");
+                self.account.cause_of_fork.get_or_insert(excuse);
             }
         }
         Ok(())

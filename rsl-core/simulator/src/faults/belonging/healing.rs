@@ -159,7 +159,9 @@ impl World<'_> {
         let account = &self.account;
         let machine = &self.nodes[host];
         let can_run = machine.is_used && !machine.is_stranded;
-        let can_vote = self.is_intact(host) && !self.is_exposed_late(host);
+        let awaits_admission = self.process_at(host).is_some_and(|process| process.must_relearn());
+        let is_outdated_by_twin = account.replaced_by_twin == Some(host) && awaits_admission;
+        let can_vote = self.is_intact(host) && !self.is_exposed_late(host) && !is_outdated_by_twin;
         if !can_run || !can_vote {
             return false;
         }

@@ -18,6 +18,7 @@ impl World<'_> {
             account.cause_of_fork = None;
             account.is_refounded = false;
             account.has_short_fork = false;
+            account.blind_spots.clear();
             account.ran_unnoticed.clear();
             account.has_blind_founder = false;
         }
@@ -103,13 +104,28 @@ impl World<'_> {
             if !self.has_met_other_history(host) {
                 return Some(Excuse::RestoredMachines);
             }
-            return account.has_short_fork.then_some(Excuse::ShortFork);
+            let blind_spot = || self.first_set().find_map(|other| self.blind_spot_between(host, other));
+            return account.has_short_fork.then_some(Excuse::ShortFork).or_else(blind_spot);
         }
         if let Some(excuse) = self.first_set().find_map(|other| self.excuse_for_copy(other)) {
             return Some(excuse);
         }
         let set_looks_new = !self.first_set().any(|other| self.is_voter_with_history(other));
         set_looks_new.then_some(Excuse::BlindFounders)
+    }
+
+    /// Why two hosts in contact need not notice that their states have forked.
+    pub(in crate::faults::belonging) fn excuse_for_unnoticed_fork(
+        &self,
+        one: usize,
+        other: usize,
+    ) -> Option<Excuse> {
+        if self.account.has_short_fork {
+            return Some(Excuse::ShortFork);
+        }
+        // A blind spot hides a fork, but is no cause for one.
+        self.excuse_for_fork(one).or_else(|| self.excuse_for_fork(other))?;
+        self.blind_spot_between(one, other)
     }
 
     /// Whether only the restore of all machines can explain this host's fork: the host has the set's members,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::{Loss, TIME_TO_REPORT, Witness};
 use crate::faults::belonging::histories::State;
 use crate::faults::belonging::snapshots::Snapshot;
+use crate::plan::node_of;
 use crate::world::World;
 use rsl_core_protocol::engine::Role;
 use rsl_core_protocol::types::Decree;
@@ -43,6 +44,7 @@ impl World<'_> {
             self.note_founders_met(host);
             self.review_loss(host);
         }
+        self.review_twin();
         // A short fork is an excuse only after a restore of all machines.
         if self.account.is_restored {
             self.note_short_forks();
@@ -95,6 +97,30 @@ impl World<'_> {
         let is_outdated_primary = is_primary && !self.is_current(host);
         if !self.account.ran_unnoticed.is_empty() && is_outdated_primary {
             self.account.misled_primaries.insert(host);
+        }
+    }
+
+    /// Records that the set has moved a member to its twin and has admitted that. The others then remember a
+    /// directory that is newer than the member's own, until the member is ready and beyond it.
+    fn review_twin(&mut self) {
+        let Some(twin) = self.account.twin else { return };
+        let address = self.network.addresses.of(twin);
+        let Some(original) = node_of(address.id) else { return };
+        let observed = &self.nodes[twin].observed;
+        let Some(process) = self.process_at(twin) else {
+            let machine = &self.nodes[original];
+            if machine.is_ready(self.now) && machine.observed.executed > observed.executed {
+                self.account.replaced_by_twin = None;
+            }
+            return;
+        };
+        // The first configuration is the list that the twin was started with.
+        let changed = observed.configuration.as_ref().filter(|own| own.number > 1);
+        let entry = changed.and_then(|own| own.members.get(address.id));
+        let is_listed =
+            entry.is_some_and(|entry| entry.ip == address.ip && entry.rsl_port == address.rsl_port);
+        if is_listed && !process.must_relearn() {
+            self.account.replaced_by_twin = Some(original);
         }
     }
 
