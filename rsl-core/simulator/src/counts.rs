@@ -80,14 +80,16 @@ pub struct Counts {
     pub legacy_remains: u64,
     /// Faults that were drawn and not injected.
     pub skipped: u64,
-    /// Workloads that do not overload their set, so that the limit on its writes was checked.
+    /// Workloads that do not overload their set, and so have also run with the limit on its writes.
     pub fitting: u64,
+    /// Those of them that the limit promises not to harm.
+    pub promised: u64,
 }
 
 impl Counts {
     /// All counts with their names.
     #[must_use]
-    pub const fn named(&self) -> [(&'static str, u64); 39] {
+    pub const fn named(&self) -> [(&'static str, u64); 40] {
         [
             ("turns", self.turns),
             ("messages", self.messages),
@@ -128,6 +130,7 @@ impl Counts {
             ("legacy remains", self.legacy_remains),
             ("faults not injected", self.skipped),
             ("fitting workloads", self.fitting),
+            ("promised workloads", self.promised),
         ]
     }
 }

@@ -48,7 +48,7 @@
 //! | V7-50, V7-52 | a mistake of the service was planted | `World::attend_incident`: the manual's procedure ends the incident; a command is skipped everywhere or nowhere |
 //! | V7-51 | a request gets its time | `Population::admit`: wrong clocks of a minority do not affect that time |
 //! | V7-53 | a service executes a decree | `Audit::executed`: the set has the version that a command needs; `World::note_service_end`: no original member is too old |
-//! | V7-68, no harm | a workload has run twice | `overload::simulate`: the limit fails no write of a set that is not overloaded, and delays none by much |
+//! | V7-68, no harm | a workload has run twice | `overload::promise`: the limit fails no write of a set that is not near its capacity, and delays none by much |
 //! | stored state | a replica starts | `Start::run`: a state on disk fits its sound directory |
 //! | liveness | the faults have ended | `World::poll_liveness`, `World::must_serve`: a sound majority serves |
 //! | liveness | a minority stays broken | `World::watch_outage`: the others serve in time, without an operator |

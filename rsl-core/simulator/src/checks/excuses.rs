@@ -176,6 +176,8 @@ excuses! {
     SlowPrimary: Service, waives [&["liveness"]], rows [
         "An application is slow or hangs. | The service has the defaults of a new service.",
     ];
+    /// Holds only for the writes that are open during the change.
+    NewLeader: Service, waives [&["no harm"]], rows ["The leader changes under load"];
 
     /// Ends with the next successful start.
     TornAppend: Member, waives [&["XFER-44", "PROTO-14", "PROTO-26"]], rows [

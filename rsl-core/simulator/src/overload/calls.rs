@@ -32,6 +32,7 @@ struct Open<Caller> {
 
 pub(crate) struct Ended<Caller> {
     pub(crate) caller: Caller,
+    pub(crate) began_at: Instant,
     /// How long the answer took. `None` if the write has failed.
     pub(crate) answered_in: Option<Duration>,
 }
@@ -75,7 +76,7 @@ impl<Caller: Copy> Calls<Caller> {
             let open = Open { caller, began_at: world.now, timeout: Some(timeout) };
             self.open[pid.node].insert(world.requests, open);
         } else {
-            self.ended.push(Ended { caller, answered_in: None });
+            self.ended.push(Ended { caller, began_at: world.now, answered_in: None });
         }
         Ok(())
     }
@@ -87,7 +88,8 @@ impl<Caller: Copy> Calls<Caller> {
         caller: Caller,
         commands: &[Command],
     ) -> Check {
-        let refusals = commands.iter().map(|_| Ended { caller, answered_in: None });
+        let began_at = world.now;
+        let refusals = commands.iter().map(|_| Ended { caller, began_at, answered_in: None });
         let Some(&leader) = world.serving_primaries().first() else {
             self.ended.extend(refusals);
             return Ok(());
@@ -98,7 +100,7 @@ impl<Caller: Copy> Calls<Caller> {
             requests.push((request(world, leader, *command)?, Cookie(world.requests)));
         }
         if world.submit_all(leader, requests) {
-            let open = |token| (token, Open { caller, began_at: world.now, timeout: None });
+            let open = |token| (token, Open { caller, began_at, timeout: None });
             self.open[leader.node].extend((first_token..=world.requests).map(open));
         } else {
             self.ended.extend(refusals);
@@ -126,7 +128,11 @@ impl<Caller: Copy> Calls<Caller> {
                 at_member.peek() != Some(token)
             };
             let failed = open.extract_if(.., has_ended);
-            self.ended.extend(failed.map(|(_, Open { caller, .. })| Ended { caller, answered_in: None }));
+            self.ended.extend(failed.map(|(_, Open { caller, began_at, .. })| Ended {
+                caller,
+                began_at,
+                answered_in: None,
+            }));
         }
         Ok(())
     }
@@ -141,7 +147,11 @@ impl<Caller: Copy> Calls<Caller> {
         }
         let took = now.since(open.began_at);
         let is_in_time = open.timeout.is_none_or(|timeout| took <= timeout + GRACE);
-        self.ended.push(Ended { caller: open.caller, answered_in: is_in_time.then_some(took) });
+        self.ended.push(Ended {
+            caller: open.caller,
+            began_at: open.began_at,
+            answered_in: is_in_time.then_some(took),
+        });
         Ok(())
     }
 }

@@ -1,17 +1,19 @@
 //! The profile `overload`, which checks that the limit on a member's writes does no harm [V7-68].
 //!
-//! A seed draws a [workload], which runs without the limit and then with it. The workload *fits* if the first
-//! run answers every write within half the shortest timeout. Then no write may fail in the second run, and
-//! the slowest may take at most twice as long, plus the threshold of the limit.
+//! A seed draws a [workload], which runs without the limit and then with it. The workload and the first run
+//! decide what the limit [promises](promise) for the second.
 
 pub(crate) mod calls;
+mod promise;
 mod workload;
 
 use std::time::Duration;
 
 use self::calls::{Calls, Ended};
+use self::promise::Promise;
 use self::workload::{Call, Delay, Rhythm, Source, Workload};
 use crate::checks::checker::Violation;
+use crate::checks::excuses::Excuse;
 use crate::plan::{Durations, Plan, Profile, Service, Weather};
 use crate::trace::{Printer, Trace};
 use crate::world::{Check, World};
@@ -20,8 +22,8 @@ use rsl_core_protocol::types::{Instant, ProtocolVersion};
 
 /// The time in which a set is founded, and its members learn each other's clocks.
 pub(crate) const START_TAKES: Duration = Duration::from_secs(10);
-/// The threshold with the default settings, unless all timeouts are short.
-const MAX_THRESHOLD: Duration = Duration::from_secs(2);
+/// A set that has no single leader for longer has no excuse.
+const MAX_CHANGE: Duration = Duration::from_secs(20);
 /// A write that is open this long after the workload has ended counts as failed.
 const LAST_ANSWER: Duration = Duration::from_secs(40);
 
@@ -70,6 +72,18 @@ struct Answers {
     slowest: Duration,
 }
 
+impl Answers {
+    fn add(&mut self, answered_in: Option<Duration>) {
+        match answered_in {
+            Some(took) => {
+                self.answered += 1;
+                self.slowest = self.slowest.max(took);
+            }
+            None => self.failed += 1,
+        }
+    }
+}
+
 /// What a group of callers has done so far.
 #[derive(Clone, Copy)]
 struct Progress {
@@ -88,7 +102,14 @@ struct Run<'a> {
     progress: Vec<Progress>,
     delays_begun: usize,
     first_leader: usize,
+    leader: usize,
+    /// The last moment at which `leader` was not the only member that took writes.
+    unsettled_at: Instant,
+    /// The last moment at which only one member did.
+    settled_at: Instant,
     answers: Answers,
+    /// Those of the writes that were not open during a change of the leader.
+    under_one_leader: Answers,
 }
 
 /// The time of the world that is `offset` into the workload.
@@ -111,7 +132,11 @@ impl<'a> Run<'a> {
             progress: workload.sources.iter().map(begin).collect(),
             delays_begun: 0,
             first_leader: 0,
+            leader: 0,
+            unsettled_at: Instant(0),
+            settled_at: time_of(Duration::ZERO),
             answers: Answers::default(),
+            under_one_leader: Answers::default(),
         }
     }
 
@@ -126,10 +151,13 @@ impl<'a> Run<'a> {
                 break;
             }
             if self.world.now >= give_up_at {
-                self.answers.failed += self.progress.iter().map(|progress| progress.open).sum::<u32>();
+                let open: u32 = self.progress.iter().map(|progress| progress.open).sum();
+                self.answers.failed += open;
+                self.under_one_leader.failed += open;
                 break;
             }
             self.world.step_until(next_at.unwrap_or(give_up_at))?;
+            self.watch_leader()?;
             self.calls.collect(&self.world)?;
             self.count_ended();
         }
@@ -143,12 +171,28 @@ impl<'a> Run<'a> {
         }
         let leader = self.world.serving_primaries().pop();
         self.first_leader = leader.ok_or_else(|| Violation::new("liveness", "a new set has no leader"))?.node;
+        self.leader = self.first_leader;
         self.world.network.byte_takes = self.workload.byte_takes;
         for member in 0..self.workload.members {
             let node = self.node_of(member);
             let costs = &mut self.world.nodes[node].costs;
             costs.per_batch = self.workload.cost_per_batch;
             costs.slowness = if self.workload.slow_member == Some(member) { 2 } else { 1 };
+        }
+        Ok(())
+    }
+
+    fn watch_leader(&mut self) -> Check {
+        let now = self.world.now;
+        if let [only] = self.world.serving_primaries()[..] {
+            self.settled_at = now;
+            if std::mem::replace(&mut self.leader, only.node) == only.node {
+                return Ok(());
+            }
+        }
+        self.unsettled_at = now;
+        if now.since(self.settled_at) > MAX_CHANGE {
+            return Err(Violation::new("liveness", "a change of the leader does not end"));
         }
         Ok(())
     }
@@ -195,24 +239,21 @@ impl<'a> Run<'a> {
         let Call::Timed { member, timeout } = source.call else {
             return self.calls.write_many(&mut self.world, index, &commands);
         };
-        let node = self.node_of(member);
+        let (node, began_at) = (self.node_of(member), self.world.now);
         for command in commands {
             match self.world.pid_of(node) {
                 Some(pid) => self.calls.write(&mut self.world, pid, index, (command, timeout))?,
-                None => self.calls.ended.push(Ended { caller: index, answered_in: None }),
+                None => self.calls.ended.push(Ended { caller: index, began_at, answered_in: None }),
             }
         }
         Ok(())
     }
 
     fn count_ended(&mut self) {
-        for Ended { caller, answered_in } in self.calls.ended.drain(..) {
-            match answered_in {
-                Some(took) => {
-                    self.answers.answered += 1;
-                    self.answers.slowest = self.answers.slowest.max(took);
-                }
-                None => self.answers.failed += 1,
+        for Ended { caller, began_at, answered_in } in self.calls.ended.drain(..) {
+            self.answers.add(answered_in);
+            if began_at > self.unsettled_at {
+                self.under_one_leader.add(answered_in);
             }
             let progress = &mut self.progress[caller];
             progress.open -= 1;
@@ -227,32 +268,57 @@ impl<'a> Run<'a> {
 /// Simulates a seed. The outcome is that of the last run, and `print` takes the log of the run with the
 /// limit.
 pub(crate) fn simulate(seed: u64, print: Option<Printer<'_>>) -> Outcome {
-    let workload = Workload::new(seed);
-    let (shortest, longest) = workload.timeouts().unwrap_or_default();
-    let is_misfit = |answers: Answers| answers.failed > 0 || answers.slowest > shortest / 2;
-
-    let mut free = Run::new(seed, &workload, false, Trace::new(None));
-    let violation = violation_of(|| free.run(is_misfit));
+    let workload = &Workload::new(seed);
+    let mut free = Run::new(seed, workload, false, Trace::new(None));
+    let violation = violation_of(|| free.run(|answers| !promise::fits(workload, answers)));
     let without = free.answers;
-    if violation.is_some() || is_misfit(without) {
+    if violation.is_some() || !promise::fits(workload, without) {
         return Outcome::of(&free.world, violation);
     }
 
+    let promise = Promise::new(workload, without);
     let mut trace = Trace::new(print.map(|print| print as Printer<'_>));
-    trace.explain(|| vec![format!("{workload:?}")]);
-    let mut limited = Run::new(seed, &workload, true, trace);
+    trace.explain(|| vec![format!("{workload:?}"), format!("the promise: {promise:?}")]);
+    let mut limited = Run::new(seed, workload, true, trace);
     limited.world.counts.fitting = 1;
+    limited.world.counts.promised = promise.is_some().into();
     let violation = violation_of(|| {
         limited.run(|_| false)?;
         let with = limited.answers;
-        let threshold = (longest * 2 / 3).min(MAX_THRESHOLD);
-        if with.failed > 0 || with.slowest > without.slowest * 2 + threshold {
-            return Err(Violation::new(
-                "no harm",
-                format!("{without:?} without the limit, {with:?} with it"),
-            ));
-        }
-        Ok(())
+        let Some(promise) = promise.filter(|promise| !promise.is_kept_by(with)) else { return Ok(()) };
+        let harm = Violation::new("no harm", format!("{without:?} without the limit, {with:?} with it"));
+        let is_due_to_change = promise.is_kept_by(limited.under_one_leader);
+        limited.world.forgive(harm, is_due_to_change.then_some(Excuse::NewLeader).as_slice())
     });
     Outcome::of(&limited.world, violation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The limit of release 1.4.0 went by the whole delay, and harmed each of these workloads. A mutant shows
+    /// that they keep their meaning.
+    #[test]
+    fn the_limit_does_no_harm_beside_an_import() {
+        for seed in [56, 88, 116] {
+            let outcome = simulate(seed, None);
+            assert_eq!((outcome.violation, outcome.counts.promised), (None, 1), "seed {seed}");
+            assert!(!outcome.excuses.contains(Excuse::NewLeader), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_new_leader_excuses_only_the_writes_that_meet_the_change() {
+        let second = Duration::from_secs(1);
+        let writer = Source { call: Call::AtLeader, ..Source::users(second / 20, Duration::ZERO) };
+        let read = Delay::Read { member: 0, lasts: second * 5 };
+        let workload = Workload { delays: vec![(second * 5, read)], ..Workload::of(vec![writer]) };
+        let mut run = Run::new(0, &workload, true, Trace::new(None));
+        assert_eq!(run.run(|_| false), Ok(()));
+        let (all, unaffected) = (run.answers, run.under_one_leader);
+        assert!(run.leader != run.first_leader && all.slowest > second, "{all:?}");
+        assert_eq!(unaffected.failed, 0);
+        assert!(unaffected.answered > 200 && unaffected.slowest < second, "{unaffected:?}");
+    }
 }

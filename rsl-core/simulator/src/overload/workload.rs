@@ -226,3 +226,44 @@ fn scaled(rng: &mut Rng, low: Duration, high: Duration) -> Duration {
     let scale = high / (1 << rng.below(orders.into()));
     rng.between(scale / 2, scale)
 }
+
+#[cfg(test)]
+impl Source {
+    /// Writes with the default timeout, at a follower.
+    pub(super) fn users(period: Duration, cost: Duration) -> Source {
+        let call = Call::Timed { member: 1, timeout: SECOND * 30 };
+        Source { call, rhythm: Rhythm::Every(period), ..Source::worker(cost) }
+    }
+
+    /// A caller at the leader that awaits one write after another.
+    pub(super) fn worker(cost: Duration) -> Source {
+        Source {
+            call: Call::AtLeader,
+            rhythm: Rhythm::AfterAnswers(Duration::ZERO),
+            writes: 1,
+            command: Command { cost, len: 0 },
+            costly_every: 1,
+            from: Duration::ZERO,
+            until: SECOND * 60,
+        }
+    }
+}
+
+#[cfg(test)]
+impl Workload {
+    /// Three members at which only the commands take time.
+    pub(super) fn of(sources: Vec<Source>) -> Workload {
+        Workload {
+            members: 3,
+            stores_state: false,
+            lasts: SECOND * 60,
+            sources,
+            delays: Vec::new(),
+            digest: Duration::ZERO,
+            cost_per_batch: Duration::ZERO,
+            slow_member: None,
+            distance: Duration::ZERO,
+            byte_takes: Duration::ZERO,
+        }
+    }
+}

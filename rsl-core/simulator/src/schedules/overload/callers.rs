@@ -115,7 +115,7 @@ impl Callers {
     }
 
     fn count_ended(&mut self) {
-        for Ended { caller: offer, answered_in } in self.calls.ended.drain(..) {
+        for Ended { caller: offer, answered_in, .. } in self.calls.ended.drain(..) {
             if let Some(took) = answered_in {
                 self.tally.answered += 1;
                 self.tally.answered_at[offer.node] += 1;
