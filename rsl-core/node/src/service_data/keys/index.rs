@@ -10,8 +10,8 @@ use hashbrown::HashTable;
 
 use super::Hash;
 
-/// One for each value of a byte.
-const SHARDS: usize = 256;
+/// With two million keys, the growth of one shard then takes about 0.1 ms.
+const SHARDS: usize = 1024;
 /// A shard shrinks when it has more than this many buckets for each cell.
 const MAX_BUCKETS_PER_CELL: usize = 8;
 
@@ -62,8 +62,8 @@ impl Index {
     /// The shard and the tag of a key.
     fn locate(&self, hash: Hash) -> (usize, u32) {
         let whole = u128::from(hash[0]) << 64 | u128::from(hash[1]);
-        let [shard, _, _, _, tag @ ..] = FixedState::with_seed(self.seed).hash_one(whole).to_le_bytes();
-        (shard.into(), u32::from_le_bytes(tag))
+        let [low, high, _, _, tag @ ..] = FixedState::with_seed(self.seed).hash_one(whole).to_le_bytes();
+        (usize::from(u16::from_le_bytes([low, high])) % SHARDS, u32::from_le_bytes(tag))
     }
 
     /// The address of the key with this hash. `has_hash` says whether the entry at an address is that key's.
@@ -112,12 +112,12 @@ mod tests {
     fn keys_that_pile_up_under_one_seed_spread_under_another() {
         let mut indexes = [1, 2].map(Index::new);
         let hashes = (0..).map(|number| [number, 0]).filter(|hash| Index::new(1).locate(*hash).0 == 0);
-        for (place, hash) in (0..1000).zip(hashes) {
+        for (place, hash) in (0..200).zip(hashes) {
             indexes.iter_mut().for_each(|index| index.insert(hash, address(place)));
         }
         let [known_seed, other_seed] = indexes.each_ref().map(largest_shard);
-        assert_eq!(known_seed, 1000);
-        assert!(other_seed < 20, "{other_seed}");
+        assert_eq!(known_seed, 200);
+        assert!(other_seed < 10, "{other_seed}");
     }
 
     #[test]
@@ -125,10 +125,10 @@ mod tests {
         let mut index = Index::new(1);
         let bytes = |index: &Index| index.shards.iter().map(HashTable::allocation_size).sum::<usize>();
         (0..50_000).for_each(|place| index.insert([place.into(), 0], address(place)));
-        assert!(largest_shard(&index) < 300);
+        assert!(largest_shard(&index) < 100);
         let full = bytes(&index);
         (500..50_000).for_each(|place| index.remove([place.into(), 0], address(place)));
-        assert!(bytes(&index) < full / 10, "{} of {full}", bytes(&index));
+        assert!(bytes(&index) < full / 5, "{} of {full}", bytes(&index));
         for place in 0..500 {
             assert_eq!(index.find([place.into(), 0], |_| true), Some(address(place)));
         }

@@ -11,6 +11,9 @@ use crate::service_data::SUMMED_ENTRIES;
 
 /// Limits how much a growing chunk moves and leaves unused.
 const CHUNK_LEN: u32 = 128;
+/// Of the entries that expire at the same time, at most this many join the `drop_queue` at once. All keys
+/// expire together while the time of the set stands still.
+const MAX_QUEUED_AT_ONCE: u32 = 32 * CHUNK_LEN;
 /// An answer of up to this length takes no more room in an entry than a pointer to it.
 const SHORT_ANSWER: usize = 22;
 
@@ -77,9 +80,10 @@ pub(super) struct Table {
     index: Option<Index>,
     len: usize,
     answer_bytes: u64,
-    /// The expiry, hash and place of each entry that has an answer and expires by `queued_until`. Answers are
-    /// dropped in this order. It is worked out only as far as needed, because most tables never drop one.
+    /// The expiry, hash and place of entries that have an answer. Answers are dropped in this order. It is
+    /// worked out only as far as needed, because most tables never drop one.
     drop_queue: BTreeSet<(u64, Hash, u32)>,
+    /// Up to this expiry, `drop_queue` is complete.
     queued_until: Option<u64>,
 }
 
@@ -157,9 +161,14 @@ impl Table {
         if let Some(index) = &mut self.index {
             index.insert(hash, Address { until, place });
         }
-        if has_answer && Some(until) <= self.queued_until {
+        if has_answer && self.is_queued(Address { until, place }) {
             self.drop_queue.insert((until, hash, place));
         }
+    }
+
+    /// Whether the entry at this address is in `drop_queue` while it has an answer.
+    fn is_queued(&self, address: Address) -> bool {
+        Some(address.until) <= self.queued_until || address.place >= MAX_QUEUED_AT_ONCE
     }
 
     /// Puts an entry after the others that expire at `until`, and returns its place.
@@ -213,10 +222,12 @@ impl Table {
     /// the same time, that of the lowest hash goes first.
     pub(super) fn limit_answers(&mut self, limit: u64) {
         while self.answer_bytes > limit {
-            let Some((until, _, place)) = self.drop_queue.pop_first() else {
+            let next = self.drop_queue.first().filter(|(until, ..)| Some(*until) <= self.queued_until);
+            let Some(&(until, _, place)) = next else {
                 self.queue_next_expiry();
                 continue;
             };
+            self.drop_queue.pop_first();
             let (id, position) = Address { until, place }.in_chunk();
             let entry = &mut self.chunks.get_mut(&id).expect("an expired key is not queued")[position];
             self.answer_bytes -= entry.answer_len();
@@ -224,16 +235,16 @@ impl Table {
         }
     }
 
-    /// Fills the empty `drop_queue` from the entries that expire next after `queued_until`.
+    /// Completes `drop_queue` for the next expiry after `queued_until`.
     fn queue_next_expiry(&mut self) {
         let from = self.queued_until.map_or(0, |until| until + 1);
         let (&(until, _), _) = self.chunks.range((from, 0)..).next().expect("an entry has the counted bytes");
-        let chunks = self.chunks.range((until, 0)..=(until, u32::MAX));
-        self.drop_queue = chunks
+        let chunks = self.chunks.range((until, 0)..(until, MAX_QUEUED_AT_ONCE));
+        let answered = chunks
             .flat_map(|(id, chunk)| with_addresses(*id, chunk))
             .filter(|(_, entry)| entry.answer().is_some())
-            .map(|(address, entry)| (until, entry.hash, address.place))
-            .collect();
+            .map(|(address, entry)| (until, entry.hash, address.place));
+        self.drop_queue.extend(answered);
         self.queued_until = Some(until);
     }
 
@@ -248,9 +259,8 @@ impl Table {
             assert!(self.entries().count() == self.len, "exactly the stored keys count against the memory");
             let bytes: u64 = self.entries().map(|(_, entry)| entry.answer_len()).sum();
             assert!(self.answer_bytes == bytes, "exactly the stored answers count against the memory");
-            let is_queued = |(address, entry): &(Address, &Entry)| {
-                entry.answer().is_some() && Some(address.until) <= self.queued_until
-            };
+            let is_queued =
+                |(address, entry): &(Address, &Entry)| entry.answer().is_some() && self.is_queued(*address);
             let queued = self.entries().filter(is_queued).count();
             assert!(self.drop_queue.len() == queued, "no answer is passed over when answers are dropped");
         }
@@ -270,6 +280,27 @@ mod tests {
     #[test]
     fn an_entry_leaves_room_for_its_cell() {
         assert!(size_of::<Entry>() as u64 + 40 <= KEY_COST / 2, "{}", size_of::<Entry>());
+    }
+
+    /// [V7-62]
+    #[test]
+    fn the_answers_of_a_crowd_are_dropped_in_order_too() {
+        let mut table = Table::default();
+        let crowd = u64::from(MAX_QUEUED_AT_ONCE) + 100;
+        (0..crowd).rev().for_each(|number| table.insert(2, entry(number)));
+        table.insert(1, entry(crowd));
+        assert_eq!(table.drop_queue.len(), 100);
+        let lost = |table: &Table| -> Vec<u64> {
+            table
+                .by_hash()
+                .filter(|(_, entry)| entry.answer().is_none())
+                .map(|(_, entry)| entry.hash[0])
+                .collect()
+        };
+        table.limit_answers(3 * crowd);
+        assert_eq!(lost(&table), [crowd]);
+        table.limit_answers(3 * (crowd - 200));
+        assert_eq!(lost(&table), Vec::from_iter((0..200).chain([crowd])));
     }
 
     #[test]

@@ -77,19 +77,21 @@ impl Model {
     }
 }
 
-const OUTCOMES: [&str; 6] = ["Applied", "KeyExpired", "KeysFull", "Lost", "OtherCommand", "Repeated"];
+const OUTCOMES: [&str; 7] =
+    ["Applied", "Applied in a crowd", "KeyExpired", "KeysFull", "Lost", "OtherCommand", "Repeated"];
 
 /// Runs random requests, with resets of the time, saves and loads between them. Counts each outcome.
 fn compare(seed: u64, requests: u32, counts: &mut BTreeMap<String, u32>) {
     let mut random = Prng::new(seed);
     let mut below = |end: u64| random.below(end);
-    let names = 1 << below(13);
-    let max_keys = 1 << below(12);
+    let names = 1 << (4 + below(14));
+    let max_keys = 1 << (3 * below(5));
     let longest_answer = 1 << below(11);
     // With long batches, several chunks expire at the same time.
     let batch_len = 1 << below(11);
     let retentions = 1 + below(4);
     let share_with_hash = below(5);
+    let has_endless_keys = below(4) == 0;
 
     let mut keys = Keys::default();
     keys.build_index(seed);
@@ -109,7 +111,7 @@ fn compare(seed: u64, requests: u32, counts: &mut BTreeMap<String, u32>) {
         let key = Key {
             // Pairs of keys have the same first half.
             hash: [checksum(&(name / 2).to_le_bytes()), name],
-            retention: if below(500) == 0 {
+            retention: if has_endless_keys && below(500) == 0 {
                 u64::MAX
             } else {
                 [700, 2, 3000, 701][usize::try_from(below(retentions)).unwrap()]
@@ -123,7 +125,10 @@ fn compare(seed: u64, requests: u32, counts: &mut BTreeMap<String, u32>) {
         let written = time - below(3);
         let found = keys.find((key, command(&byte)), Time(written), Time(time));
         assert_eq!(found, model.find(key, byte[0], written, time), "seed {seed}, step {step}");
+        let until = (time + model.ahead).saturating_add(key.retention);
+        let is_crowded = || model.expiries.range((until, [0; 2])..=(until, [u64::MAX; 2])).nth(128).is_some();
         let outcome = match found {
+            None if is_crowded() => "Applied in a crowd".to_owned(),
             None => "Applied".to_owned(),
             Some(Ok(_)) => "Repeated".to_owned(),
             Some(Err(why)) => format!("{why:?}"),
