@@ -111,6 +111,12 @@ pub(super) fn key_hash(name: &str) -> u64 {
     scalar_hash(b's', name.as_bytes())
 }
 
+/// Apart from its caller, so that the hashing of a number stays small enough to inline.
+#[cold]
+fn hash_as_text(key: &dyn fmt::Display) -> u64 {
+    key_hash(&key.to_string())
+}
+
 /// The constants that are mixed into a hash, so that a wrapped value does not hash like the value itself.
 const UNORDERED_ELEMENT_TAG: u64 = 1;
 const SOME_TAG: u64 = 2;
@@ -122,6 +128,7 @@ const NULL: CommandHash =
     CommandHash { hash: 0, looks_default: true, is_null: true, is_lossy_in_json: false };
 
 impl<'a> CommandHasher<'a> {
+    #[inline]
     fn scalar(self, hash: u64, looks_default: bool) -> Result<CommandHash, Error> {
         if let CommandHasher::CollectingScalars { found, enclosing_key } = self {
             found.borrow_mut().push(Scalar { key: enclosing_key, value: hash });
@@ -130,6 +137,7 @@ impl<'a> CommandHasher<'a> {
     }
 
     /// Begins a compound value. `variant` is `NO_VARIANT` unless the value is a variant of an enum.
+    #[inline]
     fn begin_compound(self, variant: &str, order: Order) -> Result<CompoundHasher<'a>, Error> {
         let hashed = CommandHash {
             hash: key_hash(variant),
@@ -142,6 +150,7 @@ impl<'a> CommandHasher<'a> {
     }
 
     /// The hasher for the value of `key`.
+    #[inline]
     fn inside(self, key: u64) -> CommandHasher<'a> {
         match self {
             CommandHasher::CollectingScalars { found, .. } => {
@@ -152,6 +161,7 @@ impl<'a> CommandHasher<'a> {
     }
 
     /// The hasher for the value that a hashed key or an index leads to. It differs only in its position.
+    #[inline]
     fn step(self, step: u64) -> CommandHasher<'a> {
         match self {
             CommandHasher::CollectingSkipped { found, position } => {
@@ -162,6 +172,7 @@ impl<'a> CommandHasher<'a> {
     }
 
     /// Hashes a scalar that is no string, but can be the key of a map.
+    #[inline]
     fn possible_key(
         self,
         value: impl fmt::Display,
@@ -169,7 +180,7 @@ impl<'a> CommandHasher<'a> {
         looks_default: bool,
     ) -> Result<CommandHash, Error> {
         let is_key = matches!(self, CommandHasher::KeyAsText);
-        self.scalar(if is_key { key_hash(&value.to_string()) } else { hash }, looks_default)
+        self.scalar(if is_key { hash_as_text(&value) } else { hash }, looks_default)
     }
 }
 
@@ -193,6 +204,7 @@ pub(super) struct CompoundHasher<'a> {
 }
 
 impl CompoundHasher<'_> {
+    #[inline]
     fn combine(&mut self, element: CommandHash) {
         let hashed = &mut self.hashed;
         hashed.hash = match self.order {
@@ -210,6 +222,7 @@ impl CompoundHasher<'_> {
         Ok(())
     }
 
+    #[inline]
     fn add_wrapped(&mut self, value: CommandHash) {
         self.combine(CommandHash { looks_default: false, ..value });
     }
@@ -220,6 +233,7 @@ impl CompoundHasher<'_> {
     }
 
     /// Adds a field or a map entry.
+    #[inline]
     fn add_entry(&mut self, key: u64, value: CommandHash) {
         if let CommandHasher::CollectingDefaults(keys) = self.hasher
             && value.looks_default
@@ -234,6 +248,7 @@ impl CompoundHasher<'_> {
 
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
+        #[inline]
         fn $method(self, number: $type) -> Result<CommandHash, Error> {
             self.possible_key(number, scalar_hash(b'i', &i128::from(number).to_le_bytes()), number == 0)
         }
@@ -258,6 +273,7 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         self.possible_key(number, scalar_hash(b'i', &number.to_le_bytes()), number == 0)
     }
 
+    #[inline]
     fn serialize_bool(self, is_true: bool) -> Result<CommandHash, Error> {
         self.possible_key(is_true, scalar_hash(b'b', &[is_true.into()]), !is_true)
     }
@@ -279,6 +295,7 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         self.serialize_str(letter.encode_utf8(&mut [0; 4]))
     }
 
+    #[inline]
     fn serialize_str(self, text: &str) -> Result<CommandHash, Error> {
         self.scalar(key_hash(text), text.is_empty())
     }
@@ -287,6 +304,7 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         self.scalar(scalar_hash(b'x', bytes), bytes.is_empty())
     }
 
+    #[inline]
     fn serialize_none(self) -> Result<CommandHash, Error> {
         Ok(NULL)
     }
@@ -311,6 +329,7 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         Ok(NULL)
     }
 
+    #[inline]
     fn serialize_unit_variant(
         self,
         _: &'static str,
@@ -347,6 +366,7 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         Ok(compound.hashed)
     }
 
+    #[inline]
     fn serialize_seq(self, _: Option<usize>) -> Result<CompoundHasher<'a>, Error> {
         // Serde presents a `HashSet` as a sequence too, so the order cannot count for any sequence.
         self.begin_compound(NO_VARIANT, Order::Ignored)
@@ -374,10 +394,12 @@ impl<'a> ser::Serializer for CommandHasher<'a> {
         self.begin_compound(NO_VARIANT, Order::Ignored)
     }
 
+    #[inline]
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<CompoundHasher<'a>, Error> {
         self.begin_compound(NO_VARIANT, Order::Ignored)
     }
 
+    #[inline]
     fn serialize_struct_variant(
         self,
         _: &'static str,
