@@ -60,13 +60,14 @@ inline void stream() {
     const auto empty = set.member(0).stream(at, 10ms).get();
     CHECK(total == 5 && empty.commands.empty() && !(empty.next < at));
 
+    const auto began = std::chrono::system_clock::now();
     for (int amount = 1; amount <= 3; ++amount) set.write(add(amount));
     std::vector<std::int64_t> amounts;
     rsl::Position last;
     for (std::uint32_t turn = 0; amounts.size() < 3; ++turn) {
         const auto portion = set.member(turn % 3).stream(at).get();
         for (const auto& applied : portion.commands) {
-            CHECK(last < applied.position && applied.time == rsl::Time());
+            CHECK(last < applied.position && applied.time >= began);
             last = applied.position;
             amounts.push_back(applied.command.value().amount);
         }

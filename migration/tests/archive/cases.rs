@@ -13,7 +13,7 @@ use crate::fixture::{Plan, RSL, legacy, newest_log, ours, state};
 use crate::scene::{Scene, Service, assert_has, copy_files, name};
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let cases: [(&str, fn()); 19] = [
+    let cases: [(&str, fn()); 20] = [
         ("checkpoints_of_one_member_cause_no_gap", || checkpoints_cause_no_gap(1, 100)),
         ("checkpoints_of_three_members_cause_no_gap", || checkpoints_cause_no_gap(3, 20)),
         ("a_deposed_primary_is_not_archived_at_version_6", || {
@@ -23,7 +23,12 @@ pub(crate) fn trials() -> Vec<Trial> {
             a_deposed_primary_is_not_archived(Service::Pipelined)
         }),
         ("a_ported_service_is_cut_at_a_decree_or_a_time", a_ported_service_is_cut_at_a_decree_or_a_time),
-        ("a_wrong_command_is_undone_by_position_or_time", a_wrong_command_is_undone_by_position_or_time),
+        ("a_wrong_command_is_undone_by_position_or_time_in_memory", || {
+            a_wrong_command_is_undone_by_position_or_time(Service::InMemory)
+        }),
+        ("a_wrong_command_is_undone_by_position_or_time_on_disk", || {
+            a_wrong_command_is_undone_by_position_or_time(Service::OnDisk)
+        }),
         ("deleted_logs_leave_a_gap_that_is_shown", deleted_logs_leave_a_gap_that_is_shown),
         ("only_the_set_of_the_archive_is_followed", only_the_set_of_the_archive_is_followed),
         ("a_set_that_went_back_is_refused", a_set_that_went_back_is_refused),
@@ -160,8 +165,8 @@ fn a_ported_service_is_cut_at_a_decree_or_a_time() {
     assert_has(&refusal(&scene, &["--logs", "x"]), "leave out --logs");
 }
 
-fn a_wrong_command_is_undone_by_position_or_time() {
-    let mut scene = archived(Service::OnDisk, 1, &[]);
+fn a_wrong_command_is_undone_by_position_or_time(service: Service) {
+    let mut scene = archived(service, 1, &[]);
     let before = scene.last_state();
     scene.catch_up();
     // The archiver is away, so only the timestamps of the log can tell the two moments apart.
