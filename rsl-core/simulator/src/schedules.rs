@@ -8,7 +8,7 @@ mod successors;
 
 use std::time::Duration;
 
-use super::plan::{Fault, Incident, Plan, Profile, Stop};
+use super::plan::{Fault, Incident, Plan, Profile, Service, Stop};
 use super::trace::Trace;
 use super::world::World;
 use crate::checks::excuses::Excuse;
@@ -45,6 +45,15 @@ fn sets(members: usize, faults: &[(u32, Fault)]) -> impl Iterator<Item = Plan> {
 /// The plan of a seed that reaches a rare course of events in a set that needs no marks.
 fn pinned(seed: u64, profile: Profile) -> Plan {
     Plan { needs_marks: false, ..Plan::new(seed, profile) }
+}
+
+/// The plan for a service with callbacks, which forwards a write without waiting for the members' clocks.
+fn with_callbacks(plan: Plan) -> Plan {
+    let Service { fast_failover, watches_execution, lease, forwards, .. } = plan.service;
+    Plan {
+        service: Service { fast_failover, watches_execution, lease, forwards, ..Service::default() },
+        ..plan
+    }
 }
 
 /// Runs the plans until a run has had an event after which `is_reached` holds. None may break a rule.
@@ -155,11 +164,14 @@ fn a_wiped_member_copies_a_large_checkpoint_between_failures_of_the_disks() {
 /// [V7-39]
 #[test]
 fn a_restarted_member_fetches_the_vote_with_its_own_request() {
-    let faults: Vec<_> = (2..10).map(|round| (3 * round, Fault::Unload { node: 0 })).collect();
+    let faults: Vec<_> = (3..8).map(|second| (second, Fault::Unload { node: 0 })).collect();
     let plans = sets(3, &faults).map(|mut plan| {
         plan.service.forwards = 1000;
         plan.writes = 1000;
-        plan
+        // A write has to come in the few milliseconds for which the member is behind.
+        plan.load = Duration::from_millis(2);
+        plan.safety = SECOND * 8;
+        with_callbacks(plan)
     });
     reach(plans, |world| {
         world.nodes[0].process.as_ref().is_some_and(|process| {
@@ -171,8 +183,8 @@ fn a_restarted_member_fetches_the_vote_with_its_own_request() {
 /// A founder forwards a write before it has stored the identity of its new set [V7-39].
 #[test]
 fn a_founder_without_the_identity_learns_the_place_of_its_write() {
-    let plan = pinned(9_303_476, Profile::Swarm);
-    reach(std::iter::once(plan), |world| {
+    let plan = with_callbacks(pinned(9_303_476, Profile::Swarm));
+    reach((plan.seed..).take(300).map(|seed| Plan { seed, ..plan.clone() }), |world| {
         world.processes().any(|process| {
             process.state.set_identity.lock().is_none()
                 && process.forwards.has_place_after(process.node.passed())
@@ -353,7 +365,7 @@ fn a_set_serves_beside_an_inviter_that_sends_nothing() {
 #[test]
 fn a_voter_joins_a_set_without_a_checkpoint_during_an_upgrade() {
     let plan = pinned(9_501_767, Profile::Swarm);
-    reach(std::iter::once(plan), |world| {
+    reach((0..60).map(|seed| Plan { seed, ..plan.clone() }), |world| {
         let newcomer = world.process_at(5).map(|process| process.node.status());
         world.plan.service.has_versions && newcomer.is_some_and(|status| status.configuration == 2)
     });

@@ -122,15 +122,21 @@ impl World<'_> {
 mod tests {
     use rsl_core_protocol::types::RareBranch::{DigestFailed, LoadRefuted};
 
-    use crate::{Profile, simulate};
+    use crate::plan::Plan;
+    use crate::{Profile, simulate_plan};
 
     /// [V7-58]
     #[test]
     fn no_state_counts_before_it_is_checked() {
         for (seed, branch) in [(13, DigestFailed), (74, LoadRefuted)] {
-            let outcome = simulate(seed, Profile::Swarm, None);
-            assert_eq!(outcome.violation, None, "seed {seed}");
-            assert!(outcome.rare[branch as usize] > 0, "seed {seed} does not reach {branch:?}");
+            let plan = Plan::new(seed, Profile::Swarm);
+            // The plan has the defect. The timing decides whether a run meets it.
+            let is_reached = (seed..seed + 60).any(|timing| {
+                let outcome = simulate_plan(&Plan { seed: timing, ..plan.clone() }, None);
+                assert_eq!(outcome.violation, None, "plan {seed} with seed {timing}");
+                outcome.rare[branch as usize] > 0
+            });
+            assert!(is_reached, "plan {seed} does not reach {branch:?}");
         }
     }
 }
