@@ -55,8 +55,8 @@ pub enum TooEarly {
         /// The lowest `max_set_version` of any member, if that is below the needed version.
         held_at: Option<u32>,
     },
-    /// This member has not received the clock readings of a majority. For a command with a key, it may also be
-    /// unable to tell which of the clocks are wrong.
+    /// This member has not received the clock readings of a majority. For a command with a key, it may also
+    /// be unable to tell which of the clocks are wrong.
     Clocks,
 }
 

@@ -39,8 +39,8 @@ fn check_timed<A: Application>(state: &mut A) -> Result<(), StartFailure> {
         return Ok(());
     }
     Err(StartFailure::TimedIsNotCalled(format!(
-        "`{}` implements `Timed`, but its `Application::timed` returns `None`, so `advance` and `alarm` would \
-         never be called: return `Some(self)` from `timed`, or remove `impl Timed`",
+        "`{}` implements `Timed`, but its `Application::timed` returns `None`, so `advance` and `alarm` \
+         would never be called: return `Some(self)` from `timed`, or remove `impl Timed`",
         std::any::type_name::<A>()
     )))
 }
