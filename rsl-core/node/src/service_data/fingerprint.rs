@@ -1,9 +1,9 @@
 //! Distinguishes the repeat of a numbered request from another command with the same number [V7-61].
 //!
 //! A client that reuses a number by mistake should get an error, and not the answer to its earlier command.
-//! Comparing bytes would reject honest repeats, because another process may encode `{"a":1,"b":2}` as
-//! `{"b":2,"a":1}`, and a newer build may add `"c":null`. A *fingerprint* is a set of hashes that tolerates
-//! such differences:
+//! But an honest repeat may have other bytes: another process may encode `{"a":1,"b":2}` as `{"b":2,"a":1}`,
+//! and a newer build may add `"c":null`. So a *fingerprint* has three hashes. A numbered request gets the
+//! answer only if the stored ones are equal, and the others tell whether it is certainly another command:
 //!
 //! | hash | what it ignores | where it is kept |
 //! |---|---|---|
