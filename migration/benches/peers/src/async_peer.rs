@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::fs;
 use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -22,6 +23,9 @@ const LEASE: Duration = Duration::from_millis(500);
 const MANY: usize = 64;
 /// How long the set remembers a key. No key expires during a measurement of the usual length.
 const RETENTION: Duration = Duration::from_secs(5);
+
+/// It protects nothing but a benchmark on loopback.
+const SECRET: &str = "x3Jq8mVt1ZcR7hLw0BnK5sYd2GfA9uEo4PiT6vCbMrQ=";
 
 /// An application that the benchmark can write to.
 pub trait Measured: Application<Answer = u64, Command: Sync> + Default {
@@ -79,6 +83,11 @@ fn certify(dir: &Path) -> Result<(), Box<dyn Error>> {
     Ok(fs::write(dir.join("thumbprint"), Thumbprint::sha256(certified.cert.der()).to_string())?)
 }
 
+fn write_secret(dir: &Path) -> io::Result<()> {
+    let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(dir.join("secret"))?;
+    file.write_all(SECRET.as_bytes())
+}
+
 fn tls(dir: &Path) -> Result<Tls, Box<dyn Error>> {
     let tls = Tls::plain();
     tls.set_source(CertificateSource::File(dir.join("member.pem")))?;
@@ -103,9 +112,11 @@ pub async fn start<A: Measured>(
             _ => Settings::joining(own, member(id, set)?),
         };
         let tls = if who == Library::RslTls { tls(dir)? } else { Tls::plain() };
+        let secret = dir.join("secret");
         let settings = settings.setup(move |setup| match who {
             Library::RslOnLoop => setup.apply_on_loop(true),
             Library::RslTls => setup.tls(tls.clone()),
+            Library::RslSecret => setup.set("secret_file", &secret).expect("a setting"),
             Library::RslLeaseReads => setup.read_lease(LEASE),
             _ if sets > 1 => setup.journal(&journal),
             _ => setup,
@@ -141,9 +152,11 @@ impl<A: Measured> Caller for Client<A> {
     async fn call(&mut self, number: u64) -> Result<u64, String> {
         let (counter, command) = (&self.counter, || A::command(number, self.size));
         let written = match self.who {
-            Library::RslAsync | Library::RslOnLoop | Library::RslTls | Library::RslJson => {
-                counter.write(&command()).await
-            }
+            Library::RslAsync
+            | Library::RslOnLoop
+            | Library::RslTls
+            | Library::RslSecret
+            | Library::RslJson => counter.write(&command()).await,
             Library::RslKeyed => {
                 let key = number.to_le_bytes();
                 let request = payload(number, self.size);
@@ -190,8 +203,10 @@ pub fn measure(who: Library, load: Load, dir: &Path) -> Result<Sample, Box<dyn E
 }
 
 fn measure_with<A: Measured>(who: Library, load: Load, dir: &Path) -> Result<Sample, Box<dyn Error>> {
-    if who == Library::RslTls {
-        certify(dir)?;
+    match who {
+        Library::RslTls => certify(dir)?,
+        Library::RslSecret => write_secret(dir)?,
+        _ => {}
     }
     let others = Processes::others(who, dir)?;
     let sample = runtime(1)?.block_on(async {

@@ -12,8 +12,15 @@ use crate::Load;
 /// The library counts as stuck if it acknowledges nothing for this long.
 pub const STUCK: Duration = Duration::from_secs(10);
 
-/// The pause before a closed loop, in which the disk finishes the writes of the nodes' start.
-pub const REST: Duration = Duration::from_millis(200);
+/// The time in which the disk finishes the writes of the nodes' start.
+const SETTLING: Duration = Duration::from_millis(200);
+
+impl Load {
+    /// The pause before a closed loop. The disk also settles during the warm-up.
+    pub fn rest(self) -> Duration {
+        SETTLING.saturating_sub(self.warm_up)
+    }
+}
 
 /// One measurement.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
@@ -120,26 +127,30 @@ pub fn closed_loop(
     // The election is not measured.
     submit(payload(0, load.size))?;
     acknowledged.recv_timeout(STUCK).map_err(|error| format!("nothing is acknowledged: {error}"))?;
-    std::thread::sleep(REST);
+    std::thread::sleep(load.rest());
     let mut starts = VecDeque::with_capacity(load.inflight);
     let mut number = 0;
-    let mut recorder = Recorder::start()?;
-    while recorder.begin.elapsed() < load.duration {
-        while starts.len() < load.inflight {
-            number += 1;
-            starts.push_back(Instant::now());
-            submit(payload(number, load.size))?;
+    let mut run_for = |duration| {
+        let mut recorder = Recorder::start()?;
+        while recorder.begin.elapsed() < duration {
+            while starts.len() < load.inflight {
+                number += 1;
+                starts.push_back(Instant::now());
+                submit(payload(number, load.size))?;
+            }
+            let mut done = match acknowledged.recv_timeout(STUCK) {
+                Ok(done) => done,
+                Err(RecvTimeoutError::Timeout) => return Err("nothing is acknowledged".to_owned()),
+                Err(RecvTimeoutError::Disconnected) => return Err("the leader has ended".to_owned()),
+            };
+            done += acknowledged.try_iter().sum::<usize>();
+            let now = Instant::now();
+            for start in starts.drain(..done) {
+                recorder.record(now - start);
+            }
         }
-        let mut done = match acknowledged.recv_timeout(STUCK) {
-            Ok(done) => done,
-            Err(RecvTimeoutError::Timeout) => return Err("nothing is acknowledged".into()),
-            Err(RecvTimeoutError::Disconnected) => return Err("the leader has ended".into()),
-        };
-        done += acknowledged.try_iter().sum::<usize>();
-        let now = Instant::now();
-        for start in starts.drain(..done) {
-            recorder.record(now - start);
-        }
-    }
-    Ok(recorder.finish())
+        Ok(recorder.finish())
+    };
+    run_for(load.warm_up)?;
+    run_for(load.duration)
 }

@@ -9,6 +9,7 @@
 //! | `rsl-async` | tasks that await `Replicated::write`, with the defaults of a new service | the same | like `rsl` |
 //! | `rsl-on-loop` | the same, with `apply_on_loop` | the same | like `rsl` |
 //! | `rsl-tls` | the same | the same, with TLS | like `rsl` |
+//! | `rsl-secret` | the same | the same, encrypted by `secret_file` | like `rsl` |
 //! | `rsl-many` | tasks that await `write_many` with 64 commands | the same | like `rsl` |
 //! | `rsl-forwarded` | tasks that await `write_anywhere` at a follower | the same | like `rsl` |
 //! | `rsl-json` | tasks that await `write` with a `json_codec!` command for a `serde_state!` | the same | like `rsl` |
@@ -17,7 +18,7 @@
 //! | `omnipaxos`, 0.2 | one thread | the same | entries and rounds on a majority, one fdatasync per turn |
 //! | `raft-async`, `omnipaxos-async` | tasks that await each write | the same | like `raft` and `omnipaxos` |
 //! | `openraft`, 0.10 | tasks | the same | entries and votes on a majority, one fdatasync for all appends that wait |
-//! | `floor` | one thread | one round trip over TCP, two processes | requests on the second node only, one fdatasync for all that wait |
+//! | `ideal` | tasks | the same, with no protocol | requests on a majority, one fdatasync for all clients |
 //!
 //! All but `rsl-v6` write their logs over zeroes.
 //!
@@ -38,8 +39,8 @@ mod async_peer;
 mod client;
 mod delay;
 mod etcd;
-mod floor;
 mod http;
+mod ideal;
 mod mesh;
 mod omnipaxos_peer;
 mod openraft_peer;
@@ -66,7 +67,7 @@ use clap::{Parser, ValueEnum as _};
 use client::{STUCK, Sample, closed_loop, payload};
 use mesh::{Mesh, Submit};
 use report::Row;
-use setting::{Measurement, Setting};
+use setting::{Build, Measurement, Setting};
 use tasks::Caller;
 use wal::Wal;
 
@@ -89,6 +90,12 @@ struct Args {
     /// Seconds per measurement.
     #[arg(long, default_value = "3", value_parser = seconds)]
     seconds: Duration,
+    /// Seconds for which every library gets the load of a closed loop before it is measured.
+    #[arg(long, default_value = "0.3", value_parser = seconds)]
+    warm_up: Duration,
+    /// Another build of this benchmark. It takes turns with this one wherever rsl is measured.
+    #[arg(long, value_name = "PROGRAM")]
+    beside: Option<PathBuf>,
     /// Rounds. Each one measures all loads and libraries once, so that a slow minute of the machine hits all
     /// alike.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
@@ -105,9 +112,9 @@ struct Args {
     /// Measure the first tables of docs/PERFORMANCE.md, with its own loads and libraries, and with pauses.
     #[arg(long, conflicts_with_all = ["inflight", "rate", "size", "who", "delay_ms"])]
     summary: bool,
-    /// Only the figures of the summary whose name contains this.
+    /// Only the figures of the summary whose name contains this; may be repeated.
     #[arg(long, requires = "summary")]
-    only: Option<String>,
+    only: Vec<String>,
     /// Leave out the figures of the summary whose name contains this; may be repeated.
     #[arg(long, requires = "summary")]
     without: Vec<String>,
@@ -142,6 +149,7 @@ struct Load {
     /// Requests per second of an open loop.
     rate: Option<u32>,
     size: usize,
+    warm_up: Duration,
     duration: Duration,
 }
 
@@ -172,6 +180,7 @@ enum Library {
     RslAsync,
     RslOnLoop,
     RslTls,
+    RslSecret,
     RslMany,
     RslForwarded,
     RslJson,
@@ -185,7 +194,7 @@ enum Library {
     OmnipaxosAsync,
     Openraft,
     OpenraftReads,
-    Floor,
+    Ideal,
 }
 
 impl Display for Library {
@@ -250,29 +259,37 @@ impl Args {
     fn loads(&self) -> Vec<Load> {
         let is_default = self.inflight.is_empty() && self.rate.is_empty();
         let windows = if is_default { &[1, 16, 64, 256, 1024, 4096] } else { &self.inflight[..] };
-        let duration = self.seconds;
+        let (warm_up, duration) = (self.warm_up, self.seconds);
         let of_size = |&size| {
             let closed = windows.iter().map(|&inflight| (inflight, None));
             let open = self.rate.iter().map(|&rate| (0, Some(rate)));
-            closed.chain(open).map(move |(inflight, rate)| Load { inflight, rate, size, duration })
+            closed.chain(open).map(move |(inflight, rate)| Load { inflight, rate, size, warm_up, duration })
         };
         self.size.iter().flat_map(of_size).collect()
     }
 }
 
 fn run(args: &Args) -> Result<comfy_table::Table, Box<dyn Error>> {
-    let of_load = |load| args.who.iter().map(move |&who| Row { load, who, samples: Vec::new() });
+    let mut contestants = Vec::new();
+    for &who in &args.who {
+        contestants.push((who, Build::Own));
+        if args.beside.is_some() && who.to_string().starts_with("rsl") {
+            contestants.push((who, Build::Beside));
+        }
+    }
+    let of_load =
+        |load| contestants.iter().map(move |&(who, build)| Row { load, who, build, samples: Vec::new() });
     let mut rows: Vec<Row> = args.loads().into_iter().flat_map(of_load).collect();
     for round in 1..=args.rounds {
         for row in &mut rows {
-            match args.setting.measure(row.who, row.load, args) {
+            match args.setting.measure(row.build, row.who, row.load, args) {
                 Ok(sample) => row.samples.push(sample),
-                Err(error) => fail(format_args!("{}, {:?}: {error}", row.who, row.load)),
+                Err(error) => fail(format_args!("{}, {:?}, {:?}: {error}", row.who, row.build, row.load)),
             }
         }
         eprintln!("round {round} of {}: done", args.rounds);
     }
-    Ok(report::table(rows.chunks(args.who.len())))
+    Ok(report::table(rows.chunks(contestants.len())))
 }
 
 impl Library {
@@ -286,8 +303,8 @@ impl Library {
 
     /// Whether the library has no network of its own, and runs on a [`Mesh`].
     const fn is_on_mesh(self) -> bool {
-        use Library::{Floor, Omnipaxos, OmnipaxosAsync, Raft, RaftAsync, RaftReads};
-        matches!(self, Raft | RaftAsync | RaftReads | Omnipaxos | OmnipaxosAsync | Floor)
+        use Library::{Ideal, Omnipaxos, OmnipaxosAsync, Raft, RaftAsync, RaftReads};
+        matches!(self, Raft | RaftAsync | RaftReads | Omnipaxos | OmnipaxosAsync | Ideal)
     }
 
     /// Runs a node other than the first, until the first one exits.
@@ -314,7 +331,7 @@ impl Library {
                 raft_peer::run(mesh, wal, acknowledged)
             }
             Library::Omnipaxos | Library::OmnipaxosAsync => omnipaxos_peer::run(mesh, wal, &acknowledged),
-            Library::Floor => floor::run(mesh, wal, &acknowledged),
+            Library::Ideal => ideal::follow(mesh, wal),
             _ => Err(format!("{self} has connections of its own").into()),
         };
         ran.map_err(|error| error.to_string())
@@ -325,6 +342,7 @@ impl Library {
         match self {
             Library::Rsl | Library::RslV6 | Library::RslV6Fast => Ok(rsl_peer::measure(self, load, dir)?),
             Library::Openraft | Library::OpenraftReads => openraft_peer::measure(self, load, dir),
+            Library::Ideal => ideal::measure(load, self.wal(1, dir)?, dir),
             _ if self.is_on_mesh() => Ok(self.measure_on_mesh(load, dir)?),
             _ => async_peer::measure(self, load, dir),
         }

@@ -67,7 +67,7 @@ impl Submit {
         self.wake().map_err(|error| error.to_string())
     }
 
-    fn wake(&self) -> io::Result<()> {
+    pub fn wake(&self) -> io::Result<()> {
         if self.awake.swap(true, Ordering::SeqCst) { Ok(()) } else { self.waker.wake() }
     }
 

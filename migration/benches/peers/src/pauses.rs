@@ -25,7 +25,7 @@ pub const SETTLE: Duration = Duration::from_millis(400);
 pub const LONGEST: Duration = Duration::from_secs(30);
 
 /// How the process of a leader fails.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Failure {
     /// Its connections close.
     Killed,
@@ -40,7 +40,7 @@ impl Failure {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Event {
     /// The process that leads the given number of sets fails. The pause lasts until each set has answered a
     /// write.

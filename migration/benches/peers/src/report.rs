@@ -1,12 +1,14 @@
 //! The table of results.
 
 use crate::client::Sample;
+use crate::setting::Build;
 use crate::{Library, Load};
 
 /// All rounds of one library under one load, but for those that have failed.
 pub struct Row {
     pub load: Load,
     pub who: Library,
+    pub build: Build,
     pub samples: Vec<Sample>,
 }
 
@@ -55,7 +57,7 @@ pub fn table<'a>(loads: impl Iterator<Item = &'a [Row]>) -> comfy_table::Table {
             table.add_row([
                 row.load.rate.map_or(format!("{} in flight", row.load.inflight), |rate| format!("{rate}/s")),
                 row.load.size.to_string(),
-                row.who.to_string(),
+                if row.build == Build::Own { row.who.to_string() } else { format!("{}, beside", row.who) },
                 format!("{ops:.0}"),
                 format!("{fewest:.0}..{most:.0}"),
                 p50.to_string(),

@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Sample;
+use crate::pauses::{self, Event};
 use crate::{Args, Library, Load, delay};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -24,27 +26,49 @@ pub enum Setting {
     Profiled,
 }
 
+/// Which build of this benchmark measures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Build {
+    Own,
+    /// The program of `--beside`.
+    Beside,
+}
+
+impl Build {
+    fn program(self, args: &Args) -> Result<PathBuf, Box<dyn Error>> {
+        Ok(match self {
+            Build::Own => std::env::current_exe()?,
+            Build::Beside => args.beside.clone().ok_or("there is no other build")?,
+        })
+    }
+
+    pub fn measure_pause(self, event: Event, args: &Args) -> Result<Duration, Box<dyn Error>> {
+        let dir = args.directory()?;
+        Measurement::Pause { event, dir: dir.path().to_owned() }.run_in(Command::new(self.program(args)?))
+    }
+}
+
 impl Setting {
-    pub fn measure(self, who: Library, load: Load, args: &Args) -> Result<Sample, Box<dyn Error>> {
+    pub fn measure(
+        self,
+        build: Build,
+        who: Library,
+        load: Load,
+        args: &Args,
+    ) -> Result<Sample, Box<dyn Error>> {
         let dir = match self {
             Setting::SharedDisk | Setting::Profiled => args.directory()?,
             Setting::OwnDevices | Setting::Tmpfs => tempfile::tempdir_in(&args.tmpfs)?,
         };
-        let program =
-            if self == Setting::Profiled { args.profiled.clone() } else { std::env::current_exe()? };
-        let measurement = Measurement { who, load, delay_ms: args.delay_ms, dir: dir.path().to_owned() };
-        let mut command = Command::new(&program);
-        command.arg("measure").arg(serde_json::to_string(&measurement)?).stderr(Stdio::inherit());
+        let is_profiled = self == Setting::Profiled && build == Build::Own;
+        let mut command =
+            Command::new(if is_profiled { args.profiled.clone() } else { build.program(args)? });
         // The library is not in `--tmpfs`, which may forbid code.
         let code = tempfile::tempdir()?;
         if self == Setting::OwnDevices {
             command.env("LD_PRELOAD", build_slow_sync(code.path())?);
         }
-        let output = command.output().map_err(|error| format!("{}: {error}", program.display()))?;
-        if !output.status.success() {
-            return Err(format!("the measurement ended with {}", output.status).into());
-        }
-        Ok(serde_json::from_slice(&output.stdout)?)
+        Measurement::Load { who, load, delay_ms: args.delay_ms, dir: dir.path().to_owned() }.run_in(command)
     }
 }
 
@@ -60,20 +84,36 @@ fn build_slow_sync(dir: &Path) -> Result<PathBuf, Box<dyn Error>> {
     Ok(library)
 }
 
-/// What the process of a measurement is to do. It gets this as JSON, and prints a [`Sample`] as JSON.
+/// What the process of a measurement is to do. It gets this as JSON, and prints its result as JSON.
 #[derive(Serialize, Deserialize)]
-pub struct Measurement {
-    who: Library,
-    load: Load,
-    delay_ms: u64,
-    dir: PathBuf,
+pub enum Measurement {
+    /// The result is a [`Sample`].
+    Load { who: Library, load: Load, delay_ms: u64, dir: PathBuf },
+    /// The result is a [`Duration`].
+    Pause { event: Event, dir: PathBuf },
 }
 
 impl Measurement {
+    /// Lets a build of this benchmark measure.
+    fn run_in<T: DeserializeOwned>(&self, mut command: Command) -> Result<T, Box<dyn Error>> {
+        command.arg("measure").arg(serde_json::to_string(self)?).stderr(Stdio::inherit());
+        let output =
+            command.output().map_err(|error| format!("{}: {error}", command.get_program().display()))?;
+        if !output.status.success() {
+            return Err(format!("the measurement ended with {}", output.status).into());
+        }
+        Ok(serde_json::from_slice(&output.stdout)?)
+    }
+
     pub fn run(json: OsString) -> Result<(), Box<dyn Error>> {
-        let Measurement { who, load, delay_ms, dir } = serde_json::from_slice(json.as_encoded_bytes())?;
-        delay::DELAY.get_or_init(|| Duration::from_millis(delay_ms));
-        println!("{}", serde_json::to_string(&who.measure(load, &dir)?)?);
+        let result = match serde_json::from_slice(json.as_encoded_bytes())? {
+            Measurement::Load { who, load, delay_ms, dir } => {
+                delay::DELAY.get_or_init(|| Duration::from_millis(delay_ms));
+                serde_json::to_string(&who.measure(load, &dir)?)?
+            }
+            Measurement::Pause { event, dir } => serde_json::to_string(&pauses::measure(event, &dir)?)?,
+        };
+        println!("{result}");
         Ok(())
     }
 }

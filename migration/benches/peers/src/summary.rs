@@ -5,20 +5,20 @@ use std::error::Error;
 use std::time::Duration;
 
 use crate::http::{self, Server};
-use crate::pauses::{self, Event, Failure};
+use crate::pauses::{Event, Failure};
 use crate::ratio::Ratio;
 use crate::report::range;
-use crate::setting::Setting;
+use crate::setting::{Build, Setting};
 use crate::{Args, Library, Load, etcd, fail, picture};
 
 /// One measurement of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cell {
     /// A library, and the number of requests in flight.
-    Load(Setting, Library, usize),
+    Load(Build, Setting, Library, usize),
     /// A server, and the number of requests in flight.
     Http(Server, usize),
-    Pause(Event),
+    Pause(Build, Event),
     Etcd(Failure),
 }
 
@@ -41,6 +41,25 @@ pub struct Figure {
     shown: Shown,
     /// rsl, then the others. The ratio is taken to the best of those.
     cells: Vec<(&'static str, Cell)>,
+    /// `ideal` under the same load. It is no contestant.
+    ideal: Option<Cell>,
+    /// rsl in the build of `--beside`.
+    beside: Option<Cell>,
+}
+
+impl Figure {
+    fn ours(&self) -> Cell {
+        self.cells[0].1
+    }
+
+    fn is_pause(&self) -> bool {
+        matches!(self.ours(), Cell::Pause(..))
+    }
+
+    /// Everything that the row shows. The two builds of rsl are neighbours.
+    fn all(&self) -> impl Iterator<Item = Cell> {
+        self.beside.into_iter().chain(self.cells.iter().map(|&(_, cell)| cell)).chain(self.ideal)
+    }
 }
 
 /// The bytes of a request.
@@ -79,38 +98,61 @@ impl Values {
         others
     }
 
-    /// Ours over the cell at `place`, within each round, so that a slow minute of the machine cancels out.
-    fn ratio(&self, figure: &Figure, place: usize) -> Ratio {
-        let pairs = self.of([figure.cells[0].1, figure.cells[place].1], figure.shown);
-        Ratio::of(pairs.map(|[ours, theirs]| ours / theirs))
+    /// One cell over another within each round, so that a slow minute of the machine cancels out.
+    fn ratio(&self, cells: [Cell; 2], shown: Shown) -> Ratio {
+        Ratio::of(self.of(cells, shown).map(|[above, below]| above / below))
     }
 
-    /// The cells that the next round of a row measures. The first rounds measure all. Further ones
-    /// measure only rsl and the best other, while their ratio is not known.
-    fn next_round(&self, figure: &Figure, args: &Args) -> Option<Vec<Cell>> {
-        let rounds = |cell| self.of([figure.cells[0].1, cell], figure.shown).count();
-        let all = figure.cells.iter().map(|&(_, cell)| cell);
-        if all.clone().any(|cell| rounds(cell) < args.rounds as usize) {
-            return Some(all.collect());
+    /// The cells that the next round of a row measures. The first rounds measure all, together with those of
+    /// each row that shares one, so that the peers run once for all of these rows. Further rounds measure
+    /// only rsl and whoever has no known ratio to it: the best other, or the other build.
+    fn next_round(&self, figure: &Figure, figures: &[Figure], args: &Args) -> Option<Vec<Cell>> {
+        let is_new =
+            |figure: &Figure| figure.all().any(|cell| self.rounds(figure, cell) < args.rounds as usize);
+        if is_new(figure) {
+            let shares = |other: &Figure| other.all().any(|cell| figure.all().any(|own| own == cell));
+            let mut cells = Vec::new();
+            for cell in figures.iter().filter(|other| shares(other) && is_new(other)).flat_map(Figure::all) {
+                if !cells.contains(&cell) {
+                    cells.push(cell);
+                }
+            }
+            return Some(cells);
         }
-        let best = *self.others(figure).first()?;
-        let (ours, theirs) = (figure.cells[0].1, figure.cells[best].1);
         // The spread of a pause comes from random timers, and is itself the result.
-        let is_open = !matches!(ours, Cell::Pause(_)) && !self.ratio(figure, best).is_within(PRECISION);
-        (is_open && rounds(theirs) < args.most_rounds as usize).then(|| vec![ours, theirs])
+        if figure.is_pause() {
+            return None;
+        }
+        let is_open = |cell: &Cell| {
+            self.rounds(figure, *cell) < args.most_rounds as usize
+                && !self.ratio([figure.ours(), *cell], figure.shown).is_within(PRECISION)
+        };
+        let best = self.others(figure).first().map(|&best| figure.cells[best].1);
+        let cells = [figure.beside.filter(is_open), Some(figure.ours()), best.filter(is_open)];
+        Some(Vec::from_iter(cells.into_iter().flatten())).filter(|cells| cells.len() > 1)
+    }
+
+    /// How many rounds have measured both this cell and rsl.
+    fn rounds(&self, figure: &Figure, cell: Cell) -> usize {
+        self.of([figure.ours(), cell], figure.shown).count()
     }
 }
 
-fn figures() -> Vec<Figure> {
+fn figures(has_beside: bool) -> Vec<Figure> {
     use Library::{OmnipaxosAsync, Openraft, OpenraftReads, RaftAsync, RaftReads, RslAsync};
-    use Library::{RslForwarded, RslJson, RslKeyed, RslLeaseReads, RslMany, RslOnLoop, RslReads, RslTls};
+    use Library::{RslForwarded, RslJson, RslKeyed, RslLeaseReads, RslMany, RslOnLoop, RslReads};
+    use Library::{RslSecret, RslTls};
     use Setting::{OwnDevices, Profiled, SharedDisk, Tmpfs};
     use Shown::{Amount, Median, Percentile99, Percentile999};
     let mut figures = Vec::new();
-    let mut add =
-        |name: &str, drawn, shown, cells| figures.push(Figure { name: name.to_owned(), drawn, shown, cells });
+    let mut add = |name: &str, drawn, shown, cells: Vec<(&'static str, Cell)>| {
+        let (ideal, beside) = (cells[0].1.ideal(), cells[0].1.beside().filter(|_| has_beside));
+        let ideal = ideal.filter(|_| shown == Amount);
+        figures.push(Figure { name: name.to_owned(), drawn, shown, cells, ideal, beside });
+    };
     for (failure, how) in [(Failure::Killed, "is killed"), (Failure::Silent, "goes silent")] {
-        let cells = vec![("rsl", Cell::Pause(Event::Fails(failure, 1))), ("etcd", Cell::Etcd(failure))];
+        let cells =
+            vec![("rsl", Cell::Pause(Build::Own, Event::Fails(failure, 1))), ("etcd", Cell::Etcd(failure))];
         add(&format!("pause after the leader {how}, ms"), Some((2, how.to_owned())), Amount, cells);
     }
     for (name, event) in [
@@ -119,7 +161,7 @@ fn figures() -> Vec<Figure> {
         ("pause at a change of members, ms", Event::Change),
         ("a follower applies the last write after, ms", Event::LastWrite),
     ] {
-        add(name, None, Amount, vec![("rsl", Cell::Pause(event))]);
+        add(name, None, Amount, vec![("rsl", Cell::Pause(Build::Own, event))]);
     }
     for inflight in [1, 64] {
         let cells =
@@ -134,7 +176,10 @@ fn figures() -> Vec<Figure> {
                      all: &[(&'static str, Library)]| {
         for &inflight in windows {
             let label = format!("{} in flight", commas(inflight.to_string()));
-            let cells = all.iter().map(|&(name, who)| (name, Cell::Load(setting, who, inflight))).collect();
+            let cells = all
+                .iter()
+                .map(|&(name, who)| (name, Cell::Load(Build::Own, setting, who, inflight)))
+                .collect();
             add(&format!("{name}, {label}"), panel.map(|panel| (panel, label)), shown, cells);
         }
     };
@@ -148,9 +193,13 @@ fn figures() -> Vec<Figure> {
     loads("writes/s on simulated own devices", None, (Amount, OwnDevices), &[1, 16, 256, 4096], &all);
     loads("writes/s, all built by profile", None, (Amount, Profiled), &[1, 256], &all);
     loads("writes/s on tmpfs", None, (Amount, Tmpfs), &[1, 256], &all);
-    for (name, who) in [("writes/s of JSON commands", RslJson), ("writes/s of keyed JSON commands", RslKeyed)]
-    {
-        loads(name, None, rate, &[256], &[("rsl", who), ("raw bytes", RslAsync)]);
+    // The peers write raw bytes in the clear, as in the first rows.
+    for (name, who, windows) in [
+        ("writes/s of JSON commands", RslJson, &[256][..]),
+        ("writes/s of keyed JSON commands", RslKeyed, &[1, 16, 256, 4096]),
+        ("writes/s encrypted by a secret", RslSecret, &[1, 16, 256, 4096]),
+    ] {
+        loads(name, None, rate, windows, &[&[("rsl", who)], &peers[..]].concat());
     }
     let all = [("rsl", RslReads), ("raft", RaftReads), ("openraft", OpenraftReads)];
     loads("linearizable reads/s", Some(1), rate, &[1, 64, 1024], &all);
@@ -180,15 +229,36 @@ fn figures() -> Vec<Figure> {
 }
 
 impl Cell {
+    /// `ideal` under the same load, if this is rsl with raw bytes and its defaults.
+    fn ideal(self) -> Option<Cell> {
+        let Cell::Load(build, setting, Library::RslAsync, inflight) = self else { return None };
+        Some(Cell::Load(build, setting, Library::Ideal, inflight))
+    }
+
+    /// The same in the other build. The rows over HTTP and with a profile run programs of their own.
+    fn beside(self) -> Option<Cell> {
+        match self {
+            Cell::Load(_, Setting::Profiled, ..) | Cell::Http(..) | Cell::Etcd(_) => None,
+            Cell::Load(_, setting, who, inflight) => Some(Cell::Load(Build::Beside, setting, who, inflight)),
+            Cell::Pause(_, event) => Some(Cell::Pause(Build::Beside, event)),
+        }
+    }
+
     fn measure(self, args: &Args) -> Result<[f64; 4], Box<dyn Error>> {
-        let load = |inflight| Load { inflight, rate: None, size: SIZE, duration: args.seconds };
+        let load = |inflight| Load {
+            inflight,
+            rate: None,
+            size: SIZE,
+            warm_up: args.warm_up,
+            duration: args.seconds,
+        };
         let of_pause = |pause: Duration| [pause.as_secs_f64() * 1e3, f64::NAN, f64::NAN, f64::NAN];
         let sample = match self {
-            Cell::Load(setting, who, inflight) => setting.measure(who, load(inflight), args)?,
+            Cell::Load(build, setting, who, inflight) => setting.measure(build, who, load(inflight), args)?,
             Cell::Http(server, inflight) => {
                 http::measure(server, load(inflight), args, args.directory()?.path())?
             }
-            Cell::Pause(event) => return pauses::measure(event, args.directory()?.path()).map(of_pause),
+            Cell::Pause(build, event) => return build.measure_pause(event, args).map(of_pause),
             Cell::Etcd(failure) => {
                 return etcd::measure(&args.etcd, failure, args.directory()?.path()).map(of_pause);
             }
@@ -216,12 +286,24 @@ fn commas(mut digits: String) -> String {
 }
 
 pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
-    let (mut figures, mut values) = (figures(), Values::default());
-    figures.retain(|figure| args.only.as_ref().is_none_or(|only| figure.name.contains(only)));
+    let (mut figures, mut values) = (figures(args.beside.is_some()), Values::default());
+    figures.retain(|figure| args.only.is_empty() || args.only.iter().any(|part| figure.name.contains(part)));
     figures.retain(|figure| !args.without.iter().any(|part| figure.name.contains(part)));
-    println!("| figure | rsl | the best other | ratio | others |\n|---|---|---|---|---|");
+    if figures.is_empty() {
+        return Err("no figure has such a name".into());
+    }
+    let mut header =
+        vec!["figure", "rsl", "the best other", "ratio", "others", "ideal", "ideal over the best other"];
+    if args.beside.is_some() {
+        header.extend(["the other build", "rsl over it"]);
+    }
+    println!("| {} |\n{}|", header.join(" | "), "|---".repeat(header.len()));
     for figure in &figures {
-        while let Some(cells) = values.next_round(figure, args) {
+        while let Some(mut cells) = values.next_round(figure, &figures, args) {
+            // A measurement may leave work to the disk, so nobody always follows the same neighbour.
+            if values.0.len() % 2 == 1 {
+                cells.reverse();
+            }
             let measure = |cell: Cell| {
                 let measured =
                     cell.measure(args).inspect_err(|error| fail(format_args!("{cell:?}: {error}")));
@@ -229,7 +311,7 @@ pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
             };
             values.0.push(cells.into_iter().map(measure).collect());
         }
-        println!("| {} |", row(figure, &values).join(" | "));
+        println!("| {} |", row(figure, &values)[..header.len()].join(" | "));
     }
     if let Some(file) = &args.svg {
         std::fs::write(file, picture::draw(&figures, &values))?;
@@ -237,14 +319,31 @@ pub fn run(args: &Args) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn row(figure: &Figure, values: &Values) -> [String; 5] {
+fn row(figure: &Figure, values: &Values) -> [String; 9] {
     let (ranges, others) = (values.ranges(figure), values.others(figure));
-    let [low, median, high] = ranges[0].1.map(number);
     // A pause depends on random timers, so the ratio of two pauses says nothing.
-    let best = others.first().filter(|_| !matches!(figure.cells[0].1, Cell::Pause(_)));
-    let ratio = best.map(|best| values.ratio(figure, *best).to_string()).unwrap_or_default();
+    let ratio = |above: Option<Cell>, below: Option<Cell>| match (above, below) {
+        (Some(above), Some(below)) if !figure.is_pause() => {
+            values.ratio([above, below], figure.shown).to_string()
+        }
+        _ => String::new(),
+    };
+    let spread = |cell: Cell| {
+        let [low, median, high] = range(values.of([cell], figure.shown).map(|[value]| value)).map(number);
+        format!("{median} ({low} to {high})")
+    };
+    let (ours, best) = (Some(figure.ours()), others.first().map(|&best| figure.cells[best].1));
     let mut others =
         others.into_iter().map(|place| format!("{} {}", ranges[place].0, number(ranges[place].1[1])));
-    let (ours, best) = (format!("{median} ({low} to {high})"), others.next().unwrap_or_default());
-    [figure.name.clone(), ours, best, ratio, others.collect::<Vec<_>>().join("; ")]
+    [
+        figure.name.clone(),
+        spread(figure.ours()),
+        others.next().unwrap_or_default(),
+        ratio(ours, best),
+        others.collect::<Vec<_>>().join("; "),
+        figure.ideal.map(spread).unwrap_or_default(),
+        ratio(figure.ideal, best),
+        figure.beside.map(spread).unwrap_or_default(),
+        ratio(ours, figure.beside),
+    ]
 }

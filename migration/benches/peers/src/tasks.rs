@@ -6,7 +6,10 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use crate::Load;
-use crate::client::{REST, Recorder, STUCK, Sample};
+use crate::client::{Recorder, STUCK, Sample};
+
+/// Where the numbers of the warm-up begin, so that the measured calls repeat none of its keys.
+const WARM_UP_NUMBERS: u64 = 1 << 31;
 
 /// The operation that a task repeats.
 pub trait Caller: Send + 'static {
@@ -23,10 +26,18 @@ pub fn runtime(threads: usize) -> Result<tokio::runtime::Runtime, String> {
 /// Measures calls with one task per call in flight. `caller` creates the caller for each task
 /// number.
 pub async fn tasks<C: Caller>(load: Load, caller: impl Fn(usize) -> C) -> Result<Sample, String> {
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(load.rest()).await;
+    if !load.warm_up.is_zero() {
+        run(Load { duration: load.warm_up, ..load }, WARM_UP_NUMBERS, &caller).await?;
+    }
+    run(load, 0, &caller).await
+}
+
+/// Runs the tasks for the duration of the load. Each numbers its calls from `first` on.
+async fn run<C: Caller>(load: Load, first: u64, caller: impl Fn(usize) -> C) -> Result<Sample, String> {
     let mut recorder = Recorder::start()?;
     let end = Instant::now() + load.duration;
-    let client = |task| tokio::spawn(repeat(caller(task), (task as u64) << 32, end));
+    let client = |task| tokio::spawn(repeat(caller(task), ((task as u64) << 32) + first, end));
     let clients: Vec<_> = (0..load.inflight).map(client).collect();
     let all = async {
         let mut all = Vec::with_capacity(clients.len());
