@@ -51,29 +51,89 @@ struct Detached {
     };
 };
 
-static Detached write_until(const Member& member, Clock::time_point end, std::promise<std::uint64_t> written) {
+// Awaits a call until the end, and counts the answers. The function gets the number of the call.
+template <class Begin> static Detached repeat_until(Begin begin, Clock::time_point end, std::promise<std::uint64_t> answered) {
     try {
-        const std::string command(100, '\0');
         std::uint64_t count = 0;
-        for (; Clock::now() < end; ++count) co_await member.write(command);
-        written.set_value(count);
+        for (; Clock::now() < end; ++count) co_await begin(count);
+        answered.set_value(count);
     } catch (...) {
-        written.set_exception(std::current_exception());
+        answered.set_exception(std::current_exception());
     }
 }
 
-// Writes per second, with so many coroutines that each await their answers.
-static std::uint64_t load(const Member& member, std::uint64_t tasks, std::chrono::milliseconds time) {
-    const Clock::time_point begun = Clock::now();
+// The same in so many coroutines. The function gets a text that no other coroutine of any load has, and the number of the call.
+template <class Begin> static std::uint64_t repeat(std::uint64_t tasks, Clock::time_point end, Begin begin) {
+    const std::string run = std::to_string(std::chrono::system_clock::now().time_since_epoch() / 1us);
     std::vector<std::future<std::uint64_t>> counts;
     while (counts.size() < tasks) {
-        std::promise<std::uint64_t> written;
-        counts.push_back(written.get_future());
-        write_until(member, begun + time, std::move(written));
+        std::promise<std::uint64_t> answered;
+        counts.push_back(answered.get_future());
+        const std::string prefix = run + '-' + std::to_string(counts.size()) + '-';
+        repeat_until([begin, prefix](std::uint64_t number) { return begin(prefix, number); }, end, std::move(answered));
     }
+    // After a failure, the other coroutines still use what the function refers to.
+    for (auto& one : counts) one.wait();
     std::uint64_t count = 0;
     for (auto& one : counts) count += one.get();
-    return count * 1'000'000 / static_cast<std::uint64_t>((Clock::now() - begun) / 1us);
+    return count;
+}
+
+// Repeats a read that blocks. It costs about as much as reading the clock, so that happens less often.
+template <class Read> static std::uint64_t repeat_here(Clock::time_point end, Read read) {
+    std::uint64_t count = 0;
+    for (; count % 100 != 0 || Clock::now() < end; ++count) read().value();
+    return count;
+}
+
+static Detached count_changes(const Member& member, rsl::Position from, Clock::time_point end, std::promise<std::uint64_t> received) {
+    try {
+        const auto sums = [](const Sums& state) { return state.sums; };
+        std::uint64_t count = 0;
+        while (Clock::now() < end) {
+            auto call = member.subscribe(from, sums);
+            const auto update = co_await call;
+            count += update.changes.size();
+            from = update.next;
+        }
+        received.set_value(count);
+    } catch (...) {
+        received.set_exception(std::current_exception());
+    }
+}
+
+// Returns how often a feature has worked until the end.
+static std::uint64_t use(const Member& member, const std::string& feature, std::uint64_t tasks, const std::string& bytes, Clock::time_point end) {
+    const auto copy = [&](const Sums&) { return bytes; };
+    const auto write = [&](const std::string&, std::uint64_t) { return member.write(bytes); };
+    const auto keyed = [&](const std::string& prefix, std::uint64_t number) {
+        return member.write_idempotent(prefix + std::to_string(number), bytes, 10s, bytes);
+    };
+    if (feature == "write") return repeat(tasks, end, write);
+    if (feature == "keyed") return repeat(tasks, end, keyed);
+    if (feature == "read") return repeat(tasks, end, [&](const std::string&, std::uint64_t) { return member.read(copy); });
+    if (feature == "recent") return repeat_here(end, [&] { return member.read_recent(5s, copy); });
+    if (feature == "local") return repeat_here(end, [&] { return member.read_local(copy); });
+    if (feature != "subscription") throw std::invalid_argument("no such feature: " + feature);
+    std::promise<std::uint64_t> received;
+    std::future<std::uint64_t> count = received.get_future();
+    count_changes(member, member.subscribe({}, [](const Sums& state) { return state.sums; }).get().next, end, std::move(received));
+    repeat(tasks, end, write);
+    // The subscriber may be waiting for a command.
+    member.write(bytes).get();
+    return count.get();
+}
+
+// Measures how often a feature works per second.
+static rsl::Result<std::uint64_t> load(const Member& member, const std::string& feature, std::uint64_t tasks, std::chrono::milliseconds time,
+                                       std::size_t size) {
+    const Clock::time_point begun = Clock::now();
+    try {
+        const std::uint64_t count = use(member, feature, tasks, std::string(size, '\0'), begun + time);
+        return count * 1'000'000 / static_cast<std::uint64_t>(std::max<Clock::duration>(Clock::now() - begun, 1us) / 1us);
+    } catch (const rsl::Error& error) {
+        return error;
+    }
 }
 
 // Begins one call of each kind, and gives it up.
@@ -172,7 +232,7 @@ static void begin(const Member& member, const std::string& line) {
     } else if (verb == "backup") {
         answer(tag, member.backup(rest));
     } else if (verb == "load") {
-        say(tag, load(member, numbers[0], std::chrono::milliseconds(numbers[1])));
+        say(tag, load(member, rest.substr(rest.rfind(' ') + 1), numbers[0], std::chrono::milliseconds(numbers[1]), numbers[2]));
     } else {
         throw std::invalid_argument("no such call: " + line);
     }

@@ -2,19 +2,25 @@
 //! as `NAME=VALUE`. It reads one call per line, `TAG VERB ARGUMENTS`, and answers with the tag and the
 //! result.
 
+use std::hint::black_box;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::task::{Context, Waker};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rsl_core::replicated::bindings::for_restore;
 use rsl_core::replicated::{
-    Application, Codec, Member, Position, Replicated, RequestId, Settings, StateDigest, StoreResult,
-    WriteError, restore_backup,
+    Application, Codec, Member, Position, ReadError, Replicated, RequestId, Settings, StateDigest,
+    StoreResult, Update, WriteError, restore_backup,
 };
 use rsl_core::types::Decree;
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(30);
+const RETENTION: Duration = Duration::from_secs(10);
+const MAX_AGE: Duration = Duration::from_secs(5);
+/// A read that blocks costs about as much as reading the clock.
+const READS_PER_CLOCK: u64 = 100;
 
 #[derive(Default)]
 struct Sums([u64; 4]);
@@ -52,21 +58,94 @@ impl StateDigest for Sums {
     }
 }
 
-/// Measures the writes per second of `tasks` tasks, each with one write in flight.
-async fn load(sums: &Replicated<Sums>, tasks: u64, time: Duration) -> StoreResult<u64> {
-    let (begun, mut running) = (Instant::now(), tokio::task::JoinSet::new());
-    for sums in (0..tasks).map(|_| sums.clone()) {
+/// What `load` repeats.
+#[derive(Clone, Copy)]
+enum Operation {
+    Write,
+    Keyed,
+    Read,
+}
+
+/// Repeats an operation in `tasks` tasks until `end`, and returns how many were answered.
+async fn repeat(
+    sums: &Replicated<Sums>,
+    operation: Operation,
+    tasks: u64,
+    bytes: &[u8],
+    end: Instant,
+) -> StoreResult<u64> {
+    // The keys differ from those of every other load.
+    let run = UNIX_EPOCH.elapsed()?.as_micros();
+    let mut running = tokio::task::JoinSet::<StoreResult<u64>>::new();
+    for task in 0..tasks {
+        let (sums, bytes, prefix) = (sums.clone(), bytes.to_vec(), format!("{run}-{task}-"));
         running.spawn(async move {
-            let (command, mut count) = (vec![0; 100], 0);
-            while begun.elapsed() < time {
-                sums.write_anywhere(&command, 30 * WRITE_TIMEOUT).await?;
+            let mut count = 0;
+            while Instant::now() < end {
+                match operation {
+                    Operation::Write => _ = sums.write_anywhere(&bytes, LOAD_TIMEOUT).await?,
+                    Operation::Keyed => {
+                        let key = format!("{prefix}{count}");
+                        sums.write_idempotent(key, &bytes, RETENTION, &bytes, LOAD_TIMEOUT).await?;
+                    }
+                    Operation::Read => drop(black_box(sums.read(|_| bytes.clone()).await?)),
+                }
                 count += 1;
             }
-            Ok::<u64, WriteError>(count)
+            Ok(count)
         });
     }
-    let count: u64 = running.join_all().await.into_iter().sum::<Result<_, _>>()?;
-    Ok(count * 1_000_000 / u64::try_from(begun.elapsed().as_micros())?)
+    running.join_all().await.into_iter().sum()
+}
+
+/// Repeats a read that blocks until `end`, and returns how often.
+fn repeat_here(read: impl Fn() -> Result<Vec<u8>, ReadError>, end: Instant) -> StoreResult<u64> {
+    let mut count = 0;
+    while Instant::now() < end {
+        for _ in 0..READS_PER_CLOCK {
+            black_box(read()?);
+        }
+        count += READS_PER_CLOCK;
+    }
+    Ok(count)
+}
+
+/// Returns how many commands a subscriber gets until `end`, while `tasks` tasks write.
+async fn subscribe(sums: &Replicated<Sums>, tasks: u64, bytes: &[u8], end: Instant) -> StoreResult<u64> {
+    let mut subscription = sums.subscribe(None, |sums| sums.0);
+    subscription.next().await?;
+    let subscriber = tokio::spawn(async move {
+        let mut count = 0;
+        while Instant::now() < end {
+            count += u64::from(matches!(subscription.next().await?, Update::Applied(..)));
+        }
+        Ok::<u64, ReadError>(count)
+    });
+    repeat(sums, Operation::Write, tasks, bytes, end).await?;
+    // The subscriber may be waiting for a command.
+    sums.write_anywhere(&bytes.to_vec(), LOAD_TIMEOUT).await?;
+    Ok(subscriber.await??)
+}
+
+/// Measures how often a feature works per second.
+async fn load(
+    sums: &Replicated<Sums>,
+    feature: &str,
+    [tasks, milliseconds, size]: [u64; 3],
+) -> StoreResult<u64> {
+    let bytes = vec![0; size.try_into()?];
+    let begun = Instant::now();
+    let end = begun + Duration::from_millis(milliseconds);
+    let count = match feature {
+        "write" => repeat(sums, Operation::Write, tasks, &bytes, end).await?,
+        "keyed" => repeat(sums, Operation::Keyed, tasks, &bytes, end).await?,
+        "read" => repeat(sums, Operation::Read, tasks, &bytes, end).await?,
+        "recent" => repeat_here(|| sums.read_recent(MAX_AGE, |_| bytes.clone()), end)?,
+        "local" => repeat_here(|| Ok(sums.read_local(|_| bytes.clone())), end)?,
+        "subscription" => subscribe(sums, tasks, &bytes, end).await?,
+        _ => return Err("no such feature".into()),
+    };
+    Ok(count * 1_000_000 / u64::try_from(begun.elapsed().as_micros())?.max(1))
 }
 
 /// Begins a call, and drops it.
@@ -108,7 +187,9 @@ async fn answer(sums: &Replicated<Sums>, verb: &str, rest: &str) -> StoreResult<
         ("members", _) => sums.set_members(Member::list(rest)?).await.map(|()| 0)?,
         ("checkpoint", _) => sums.checkpoint().await.map(|_| 0)?,
         ("backup", _) => sums.backup(rest).await.map(|()| 0)?,
-        ("load", &[tasks, milliseconds]) => load(sums, tasks, Duration::from_millis(milliseconds)).await?,
+        ("load", &[tasks, milliseconds, size]) => {
+            load(sums, rest.rsplit(' ').next().unwrap_or_default(), [tasks, milliseconds, size]).await?
+        }
         _ => return Err("no such call".into()),
     })
 }

@@ -124,9 +124,11 @@ enum Command {
     Dotnet(dotnet::Args),
     /// Run one set of a Rust, a C++ and a C# member under a load whose history is checked.
     Languages {
-        /// Measure awaited writes in each language instead, beside those of Rust.
+        /// Time writes, reads and a subscription in each language instead, beside plain writes in Rust.
         #[arg(long)]
         speed: bool,
+        #[command(flatten)]
+        options: languages::SpeedArgs,
     },
     Large(languages::LargeArgs),
     /// Age a set of processes with restarts, reconnects, handovers, cancelled calls and new members, and
@@ -215,7 +217,8 @@ fn main() -> ExitCode {
         Command::Crates { only } => Ok(crates::run(only)),
         Command::Dotnet(args) => dotnet::run(args),
         Command::Windows { test, only } => windows::run(test, only),
-        Command::Languages { speed } => languages::run(speed),
+        Command::Languages { speed: false, .. } => languages::run(),
+        Command::Languages { speed: true, options } => languages::speed(&options),
         Command::Large(args) => languages::large(&args),
         Command::Age { percent } => languages::age(percent),
         Command::Arm => arm::run(),

@@ -1,6 +1,5 @@
 // The C# member of `cargo xtask languages`, which describes its arguments and its lines.
 using System.Buffers.Binary;
-using System.Diagnostics;
 using Rsl;
 
 using ILoggerFactory logs = LoggerFactory.Create(
@@ -48,10 +47,8 @@ async Task<ulong> Answer(string verb, string rest)
             return await member.ReadAsync(sums => sums.Values[key]);
         case ("run", _):
             return member.Progress.Loads;
-        case ("load", [ulong tasks, ulong milliseconds]):
-            Stopwatch time = Stopwatch.StartNew();
-            long[] counts = await Task.WhenAll(Enumerable.Range(0, (int)tasks).Select(_ => WriteUntil(time, (long)milliseconds)));
-            return (ulong)(counts.Sum() / time.Elapsed.TotalSeconds);
+        case ("load", [ulong tasks, ulong milliseconds, ulong size, _]):
+            return await new Load(member, (int)tasks, (long)milliseconds, new byte[size]).PerSecond(rest.Split(' ')[^1]);
         default:
             await (verb switch
             {
@@ -62,16 +59,6 @@ async Task<ulong> Answer(string verb, string rest)
             });
             return 0;
     }
-}
-
-async Task<long> WriteUntil(Stopwatch time, long milliseconds)
-{
-    (byte[] command, long count) = (new byte[100], 0);
-    for (; time.ElapsedMilliseconds < milliseconds; count++)
-    {
-        await member.WriteAsync(command);
-    }
-    return count;
 }
 
 internal sealed class Sums : IReplicatedState<byte[], ulong>, IDigestState

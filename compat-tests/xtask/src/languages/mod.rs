@@ -12,7 +12,7 @@
 //! | `read KEY` | the sum |
 //! | `run` | how often it has loaded a state |
 //! | `lead ID`, `checkpoint`, `backup FILE` | 0 |
-//! | `load TASKS MILLISECONDS` | awaited writes of 100 bytes per second |
+//! | `load TASKS MILLISECONDS BYTES FEATURE`, with a feature of `speed.rs` | how often it works per second |
 //! | `cancel`, in Rust and C++: begins one call of each kind, and gives it up | 0 |
 //! | `disconnect`, in C++: breaks the connections of its own process | their number |
 //! | `subscribe DECREE INDEX`, in C++, from the state if the decree is 0 | the next position, and then `state` with the sums, or `changes` with the key, amount and answer of each |
@@ -40,6 +40,7 @@ use compat_support::native::{self, Build, Language};
 use compat_support::ports::lease;
 
 pub(crate) use self::large::LargeArgs;
+pub(crate) use self::speed::SpeedArgs;
 use crate::base::prerequisites::with_dotnet;
 use crate::base::sources::root;
 use crate::base::steps::{Outcome, Steps};
@@ -156,9 +157,13 @@ fn follow_guide(sdk: &Sdk) -> Result<()> {
 }
 
 /// True when all went well.
-pub(crate) fn run(speed: bool) -> Result<bool> {
-    let programs = build(&Sdk::get()?, speed)?;
-    if speed { speed::run(&programs) } else { checked_load::run(&programs) }.map(|()| true)
+pub(crate) fn run() -> Result<bool> {
+    checked_load::run(&build(&Sdk::get()?, false)?).map(|()| true)
+}
+
+/// Times each feature in each language.
+pub(crate) fn speed(args: &SpeedArgs) -> Result<bool> {
+    args.measure(&build(&Sdk::get()?, !args.debug)?).map(|()| true)
 }
 
 /// Measures a large state in each language.

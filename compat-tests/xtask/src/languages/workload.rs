@@ -20,16 +20,16 @@ type Step = (usize, &'static str, u32);
 
 const OF_BOTH: [Step; 6] = [
     (LEADER, "lead 0", 1),
-    (LEADER, "load 1 5000", 1),
-    (LEADER, "load 16 1000", 1),
-    (LEADER, "load 256 500", 1),
+    (LEADER, "load 1 5000 100 write", 1),
+    (LEADER, "load 16 1000 100 write", 1),
+    (LEADER, "load 256 500 100 write", 1),
     (LEADER, "read 0", 2000),
     (FOLLOWER, "read 0", 500),
 ];
 const OF_CALLBACKS: [Step; 1] = [(LEADER, "load 1 100 65536", 1)];
 const OF_REPLICATED: [Step; 6] = [
-    (FOLLOWER, "load 1 500", 1),
-    (FOLLOWER, "load 64 500", 1),
+    (FOLLOWER, "load 1 500 100 write", 1),
+    (FOLLOWER, "load 64 500 100 write", 1),
     (LEADER, "write 0 0 0 1 65536", 100),
     // On a busy machine, another member may have taken over.
     (LEADER, "lead 0", 1),
