@@ -242,6 +242,7 @@ template <class State, class Read> Result<ReadResult<State, Read>> read_state(Re
 template <class T, class Command, class Answer> void add_changes(Update<T, Command, Answer>& update, const rsl_outcome& outcome) {
     Portion<Command> portion = portion_of<Command>(outcome).value();
     update.next = portion.next;
+    update.changes.reserve(outcome.command_count);
     for (std::size_t at = 0; at < outcome.command_count; ++at) {
         update.changes.push_back({std::move(portion.commands[at]), std::nullopt});
         if (!outcome.answers[at].bytes) continue;

@@ -139,7 +139,8 @@ internal sealed class Binding<TCommand, TAnswer> : Binding
         }
     }
 
-    internal TCommand DecodeCommand(ReadOnlySpan<byte> bytes) => commands.Decode(bytes);
+    /// <summary>Reads a command of a stream, which may keep the array.</summary>
+    internal TCommand DecodeCommand(byte[] bytes) => commands.DecodeOwned(bytes);
 
     internal bool TryDecodeAnswer(byte[]? bytes, out TAnswer? answer)
     {

@@ -13,7 +13,7 @@ internal abstract partial class Replica
         get
         {
             Native.Progress now = new() { Size = (uint)sizeof(Native.Progress) };
-            Errors.Check(WithHandle(handle => Native.rsl_replica_get_progress(handle, ref now)));
+            Errors.Check(WithHandle((handle, _) => Native.rsl_replica_get_progress(handle, ref now), 0));
             return ProgressOf(now);
         }
     }
@@ -24,7 +24,7 @@ internal abstract partial class Replica
         get
         {
             ulong bytes = 0;
-            Errors.Check(WithHandle(handle => Native.rsl_replica_get_write_limit(handle, out bytes)));
+            Errors.Check(WithHandle((handle, _) => Native.rsl_replica_get_write_limit(handle, out bytes), 0));
             return bytes;
         }
     }
@@ -111,16 +111,8 @@ internal abstract partial class Replica
     internal Task<T> Ask<T>(Func<ReplicaHandle, nint, int> begin, Result<T> result, CancellationToken token) =>
         Begin(new Call<T>(Application, result), begin, token);
 
-    internal Task<T> Begin<T>(Call<T> call, Func<ReplicaHandle, nint, int> begin, CancellationToken token)
-    {
-        async Task<T> After(Task start)
-        {
-            await start.WaitAsync(token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
-            return await Now().ConfigureAwait(false);
-        }
-        Task<T> Now() => call.Start(context => WithHandle(handle => begin(handle, context)), token);
-        return Starting is Task start ? After(start) : Now();
-    }
+    internal Task<T> Begin<T>(Call<T> call, Func<ReplicaHandle, nint, int> begin, CancellationToken token) =>
+        Starting is Task start ? BeginAfter(start, call, begin, token) : BeginNow(call, begin, token);
 
     private protected Task<T> Read<T>(IReader reader, Result<T> result, CancellationToken token) =>
         Begin(
@@ -135,7 +127,7 @@ internal abstract partial class Replica
         nint context = AllocContext(target);
         try
         {
-            Errors.Check(WithHandle(handle => call(handle, context)), Application);
+            Errors.Check(WithHandle(call, context), Application);
             return target;
         }
         finally
@@ -156,11 +148,21 @@ internal abstract partial class Replica
 
     private Task<bool> Ask(Func<ReplicaHandle, nint, int> begin, CancellationToken token) => Ask(begin, static (in _) => true, token);
 
-    private int WithHandle(Func<ReplicaHandle, int> call)
+    private async Task<T> BeginAfter<T>(Task start, Call<T> call, Func<ReplicaHandle, nint, int> begin, CancellationToken token)
+    {
+        await start.WaitAsync(token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        return await BeginNow(call, begin, token).ConfigureAwait(false);
+    }
+
+    private Task<T> BeginNow<T>(Call<T> call, Func<ReplicaHandle, nint, int> begin, CancellationToken token) =>
+        call.Start(context => WithHandle(begin, context), token);
+
+    /// <summary>The context is an argument, so that a read needs no closure for it.</summary>
+    private int WithHandle(Func<ReplicaHandle, nint, int> call, nint context)
     {
         try
         {
-            return call(Handle);
+            return call(Handle, context);
         }
         catch (ObjectDisposedException error)
         {

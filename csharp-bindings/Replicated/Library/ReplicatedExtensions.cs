@@ -136,7 +136,7 @@ public static class ReplicatedExtensions
             foreach (((Position at, DateTimeOffset time, bool hasCommand, byte[]? bytes), byte[]? encoded, Position after) in batch.Zip(answers, positions))
             {
                 cancellationToken.ThrowIfCancellationRequested();
-                Applied<TCommand> applied = new(at, time, hasCommand, hasCommand ? binding.DecodeCommand(bytes) : default);
+                Applied<TCommand> applied = new(at, time, hasCommand, hasCommand ? binding.DecodeCommand(bytes!) : default);
                 yield return new(after, HasState: false, default, applied, binding.TryDecodeAnswer(encoded, out TAnswer? answer), answer);
             }
             from = next;
@@ -163,7 +163,7 @@ public static class ReplicatedExtensions
             foreach ((Position position, DateTimeOffset time, bool hasCommand, byte[]? bytes) in batch)
             {
                 cancellationToken.ThrowIfCancellationRequested();
-                yield return new(position, time, hasCommand, hasCommand ? replica.Typed<TCommand, TAnswer>().DecodeCommand(bytes) : default);
+                yield return new(position, time, hasCommand, hasCommand ? replica.Typed<TCommand, TAnswer>().DecodeCommand(bytes!) : default);
             }
         }
     }

@@ -132,6 +132,21 @@ static class StateTests
         }
     }
 
+    [Test(Alone = true)]
+    static async Task AStreamCopiesBytesOnceForEachReader()
+    {
+        await using var set = await TestSet.StartAsync(1, () => new Blob([]), Log.Quiet());
+        Position next = (await set[0].FollowAsync(_ => 0)).Next;
+        byte[] command = [.. Enumerable.Repeat((byte)7, 1 << 20)];
+        await set.WriteAsync(command);
+        Array.Clear((await set[0].StreamAsync(next).FirstAsync()).Command!);
+
+        long before = GC.GetTotalAllocatedBytes(precise: true);
+        Applied<byte[]> again = await set[0].StreamAsync(next).FirstAsync();
+        Check(GC.GetTotalAllocatedBytes(precise: true) - before < command.Length * 3 / 2);
+        Check(command.SequenceEqual(again.Command!));
+    }
+
     /// <summary>It writes and reads in pieces below, at and above the size of the buffer.</summary>
     sealed class Blob(List<Stream> kept) : IReplicatedState<byte[], ValueTuple>
     {

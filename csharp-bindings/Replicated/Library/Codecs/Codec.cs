@@ -37,6 +37,9 @@ public abstract class Codec<T>
     /// <summary>Returns a codec for the same format whose contracts have this change, if it has any contracts.</summary>
     internal virtual Codec<T> With(Action<JsonTypeInfo> modifier) => this;
 
+    /// <summary>Like Decode, for an array that the value may keep.</summary>
+    internal virtual T DecodeOwned(byte[] bytes) => Decode(bytes);
+
     /// <summary>Reads a command of the log that must not lose a field.</summary>
     internal virtual T DecodeCommand(ReadOnlySpan<byte> bytes) => Decode(bytes);
 

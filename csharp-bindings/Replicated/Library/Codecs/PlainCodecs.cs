@@ -14,6 +14,8 @@ internal sealed class BytesCodec : Codec<byte[]>
 
     public override byte[] Decode(ReadOnlySpan<byte> bytes) => bytes.ToArray();
 
+    internal override byte[] DecodeOwned(byte[] bytes) => bytes;
+
     // Any bytes can be decoded, so this skips the check and its copy.
     internal override void EncodeCommand(byte[] command, ArrayBufferWriter<byte> into, bool wantsSeal) => Encode(command, into);
 }
