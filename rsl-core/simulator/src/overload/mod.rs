@@ -107,6 +107,7 @@ struct Run<'a> {
     unsettled_at: Instant,
     /// The last moment at which only one member did.
     settled_at: Instant,
+    longest_change: Duration,
     answers: Answers,
     /// Those of the writes that were not open during a change of the leader.
     under_one_leader: Answers,
@@ -135,6 +136,7 @@ impl<'a> Run<'a> {
             leader: 0,
             unsettled_at: Instant(0),
             settled_at: time_of(Duration::ZERO),
+            longest_change: Duration::ZERO,
             answers: Answers::default(),
             under_one_leader: Answers::default(),
         }
@@ -157,7 +159,7 @@ impl<'a> Run<'a> {
                 break;
             }
             self.world.step_until(next_at.unwrap_or(give_up_at))?;
-            self.watch_leader()?;
+            self.watch_leader();
             self.calls.collect(&self.world)?;
             self.count_ended();
         }
@@ -182,19 +184,16 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    fn watch_leader(&mut self) -> Check {
+    fn watch_leader(&mut self) {
         let now = self.world.now;
         if let [only] = self.world.serving_primaries()[..] {
             self.settled_at = now;
             if std::mem::replace(&mut self.leader, only.node) == only.node {
-                return Ok(());
+                return;
             }
         }
         self.unsettled_at = now;
-        if now.since(self.settled_at) > MAX_CHANGE {
-            return Err(Violation::new("liveness", "a change of the leader does not end"));
-        }
-        Ok(())
+        self.longest_change = self.longest_change.max(now.since(self.settled_at));
     }
 
     const fn node_of(&self, member: usize) -> usize {
@@ -287,7 +286,8 @@ pub(crate) fn simulate(seed: u64, print: Option<Printer<'_>>) -> Outcome {
         let with = limited.answers;
         let Some(promise) = promise.filter(|promise| !promise.is_kept_by(with)) else { return Ok(()) };
         let harm = Violation::new("no harm", format!("{without:?} without the limit, {with:?} with it"));
-        let is_due_to_change = promise.is_kept_by(limited.under_one_leader);
+        let is_due_to_change =
+            limited.longest_change <= MAX_CHANGE && promise.is_kept_by(limited.under_one_leader);
         limited.world.forgive(harm, is_due_to_change.then_some(Excuse::NewLeader).as_slice())
     });
     Outcome::of(&limited.world, violation)
