@@ -22,7 +22,7 @@ use super::turnstile::Turnstile;
 use super::watchers::Watchers;
 use super::{Progress, Replicable, WriteError};
 use crate::node::replicated::{
-    Alarm, Callers, Core, CoreHost, Create, Done, Failure, NUMBERED_SLOTS, Objects, Term,
+    ANSWERS_PER_RELEASE, Alarm, Callers, Core, CoreHost, Create, Done, Failure, NUMBERED_SLOTS, Objects, Term,
 };
 use crate::node::{self, Notification, Proof, ServiceState};
 use crate::replica::{Cookie, Refused, Replica, ReplicaHost, SaveAnswer, Snapshot, StoredPosition};
@@ -271,6 +271,7 @@ impl<A: Replicable> CoreHost for Machine<A> {
 struct WaitingCalls<'a, A: Replicable> {
     machine: &'a Machine<A>,
     decree: Decree,
+    request_count: u32,
     /// The cookie of the decree's next request, and the source of the further ones.
     cookie: Cookie,
     cookies: &'a mut dyn FnMut() -> Cookie,
@@ -304,6 +305,9 @@ impl<A: Replicable> Callers<Typed<A::Answer>> for WaitingCalls<'_, A> {
         };
         let cookie = std::mem::replace(&mut self.cookie, (self.cookies)());
         if let Some(call) = machine.end_request(cookie) {
+            if self.held.is_empty() {
+                self.held.reserve_exact(self.request_count.min(ANSWERS_PER_RELEASE) as usize);
+            }
             self.held.push((call, outcome));
         }
     }
@@ -410,8 +414,9 @@ impl<A: Replicable> node::Host for Machine<A> {
 
     /// The result would ask for a checkpoint. It is always false, because `hold` requests checkpoints itself.
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool {
-        let (decree, cookie) = (vote.decree(), cookies());
-        let mut waiting = WaitingCalls { machine: self, decree, cookie, cookies, held: Vec::new() };
+        let (decree, request_count, cookie) = (vote.decree(), vote.request_count(), cookies());
+        let mut waiting =
+            WaitingCalls { machine: self, decree, request_count, cookie, cookies, held: Vec::new() };
         // This decree counts as pending too.
         let has_backlog = self.replica.get().is_some_and(|replica| replica.shared().progress.pending() > 1);
         let _wakes_reads_on_drop = self.turnstile.close_for_batch(has_backlog);

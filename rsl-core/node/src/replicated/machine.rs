@@ -36,7 +36,7 @@ use crate::state_check::{DigestNeed, MIN_DIGEST_PAUSE, QUICK_DIGEST};
 
 /// Callers get their answers in portions of this size, so that they continue while the rest of the decree is
 /// executed.
-const ANSWERS_PER_RELEASE: u32 = 128;
+pub const ANSWERS_PER_RELEASE: u32 = 128;
 
 /// A digest that is due. It must be passed to [`Core::take_digest`] before execution continues.
 #[derive(Debug)]

@@ -41,7 +41,7 @@ pub use alarm::Alarm;
 pub use application::{Answer, ByteApplication, Callers, CoreHost, Snapshot, Store};
 pub use batch::{Batch, Done};
 pub use handover::{LeaderTransfer, Shutdown, ShutdownStep, TransferStep};
-pub use machine::{Core, Create, DueDigest, Ended};
+pub use machine::{ANSWERS_PER_RELEASE, Core, Create, DueDigest, Ended};
 pub use notes::{Notebook, Notes, ReadNote, read_head};
 pub use recent::{AppliedDecree, Recent};
 pub use state::State;

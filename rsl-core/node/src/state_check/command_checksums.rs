@@ -58,12 +58,23 @@ impl CommandChecksums {
         self.reached = decree;
     }
 
-    pub(crate) fn add(&mut self, position: Position, checksum: u32) {
-        let sum = self.entries.back().map_or(0, |last| last.sum).wrapping_add(checksum);
-        while self.entries.len() >= self.limits.answer_checksums {
-            self.entries.pop_front();
+    /// Adds commands of `decree`, each with its index and the checksum of its answer.
+    pub(crate) fn add(&mut self, decree: Decree, commands: impl ExactSizeIterator<Item = (u32, u32)>) {
+        let limit = self.limits.answer_checksums;
+        let mut sum = self.entries.back().map_or(0, |last| last.sum);
+        // Make room first, or a full table would double its memory.
+        self.keep_newest(limit.saturating_sub(commands.len()));
+        self.entries.extend(commands.map(|(index, checksum)| {
+            sum = sum.wrapping_add(checksum);
+            Entry { decree, index, sum }
+        }));
+        self.keep_newest(limit);
+    }
+
+    fn keep_newest(&mut self, count: usize) {
+        if self.entries.len() > count {
+            self.entries.drain(..self.entries.len() - count);
         }
-        self.entries.push_back(Entry { decree: position.decree, index: position.index, sum });
     }
 
     pub(crate) const fn reach(&mut self, decree: Decree) {
@@ -138,10 +149,8 @@ mod tests {
         let mut checksums = CommandChecksums::default();
         checksums.restart(Decree(first));
         for decree in (first + 1..=2000).map(Decree) {
-            for position in (0..100).map(|index| Position { decree, index }) {
-                checksums
-                    .add(position, position.index + u32::from(wrong.is_some_and(|wrong| position >= wrong)));
-            }
+            let is_wrong = |index| wrong.is_some_and(|wrong| Position { decree, index } >= wrong);
+            checksums.add(decree, (0..100).map(|index| (index, index + u32::from(is_wrong(index)))));
             checksums.reach(decree);
         }
         checksums
@@ -155,8 +164,19 @@ mod tests {
         let whole = odd.sample(span_of((wrong.decree, Decree(2000))));
         assert!(sound.narrow(&whole).is_some());
         sound.limits.answer_checksums = 500;
-        sound.add(Position { decree: Decree(2001), index: 0 }, 0);
+        sound.add(Decree(2001), [(0, 0)].into_iter());
         assert_eq!((sound.entries.len(), sound.narrow(&whole)), (500, None));
+    }
+
+    #[test]
+    fn a_batch_above_the_limit_leaves_its_newest_sums() {
+        let mut checksums = CommandChecksums::default();
+        checksums.limits.answer_checksums = 3;
+        checksums.restart(Decree(1));
+        checksums.add(Decree(2), [(0, 100)].into_iter());
+        checksums.add(Decree(3), (0..5).map(|index| (index, 1)));
+        let kept: Vec<_> = checksums.entries.iter().map(|entry| (entry.index, entry.sum)).collect();
+        assert_eq!(kept, [(2, 103), (3, 104), (4, 105)]);
     }
 
     /// [V7-49]

@@ -74,7 +74,7 @@ impl ExecutionThread {
         match executor.perform(step, &*self.disk, started) {
             Performed::Done => {}
             Performed::Executed(requests, committed_at) => {
-                counters.executed(requests, started.since(committed_at), clock.now().since(started))
+                counters.executed(requests, committed_at, started, clock.now())
             }
             Performed::ReadBack(bytes) => counters.log_read(bytes, clock.now().since(started)),
             Performed::Snapshot(save) => {

@@ -33,7 +33,7 @@ pub(crate) fn execute_on_loop(shared: &Shared, machine: &dyn ReplicaHost, files:
 
         now = shared.clock.now();
         if let Performed::Executed(requests, committed_at) = performed {
-            shared.counters.executed(requests, started.since(committed_at), now.since(started));
+            shared.counters.executed(requests, committed_at, started, now);
         }
 
         let is_complete = panic.is_none();

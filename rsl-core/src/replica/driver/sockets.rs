@@ -41,11 +41,14 @@ impl Environment for Sockets<'_> {
             match event {
                 NetEvent::Message { from, message } => {
                     self.shared.counters.received();
-                    let announcement =
-                        if Announcement::fits(&message) { announcements.next().flatten() } else { None };
+                    let announcement = if Announcement::fits(&message) {
+                        announcements.next().flatten().map(Box::new)
+                    } else {
+                        None
+                    };
                     // A test can cut this replica off from a member.
                     if self.shared.hears(message.header().member) {
-                        arrived.push(NodeEvent::Packet(from, message, announcement.map(Box::new)));
+                        arrived.push(NodeEvent::Packet(from, message, announcement));
                     }
                 }
                 NetEvent::Unreachable(member) => {

@@ -246,5 +246,5 @@ fn execution_stalled_for(shared: &Shared, totals: &Totals) -> Duration {
         return Duration::ZERO;
     }
     let lag = *shared.execution_lag.lock();
-    totals.executed_at.map_or(lag, |at| lag.min(at.elapsed()))
+    totals.executed_at.map_or(lag, |at| lag.min(shared.clock.now().since(at)))
 }

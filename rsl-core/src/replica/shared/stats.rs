@@ -79,7 +79,7 @@ pub(crate) struct Totals {
     /// The number of requests in each executed decree.
     pub(crate) requests: Sizes,
     /// When the most recent decree finished executing.
-    pub(crate) executed_at: Option<std::time::Instant>,
+    pub(crate) executed_at: Option<Instant>,
     pub(crate) elections: u64,
     pub(crate) busy_writes: u64,
     pub(crate) messages_in: u64,
@@ -133,7 +133,7 @@ struct ExecutionSpans {
     waits: Times,
     times: Times,
     requests: Sizes,
-    ended_at: Option<std::time::Instant>,
+    ended_at: Option<Instant>,
 }
 
 impl Counters {
@@ -176,14 +176,15 @@ impl Counters {
     }
 
     /// Counts an executed decree with its requests, and its waiting and execution times.
-    pub(crate) fn executed(&self, requests: u32, wait: Duration, took: Duration) {
+    pub(crate) fn executed(&self, requests: u32, queued_at: Instant, started_at: Instant, ended_at: Instant) {
+        let (wait, took) = (started_at.since(queued_at), ended_at.since(started_at));
         let mut spans = self.execution.lock();
         spans.wait.add(0, wait);
         spans.executing.add(0, took);
         spans.waits.took(wait);
         spans.times.took(took);
         spans.requests.add(requests.into());
-        spans.ended_at = Some(std::time::Instant::now());
+        spans.ended_at = Some(ended_at);
     }
 
     pub(crate) fn election(&self) {
@@ -281,7 +282,7 @@ mod tests {
         counters.voted(micros(50));
         counters.log_read(2048, micros(9));
         counters.queued(micros(11));
-        counters.executed(3, micros(20), micros(30));
+        counters.executed(3, Instant(1_000_000), Instant(1_000_020), Instant(1_000_050));
         counters.turn();
         let first = counters.snapshot(Instant(1_000_500), Decree(7));
         assert_eq!(first.capture_time, micros(500));

@@ -6,8 +6,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use rsl_core_protocol::wire::checksum;
 
 use crate::replicated::Answer;
-use crate::service_data::Position;
 use crate::state_check::Applied;
+
+/// The largest buffers, in bytes, that the next batch reuses for its answers.
+const MAX_REUSED_SIZE: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
@@ -21,7 +23,7 @@ pub(crate) struct Answers {
 }
 
 /// The encoded answers of one batch.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Encoded {
     bytes: Vec<u8>,
     /// For each command whose answer could be encoded: its index, and where the answer ends in `bytes`.
@@ -66,20 +68,47 @@ impl Answers {
 
     /// Ends a batch, and returns its encoded answers.
     pub(crate) fn take(&mut self) -> Encoded {
-        std::mem::take(&mut self.batch)
+        if self.batch.size() > MAX_REUSED_SIZE {
+            return std::mem::take(&mut self.batch);
+        }
+        // One copy is cheaper than growing new buffers step by step, and has no spare room to be kept.
+        let copy = self.batch.clone();
+        self.batch.bytes.clear();
+        self.batch.ends.clear();
+        copy
     }
 
     /// Adds the answer checksums of the batch of `applied.decree` to the running checksums that the members
     /// compare.
     pub(crate) fn publish(&mut self, applied: &mut Applied) {
-        for (index, checksum) in self.checksums.drain(..) {
+        let decree = applied.decree;
+        for (index, checksum) in &mut self.checksums {
             // The same answers in another order give another checksum.
-            let mixed = (checksum ^ checksum >> 29).wrapping_mul(
-                (applied.decree.0 << 32 | u64::from(index) << 1 | 1).wrapping_mul(0x9E37_79B9_7F4A_7C15),
-            );
-            applied.answers_of_decree = applied.answers_of_decree.wrapping_add(mixed);
-            applied.command_checksums.add(Position { decree: applied.decree, index }, (mixed >> 32) as u32);
+            let factor = (decree.0 << 32 | u64::from(*index) << 1 | 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+            *checksum = (*checksum ^ *checksum >> 29).wrapping_mul(factor);
+            applied.answers_of_decree = applied.answers_of_decree.wrapping_add(*checksum);
         }
+        let upper_halves = self.checksums.iter().map(|(index, mixed)| (*index, (mixed >> 32) as u32));
+        applied.command_checksums.add(decree, upper_halves);
+        self.checksums.clear();
         applied.lacks_answers = self.is_broken;
+    }
+}
+
+#[cfg(all(test, not(rsl_loom)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_keeps_only_its_own_answers() {
+        let mut answers = Answers::default();
+        for length in [100, 3, 2 * MAX_REUSED_SIZE, 5] {
+            let answer = vec![7_u8; length];
+            answers.add(1, &answer).unwrap();
+            let encoded = answers.take();
+            assert_eq!((encoded.get(0), encoded.get(1)), (None, Some(&answer[..])));
+            assert!(encoded.size() < length + 100, "a stream keeps no room of an earlier batch");
+            assert!(answers.batch.size() <= MAX_REUSED_SIZE);
+        }
     }
 }
