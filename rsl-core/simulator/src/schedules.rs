@@ -165,7 +165,10 @@ fn a_wiped_member_copies_a_large_checkpoint_between_failures_of_the_disks() {
 #[test]
 fn a_restarted_member_fetches_the_vote_with_its_own_request() {
     let faults: Vec<_> = (3..8).map(|second| (second, Fault::Unload { node: 0 })).collect();
-    let plans = sets(3, &faults).map(|mut plan| {
+    // About one run in fifteen has the right timing.
+    let timings = (0..5)
+        .flat_map(|round| sets(3, &faults).map(move |plan| Plan { seed: plan.seed + 1000 * round, ..plan }));
+    let plans = timings.map(|mut plan| {
         plan.service.forwards = 1000;
         plan.writes = 1000;
         // A write has to come in the few milliseconds for which the member is behind.
@@ -364,8 +367,9 @@ fn a_set_serves_beside_an_inviter_that_sends_nothing() {
 /// must not wait for that voter's build [V7-58].
 #[test]
 fn a_voter_joins_a_set_without_a_checkpoint_during_an_upgrade() {
+    // About one run in thirty with these faults has the right timing.
     let plan = pinned(9_501_767, Profile::Swarm);
-    reach((0..60).map(|seed| Plan { seed, ..plan.clone() }), |world| {
+    reach((0..600).map(|seed| Plan { seed, ..plan.clone() }), |world| {
         let newcomer = world.process_at(5).map(|process| process.node.status());
         world.plan.service.has_versions && newcomer.is_some_and(|status| status.configuration == 2)
     });
