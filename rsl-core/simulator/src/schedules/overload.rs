@@ -387,7 +387,8 @@ fn an_election_refuses_no_write() {
     }
 }
 
-/// A restarted member is behind, so it learns late what its writes cost.
+/// A restarted member is behind, so it learns late what its writes cost. This covers only its first 20 s with
+/// callers. Writes that have piled up at it can still stall the set, as `docs/SERVICES.md` says.
 #[test]
 fn an_overloaded_set_stays_ready_when_a_member_restarts() {
     for (plan, percent) in plans().zip([120, 300]) {
@@ -402,6 +403,12 @@ fn an_overloaded_set_stays_ready_when_a_member_restarts() {
         callers.run(SECOND * 3, &overload(&members));
         callers.world.keep_down(members[2], Crash::Kill, SECOND * 8);
         callers.run(SECOND * 8, &overload(&members[..2]));
+        // The simulator lets some transfers hang, and writes would pile up meanwhile.
+        let has_returned = (0..600).any(|_| {
+            callers.run(MILLISECOND * 50, &overload(&members[..2]));
+            callers.can_forward(members[2])
+        });
+        assert!(has_returned, "{percent} %: the member does not catch up");
         let tally = callers.run(SECOND * 20, &overload(&members));
         assert!(tally.none_ready < 3 && tally.answered > CAPACITY * 17, "{percent} %: {tally:?}");
     }

@@ -9,6 +9,8 @@ use crate::plan::Plan;
 use crate::schedules::SECOND;
 use crate::trace::Trace;
 use crate::world::World;
+use rsl_core_node::replicated::Time;
+use rsl_core_protocol::engine::Role;
 
 /// Sets of three with the defaults of a new service, and no clients of their own.
 pub(super) fn plans() -> impl Iterator<Item = Plan> {
@@ -73,6 +75,14 @@ impl Callers {
     pub(super) fn members(&self) -> [usize; 3] {
         let primary = self.world.serving_primaries()[0].node;
         [primary, (primary + 1) % 3, (primary + 2) % 3]
+    }
+
+    /// Whether a member follows the primary, and knows enough clocks to stamp a write.
+    pub(super) fn can_forward(&self, node: usize) -> bool {
+        self.world.process_at(node).is_some_and(|process| {
+            let time = process.state.service.time(Time::default(), process.clock.shows(self.world.now));
+            process.node.status().role == Role::Secondary && time.is_some()
+        })
     }
 
     pub(super) fn run(&mut self, lasts: Duration, offers: &[Offer]) -> Tally {
