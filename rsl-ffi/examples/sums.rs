@@ -141,7 +141,7 @@ async fn load(
         "keyed" => repeat(sums, Operation::Keyed, tasks, &bytes, end).await?,
         "read" => repeat(sums, Operation::Read, tasks, &bytes, end).await?,
         "recent" => repeat_here(|| sums.read_recent(MAX_AGE, |_| bytes.clone()), end)?,
-        "local" => repeat_here(|| Ok(sums.read_local(|_| bytes.clone())), end)?,
+        "local" => repeat_here(|| sums.read_local(|_| bytes.clone()), end)?,
         "subscription" => subscribe(sums, tasks, &bytes, end).await?,
         _ => return Err("no such feature".into()),
     };
