@@ -1,12 +1,14 @@
 //! Turns the time of `--until` into a cut, or refuses it.
 //!
 //! Only timestamps choose the cut. The archiver's clock merely vouches for the commands before that cut which
-//! have no timestamp: what it had received before the time was committed before the time.
+//! have no timestamp, or one that is provably too early: what it had received before the time was committed
+//! before the time.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use rsl_core::types::{CommandPosition, Decree};
-use rsl_core_node::replicated::{Dating, Time, TimePlace, TimeSearch};
+use rsl_core_node::replicated::{Dating, Request, Time, TimePlace, TimeSearch};
 
 use super::outline::{NO_LIMIT, Outline};
 use super::plan::Refusal;
@@ -26,20 +28,31 @@ enum Cause {
     ReceivedLate,
     /// Such a request was received earlier than an entry before it.
     ClockFell,
+    /// A command whose timestamp is too early was not received in time.
+    StampedEarly,
 }
 
-/// Dates what has no timestamp, by the archiver's clock.
+/// Dates what its timestamp does not, by the archiver's clock.
 #[derive(Default)]
 struct Receipts {
     /// What was received before this is earlier than the wanted time.
     limit: Time,
     highest: Time,
-    /// The first request without a timestamp that was received at or after `limit`.
-    late: Option<Decree>,
+    /// The first such request that was received at or after `limit`.
+    late: Option<Doubt>,
     /// The first such request since the clock fell, unless a later entry was received in time.
-    fallen: Option<Decree>,
+    fallen: Option<Doubt>,
     /// The first base that was written too late, unless a later entry was received in time.
     undated_base: Option<Decree>,
+}
+
+/// Whether a command is stamped over the tolerance before a time at which the set had not acknowledged it.
+/// Its write has waited, or a slow clock has stamped it, as happens in a bare majority [V7-51].
+fn is_stamped_early(entry: &Entry) -> bool {
+    let Some(caught_up) = entry.caught_up else { return false };
+    let requests = entry.vote.request_slices().flat_map(Request::parse);
+    let mut stamps = requests.filter(|request| request.kind.has_command()).filter_map(|request| request.time);
+    stamps.any(|stamp| Duration::from_micros(caught_up.0.saturating_sub(stamp.0)) > TimeSearch::TOLERANCE)
 }
 
 impl Receipts {
@@ -55,22 +68,24 @@ impl Receipts {
     }
 
     fn add_entry(&mut self, entry: &Entry, has_unstamped: bool) {
-        let decree = entry.vote.decree();
+        let doubt = |cause| {
+            let cause = has_unstamped.then_some(cause);
+            let cause = cause.or_else(|| is_stamped_early(entry).then_some(Cause::StampedEarly));
+            cause.map(|cause| Doubt { decree: entry.vote.decree(), cause })
+        };
         if self.is_in_time(entry.received) {
             self.fallen = None;
             self.undated_base = None;
-        } else if has_unstamped && entry.received >= self.limit {
-            self.late.get_or_insert(decree);
-        } else if has_unstamped {
-            self.fallen.get_or_insert(decree);
+        } else if entry.received >= self.limit {
+            self.late = self.late.or_else(|| doubt(Cause::ReceivedLate));
+        } else {
+            self.fallen = self.fallen.or_else(|| doubt(Cause::ClockFell));
         }
         self.highest = self.highest.max(entry.received);
     }
 
     fn first_doubt(&self) -> Option<Doubt> {
-        let late = self.late.map(|decree| Doubt { decree, cause: Cause::ReceivedLate });
-        let fallen = self.fallen.map(|decree| Doubt { decree, cause: Cause::ClockFell });
-        late.into_iter().chain(fallen).min()
+        self.late.into_iter().chain(self.fallen).min()
     }
 }
 
@@ -151,6 +166,10 @@ impl Outline {
                 }
                 Cause::ClockFell => {
                     "some requests carry no time, and the archiver's clock had fallen at them"
+                }
+                Cause::StampedEarly => {
+                    "some commands were acknowledged long after their timestamps, because they had to wait or the \
+                     clocks differed"
                 }
             };
             return Err(self.ambiguity(why, [before(decree), cut]));

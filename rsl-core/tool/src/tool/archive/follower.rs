@@ -17,7 +17,6 @@ use rsl_core_protocol::wire::{Header, Message, Vote};
 use super::members::{Member, Members, TIMEOUT, View, checkpoint_of};
 use super::progress::Progress;
 use super::proof::Prover;
-use super::segment::Entry;
 use super::store::Store;
 use crate::tool::ask;
 
@@ -313,7 +312,7 @@ impl Follower {
             if let Some(members) = vote.reconfiguration() {
                 self.members.learn(vote.header().configuration.saturating_add(1), members);
             }
-            store.append(&Entry { received: Time::reaching((store.clock)().wall), vote })?;
+            store.append(vote, Time::reaching((store.clock)().wall))?;
         } else if store.witnesses.contradict(&vote) {
             return Err(Failure::Refused(format!(
                 "member {} has committed other requests or members at decree {} than the archive has, so the set has \

@@ -17,6 +17,9 @@ const MAGIC: &[u8; 8] = b"RSLSEG01";
 const HEADER_LEN: usize = 64;
 /// The bytes before each vote.
 const HEAD_LEN: usize = 28;
+/// Follows the time after a vote. An entry that ended with a zero would pass for an interrupted write if it
+/// were damaged.
+const CAUGHT_UP: u8 = 1;
 
 /// How far a segment reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +27,7 @@ pub(super) struct Extent {
     /// The decree in the segment's name.
     pub(super) first: Decree,
     pub(super) last: Decree,
-    /// The offset after the vote of `last`.
+    /// The offset after the entry of `last`.
     pub(super) len: u64,
 }
 
@@ -74,19 +77,31 @@ fn verified(bytes: &[u8]) -> Option<&[u8]> {
 pub(super) struct Entry {
     /// When the archiver got the proof, by its own clock.
     pub(super) received: Time,
+    /// When the archiver was last caught up without this vote, so its requests were acknowledged later. It is
+    /// stored after the vote, where release 1.5.0 ignores it [WIRE-85].
+    pub(super) caught_up: Option<Time>,
     pub(super) vote: Vote,
 }
 
 impl Entry {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
-        let vote = self.vote.encoded();
         let start = out.len();
-        out.put_u32_le(u32::try_from(vote.len()).expect("a message has a length of 32 bits"));
-        out.put_u64_le(self.received.0);
+        out.put_bytes(0, HEAD_LEN);
+        out.put_slice(self.vote.encoded());
+        let has_room = u32::try_from(self.vote.encoded().len() + size_of::<u64>() + 1).is_ok();
+        if let Some(time) = self.caught_up.filter(|_| has_room) {
+            out.put_u64_le(time.0);
+            out.put_u8(CAUGHT_UP);
+        }
+
+        let (head, body) = out[start..].split_at_mut(HEAD_LEN);
+        let (fields, sum) = head.split_last_chunk_mut().expect("the head ends with a checksum");
+        let mut rest = &mut *fields;
+        rest.put_u32_le(u32::try_from(body.len()).expect("a message has a length of 32 bits"));
+        rest.put_u64_le(self.received.0);
         // The vote's own checksum leaves out its version.
-        out.put_u64_le(checksum(vote));
-        out.put_u64_le(checksum(&out[start..]));
-        out.put_slice(vote);
+        rest.put_u64_le(checksum(body));
+        *sum = checksum(fields).to_le_bytes();
     }
 }
 
@@ -190,13 +205,18 @@ impl Reader {
         if checksum(&bytes) != fields.get_u64_le() {
             return self.end_at_damage(&bytes);
         }
-        let vote = Vote::decode_own(&Bytes::from(bytes)).map_err(io::Error::other)?;
+        let bytes = Bytes::from(bytes);
+        let vote = Vote::decode_own(&bytes).map_err(io::Error::other)?;
+        let caught_up = match bytes[vote.encoded().len()..].split_first_chunk() {
+            Some((time, [CAUGHT_UP, ..])) => Some(Time(u64::from_le_bytes(*time))),
+            _ => None,
+        };
         if vote.decree() != self.decree {
             return Err(io::Error::other(format!("the entry has decree {}", vote.decree())));
         }
         self.offset += HEAD_LEN as u64 + u64::from(len);
         self.decree = self.decree.next();
-        Ok(Some(Entry { received, vote }))
+        Ok(Some(Entry { received, caught_up, vote }))
     }
 
     /// After a power failure, some file systems show zeroes in place of the last writes. Any other wrong

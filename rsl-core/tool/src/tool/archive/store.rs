@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use rsl_core::types::{Decree, SetId};
+use rsl_core_node::replicated::Time;
+use rsl_core_protocol::wire::Vote;
 use rsl_core_storage::{Disk, DiskFile, OpenMode};
 
 use super::clock::{Calendar, Clock, TOLERANCE};
@@ -88,6 +90,9 @@ pub(super) struct Store {
     /// When the archive last had every acknowledged request, and the same for its durable part.
     caught_up: Option<SystemTime>,
     durably_caught_up: Option<SystemTime>,
+    /// No request after this decree was acknowledged before this time. Unlike `caught_up`, that is a fact
+    /// about the set, which no loss of a file changes.
+    frontier: Option<(Decree, Time)>,
     /// See [`Notes::idle`].
     idle: Option<[u64; 2]>,
 
@@ -132,6 +137,7 @@ impl Store {
             synced_at: now.steady,
             caught_up: None,
             durably_caught_up: None,
+            frontier: None,
             idle: None,
             written_index: None,
             next_index: None,
@@ -167,6 +173,7 @@ impl Store {
         self.newest = self.closed.pop();
         self.durable = self.newest;
         self.lost_end = outline.lost_end();
+        self.frontier = outline.caught_up().map(|time| (outline.end, Time::reaching(time)));
         if let Some((first, why)) = &outline.unreadable
             && self.newest.is_none_or(|newest| *first >= newest.first)
         {
@@ -204,8 +211,11 @@ impl Store {
         self.witnesses = Witnesses::after(decree);
     }
 
-    pub(super) fn append(&mut self, entry: &Entry) -> io::Result<()> {
-        let decree = entry.vote.decree();
+    pub(super) fn append(&mut self, vote: Vote, received: Time) -> io::Result<()> {
+        let decree = vote.decree();
+        // A time after the receipt is from a clock that has fallen since.
+        let frontier = self.frontier.filter(|(last, time)| *last < decree && *time <= received);
+        let entry = &Entry { received, caught_up: frontier.map(|(_, time)| time), vote };
         assert_eq!(self.position.map(Decree::next), Some(decree), "entries are archived in order");
         self.require_sound_disk()?;
         let continued = self.newest.filter(|newest| decree.follows(newest.last) && newest.len < SEGMENT_LEN);
@@ -399,6 +409,7 @@ impl Store {
     /// Records that every request that was acknowledged before `time` is appended, and that any further votes
     /// up to `passed` are empty.
     pub(super) fn note_caught_up(&mut self, time: SystemTime, passed: Decree) {
+        self.frontier = self.position.map(|position| (position, Time::reaching(time)));
         if let Some(position) = self.position.filter(|position| *position < passed) {
             self.idle = Some([position.0, passed.0]);
         }

@@ -11,7 +11,6 @@ use super::super::names::{INDEX, segment_name};
 use super::super::outline::{Depth, Outline};
 use super::super::plan::plan;
 use super::super::resume::lock;
-use super::super::segment::Entry;
 use super::super::show::Purpose;
 use super::super::standing::Standing;
 use super::super::store::Store;
@@ -52,7 +51,7 @@ fn add_base(store: &mut Store, decree: u64, state: &[u8]) {
 pub(super) fn append(store: &mut Store, request: &[u8]) -> std::io::Result<()> {
     let decree = store.position().unwrap().0 + 1;
     let vote = Vote::new(header(decree, 1), &content(request)).unwrap();
-    store.append(&Entry { received: Time::reaching(arrival(decree)), vote })
+    store.append(vote, Time::reaching(arrival(decree)))
 }
 
 pub(super) fn append_through(store: &mut Store, last: u64) -> std::io::Result<()> {

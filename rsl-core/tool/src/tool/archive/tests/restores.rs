@@ -31,6 +31,8 @@ pub(super) struct Truth {
     pub(super) has_right_clocks: bool,
     /// The decrees at which the archive has only a withdrawn base.
     pub(super) withdrawn: Vec<Decree>,
+    /// For a decree and the time of its receipt, when that run of the archiver was last caught up without it.
+    pub(super) lacked: BTreeMap<(Decree, Time), Time>,
 }
 
 /// How far a restore without a cut gets, or the one that its refusal offers.
@@ -45,13 +47,14 @@ pub(super) struct Restorable {
 #[derive(Debug, Default)]
 pub(super) struct Reached(BTreeMap<&'static str, u64>);
 
-const REFUSALS: [&str; 13] = [
+const REFUSALS: [&str; 14] = [
     "inside a gap",
     "after the end",
     "to its end",
     "clock was wrong",
     "clock had fallen",
     "got them after that time",
+    "long after their timestamps",
     "was written after that time",
     "a write has waited",
     "was set back",
@@ -71,6 +74,7 @@ impl Reached {
             "a promise",
             "a time",
             "a time with unstamped commands",
+            "a time with early timestamps",
             "across a choice",
             "an older base",
             "a new log",
@@ -204,6 +208,23 @@ impl Truth {
             let batch = self.batch(decree);
             if !is_in_span(decree) {
                 return ControlFlow::Continue(());
+            }
+            if self.has_right_clocks && batch.has_command {
+                assert!(
+                    entry.caught_up < Some(batch.committed),
+                    "decree {decree} is older than {entry:?} says"
+                );
+            }
+            let lacked = self.lacked.get(&(decree, entry.received));
+            let is_early =
+                batch.stamp.zip(lacked).is_some_and(|(stamp, lacked)| stamp.0 + 2_000_000 < lacked.0);
+            if decree < cut && batch.has_command && is_early {
+                reached.note("a time with early timestamps");
+                assert!(
+                    entry.received < time,
+                    "the cut {cut} for {time:?} trusts the timestamp of {entry:?}"
+                );
+                undated = Some(decree);
             }
             let known = batch.stamp.unwrap_or(entry.received);
             if batch.has_command && decree < cut {

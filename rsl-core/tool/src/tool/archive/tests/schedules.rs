@@ -15,7 +15,6 @@ use rsl_core_storage::mem::PowerFailure;
 use super::super::clock::Now;
 use super::super::outline::{Depth, Outline};
 use super::super::resume::lock;
-use super::super::segment::Entry;
 use super::super::standing::Standing;
 use super::super::store::Store;
 use super::history::{KEYED, State, copy_base, digest};
@@ -102,6 +101,8 @@ struct World {
     is_tampered_in_this_run: bool,
     /// What the set had committed at each time that the archiver has noted as caught up.
     promises: BTreeMap<SystemTime, Decree>,
+    /// The last of those times in this run of the archiver.
+    caught_up: Option<Time>,
     copy: Option<Copy>,
 }
 
@@ -110,7 +111,12 @@ impl World {
         let mut dice = Dice(Random::seeded(rsl_core::checksum(&seed.to_le_bytes())));
         let services = [Service::Ported, Service::Untimed, Service::Mixed, Service::Timed, Service::OnDisk];
         let service = dice.pick(&services).unwrap();
-        let truth = Truth { batches: Vec::new(), has_right_clocks: dice.one_in(2), withdrawn: Vec::new() };
+        let truth = Truth {
+            batches: Vec::new(),
+            has_right_clocks: dice.one_in(2),
+            withdrawn: Vec::new(),
+            lacked: BTreeMap::new(),
+        };
         let began = Instant::now();
         let mut world = World {
             dice,
@@ -127,6 +133,7 @@ impl World {
             tampered: None,
             is_tampered_in_this_run: false,
             promises: BTreeMap::new(),
+            caught_up: None,
             copy: None,
         };
         (0..3).for_each(|_| world.commit_batch());
@@ -203,6 +210,7 @@ impl World {
             self.durable = Decree::ZERO;
         }
         self.tampered = None;
+        self.caught_up = None;
         Ok(store)
     }
 
@@ -220,11 +228,16 @@ impl World {
             }
             self.pass(5);
             let vote = self.truth.batch(position.next()).vote.clone();
-            store.append(&Entry { received: Time::reaching(self.time(self.errors[0])), vote })?;
+            let received = Time::reaching(self.time(self.errors[0]));
+            if let Some(caught_up) = self.caught_up.filter(|caught_up| *caught_up <= received) {
+                self.truth.lacked.insert((vote.decree(), received), caught_up);
+            }
+            store.append(vote, received)?;
         }
         self.pass(5);
         let now = self.time(self.errors[0]);
         self.promises.entry(now).or_insert(proved);
+        self.caught_up = Some(Time::reaching(now));
         store.note_caught_up(now, passed);
         store.flush()
     }

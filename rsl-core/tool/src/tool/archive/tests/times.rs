@@ -5,9 +5,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use rsl_core_node::replicated::{Kind, Time};
 
 use super::super::plan::plan;
-use super::super::segment::Entry;
+use super::super::store::Store;
 use super::bases::begun;
-use super::files::assert_has;
+use super::files::{assert_has, open_at};
 use super::history::KEYED;
 use super::*;
 use crate::common::text_input::Moment;
@@ -32,13 +32,25 @@ fn keyed(at: u64) -> Bytes {
 /// each with the second of its receipt.
 fn cut(batches: &[(&[Bytes], u64)], until: u64) -> String {
     let (disk, mut store) = begun();
-    for (decree, (requests, received)) in (11..).zip(batches) {
-        let content = VoteContent { requests: requests.to_vec(), ..VoteContent::default() };
-        let vote = Vote::new(header(decree, 1), &content).unwrap();
-        store.append(&Entry { received: second(*received), vote }).unwrap();
+    for (requests, received) in batches {
+        receive(&mut store, requests, *received);
     }
     store.commit().unwrap();
-    match plan(&shared(&disk), Path::new(DIR), Some(Moment::Time(second(until))), None) {
+    cut_of(&disk, until)
+}
+
+fn receive(store: &mut Store, requests: &[Bytes], at: u64) {
+    let content = VoteContent { requests: requests.to_vec(), ..VoteContent::default() };
+    let vote = Vote::new(header(store.position().unwrap().0 + 1, 1), &content).unwrap();
+    store.append(vote, second(at)).unwrap();
+}
+
+fn catch_up(store: &mut Store, at: u64) {
+    store.note_caught_up(second(at).system(), store.position().unwrap());
+}
+
+fn cut_of(disk: &MemDisk, until: u64) -> String {
+    match plan(&shared(disk), Path::new(DIR), Some(Moment::Time(second(until))), None) {
         Ok(plan) if plan.warnings.is_empty() => plan.point.cut().to_string(),
         Ok(plan) => panic!("{:?}", plan.warnings),
         Err(refusal) => refusal.text,
@@ -50,6 +62,52 @@ fn timestamps_choose_the_cut_however_late_the_archiver_was() {
     let check = Kind::Check { is_demanded: false }.bare(None);
     assert_eq!(cut(&[(&[stamped(700)], 900), (&[check], 900), (&[stamped(800)], 900)], 750), "13.0");
     assert_has(&cut(&[(&[stamped(700)], 900)], 750), "after the end of the archive");
+}
+
+/// The cut for the second 750, if the archiver gets decree 12 with `requests` after it has been caught up.
+fn cut_after_catching_up(caught_up: u64, requests: &[Bytes], received: u64) -> String {
+    let (disk, mut store) = begun();
+    receive(&mut store, &[stamped(700)], 700);
+    catch_up(&mut store, caught_up);
+    receive(&mut store, requests, received);
+    receive(&mut store, &[stamped(900)], 900);
+    store.commit().unwrap();
+    cut_of(&disk, 750)
+}
+
+#[test]
+fn a_command_from_a_slow_clock_is_kept_only_if_it_was_received_before_the_time() {
+    let refusal = cut_after_catching_up(753, &[stamped(734)], 754);
+    assert_has(&refusal, "long after their timestamps");
+    assert_has(&refusal, "lies between --until 12.0 and --until 13.0");
+    assert_has(&cut_after_catching_up(748, &[stamped(749), keyed(729)], 750), "long after their timestamps");
+    assert_eq!(cut_after_catching_up(748, &[stamped(729)], 749), "13.0");
+}
+
+#[test]
+fn only_a_command_that_is_stamped_over_two_seconds_before_the_archiver_lacked_it_is_doubted() {
+    assert_has(&cut_after_catching_up(743, &[stamped(740)], 890), "long after their timestamps");
+    assert_eq!(cut_after_catching_up(742, &[stamped(740)], 890), "13.0");
+    // The archiver has paused.
+    assert_eq!(cut_after_catching_up(701, &[stamped(740)], 890), "13.0");
+    // Its clock was ahead.
+    assert_eq!(cut_after_catching_up(9000, &[stamped(740)], 890), "13.0");
+    let check = Kind::Check { is_demanded: false }.bare(Some(second(734)));
+    assert_eq!(cut_after_catching_up(753, &[check], 754), "13.0");
+}
+
+#[test]
+fn the_next_run_knows_when_the_archiver_was_caught_up() {
+    let (disk, mut store) = begun();
+    catch_up(&mut store, 753);
+    store.commit().unwrap();
+
+    let mut store = open_at(&disk, second(900).system());
+    receive(&mut store, &[stamped(734)], 900);
+    receive(&mut store, &[stamped(800)], 900);
+    // The archiver is killed before it writes an index.
+    store.flush().unwrap();
+    assert_has(&cut_of(&disk, 750), "lies between --until 11.0 and --until 12.0");
 }
 
 #[test]
