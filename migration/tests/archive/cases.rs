@@ -13,7 +13,7 @@ use crate::fixture::{Plan, RSL, legacy, newest_log, ours, state};
 use crate::scene::{Scene, Service, assert_has, copy_files, name};
 
 pub(crate) fn trials() -> Vec<Trial> {
-    let cases: [(&str, fn()); 20] = [
+    let cases: [(&str, fn()); 21] = [
         ("checkpoints_of_one_member_cause_no_gap", || checkpoints_cause_no_gap(1, 100)),
         ("checkpoints_of_three_members_cause_no_gap", || checkpoints_cause_no_gap(3, 20)),
         ("a_deposed_primary_is_not_archived_at_version_6", || {
@@ -41,6 +41,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         ("a_frozen_source_is_replaced", a_frozen_source_is_replaced),
         ("the_kept_archive_is_restored", the_kept_archive_is_restored),
         ("the_kept_notes_choose_the_base", the_kept_notes_choose_the_base),
+        ("the_kept_entries_show_a_slow_clock", the_kept_entries_show_a_slow_clock),
         ("a_legacy_primary_is_caught_up_with", a_legacy_primary_is_caught_up_with),
         (
             "a_legacy_primary_without_a_majority_is_not_believed",
@@ -385,6 +386,22 @@ fn the_kept_notes_choose_the_base() {
         .arg(into.path());
     let made: serde_json::Value = serde_json::from_slice(&restore.output().unwrap().stdout).unwrap();
     assert_eq!([&made["base"], &made["warnings"]], [&json!(19), &json!([])], "{made}");
+}
+
+/// See `directories/README.md`.
+fn the_kept_entries_show_a_slow_clock() {
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directories/archive-slow-clock");
+    let restore_until = |until| -> serde_json::Value {
+        let into = tempfile::tempdir().unwrap();
+        let mut restore = std::process::Command::new(RSL);
+        restore.arg("restore").arg(&kept).args(["--members", "1@127.0.0.1:4000", "--until", until]);
+        restore.args(["--json", "--into"]).arg(into.path());
+        serde_json::from_slice(&restore.output().unwrap().stdout).unwrap()
+    };
+    let before = restore_until("2027-01-05T17:05:06Z");
+    assert_eq!([&before["ok"], &before["until"]], [&json!(false), &json!("14.0")], "{before}");
+    let after = restore_until("2027-01-05T17:05:13Z");
+    assert_eq!([&after["until"], &after["warnings"]], [&json!("17.0"), &json!([])], "{after}");
 }
 
 fn a_legacy_primary_is_caught_up_with() {
