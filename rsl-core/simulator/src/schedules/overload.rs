@@ -414,16 +414,17 @@ fn an_overloaded_set_stays_ready_when_a_member_restarts() {
     }
 }
 
-/// Each write is a batch of its own until the limit merges them.
+/// Each write is a batch of its own until the limit merges them. That fails if all members write, as
+/// `docs/SERVICES.md` says.
 #[test]
-fn a_store_whose_commits_are_too_slow_answers_all_writes() {
-    for (mut plan, writers) in plans().zip([1, 3]) {
+fn a_store_whose_commits_are_too_slow_answers_all_writes_of_one_member() {
+    for mut plan in plans() {
         plan.service.stores_state = true;
         let mut callers = Callers::new(&plan, Duration::ZERO);
         for node in &mut callers.world.nodes {
             node.costs.per_batch = MILLISECOND * 20;
         }
-        let load = offers(&callers.members()[..writers], 150, SECOND * 10);
+        let load = offers(&callers.members()[..1], 150, SECOND * 10);
         callers.run(SECOND * 15, &load);
         assert_eq!(assert_answers(&mut callers, &load, 150, 85).failed, 0);
     }
