@@ -86,6 +86,10 @@ static class StateTests
         await Throws<ReplicatedException>(async () => await again.WriteAsync(long.MaxValue));
         Check((await Fails(Failure.Failed, () => again.EndedAsync())).InnerException is OverflowException);
         Check(store.IsRolledBack);
+
+        // The handle of the ended member still lives, and does not keep the store locked.
+        await using var next = await Replicated.StartOnDiskAsync(place.Alone(), directory => new Stored(directory) { Limit = 100 });
+        Equal(5, await next.WriteOnceAsync(new(1, 1), 5));
     }
 
     [Test]
@@ -232,10 +236,13 @@ static class StateTests
 
         public bool IsRolledBack { get; private set; }
 
+        public long Limit { get; init; } = long.MaxValue;
+
         public void Begin() => before = Value;
 
         public long Apply(long command)
         {
+            command = Math.Min(command, Limit);
             Applied += command;
             return Value = checked(Value + command);
         }

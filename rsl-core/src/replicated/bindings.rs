@@ -14,6 +14,7 @@ use super::{
 };
 use crate::metrics::Health;
 use crate::node::replicated::Kind;
+use crate::replica::StopReason;
 use crate::replica::shared::Replicas;
 
 pub use super::budget::Budget;
@@ -159,6 +160,16 @@ pub async fn read<A: Replicable, R>(
     read: impl FnOnce(&A) -> R,
 ) -> Result<(R, Position), ReadError> {
     member.read_state(|state| (read(&state.application().0), state.next_position())).await
+}
+
+/// Calls `then` once the member has ended without being asked to. It has then released its member directory,
+/// and changes its store no more.
+pub fn when_ended_by_itself<A: Replicable>(member: &Replicated<A>, then: impl FnOnce() + Send + 'static) {
+    member.inner.replica.when_ended(|reason| {
+        if reason != StopReason::Unloaded {
+            then();
+        }
+    });
 }
 
 /// Reads the application's object, even if it holds no state of the set.

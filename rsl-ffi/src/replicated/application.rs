@@ -37,9 +37,15 @@ pub(super) fn time_of(microseconds: u64) -> Option<SystemTime> {
 pub(super) struct Released {
     is_released: Mutex<bool>,
     changed: Condvar,
+    /// The lock of a state on disk. It is held until that signal, or until the member has ended by itself.
+    pub(super) store_lock: Mutex<Option<bindings::StoreLock>>,
 }
 
 impl Released {
+    pub(super) fn unlock_store(&self) {
+        *self.store_lock.lock() = None;
+    }
+
     fn signal(&self) {
         *self.is_released.lock() = true;
         self.changed.notify_all();
@@ -55,8 +61,6 @@ impl Released {
 pub(crate) struct Table {
     pub(super) application: rsl_application,
     pub(super) released: Arc<Released>,
-    /// The lock of a state on disk. It outlives the state, because every state holds this table.
-    pub(super) store_lock: Mutex<Option<bindings::StoreLock>>,
 }
 
 // SAFETY: the C header requires that the callbacks can run on any thread.
@@ -71,7 +75,7 @@ impl Drop for Table {
             Inside::Log.call(|| unsafe { release(self.application.ctx) });
         }
         // Whoever waits for the release may start the next member on this store at once.
-        drop(self.store_lock.get_mut().take());
+        self.released.unlock_store();
         self.released.signal();
     }
 }
@@ -80,7 +84,7 @@ impl Table {
     /// Checks the application's callbacks, and creates the table. The `release` callback is called even if
     /// the check fails.
     pub(super) fn new(application: rsl_application) -> Result<Arc<Table>, Fail> {
-        let table = Arc::new(Table { application, released: Arc::default(), store_lock: Mutex::default() });
+        let table = Arc::new(Table { application, released: Arc::default() });
         let callbacks = application;
         let is_on_disk = table.is_on_disk();
         let has_snapshots = callbacks.snapshot.is_some();

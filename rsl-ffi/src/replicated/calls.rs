@@ -353,8 +353,14 @@ pub unsafe extern "C" fn rsl_replica_ended(
     ctx: *mut c_void,
 ) -> rsl_status {
     guard!(caught, [replica = borrow(replica)] {
-        replica.spawn_wait_as(Kind::End, (done, ctx), async |member| {
-            let why = match member.ended().await {
+        let released = replica.released.clone();
+        replica.spawn_wait_as(Kind::End, (done, ctx), async move |member| {
+            let reason = member.ended().await;
+            // The ending thread may not have come to this yet, and the program may start again at once.
+            if let Some(released) = released {
+                bindings::when_ended_by_itself(&member, move || released.unlock_store());
+            }
+            let why = match reason {
                 None | Some(StopReason::Unloaded) => return Ok(()),
                 Some(StopReason::ApplicationFailed(why)) => format!("the application has failed: {why}"),
                 Some(StopReason::LogFailed(why)) => format!("the log cannot be written: {why}"),

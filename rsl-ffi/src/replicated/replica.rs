@@ -103,7 +103,7 @@ fn start(settings: Settings, table: &Arc<Table>) -> Result<Running, Fail> {
     let settings = bindings::with_log(settings, log);
     let store = if table.is_on_disk() {
         let (store, lock) = bindings::make_store(&settings).map_err(failed)?;
-        *table.store_lock.lock() = Some(lock);
+        *table.released.store_lock.lock() = Some(lock);
         store
     } else {
         PathBuf::new()
@@ -128,6 +128,9 @@ fn start(settings: Settings, table: &Arc<Table>) -> Result<Running, Fail> {
             }
             error => failed(error),
         })?;
+    // The program may start the next member while it still has the handle of this one [STOR-85].
+    let released = Arc::clone(&table.released);
+    bindings::when_ended_by_itself(&member, move || released.unlock_store());
     // A callback may have failed during the load. Its error is stored in place of the state.
     bindings::read_unchecked(&member, |loaded| loaded.state().map_err(failed))?;
     Ok((member, caller))
