@@ -440,6 +440,18 @@ impl<A: Replicable> node::Host for Machine<A> {
         false
     }
 
+    fn execute_or_give_up(&self, vote: &Vote) -> Result<(), String> {
+        let (decree, request_count, cookie) = (vote.decree(), vote.request_count(), Cookie::NONE);
+        let cookies = &mut || cookie;
+        let mut waiting =
+            WaitingCalls { machine: self, decree, request_count, cookie, cookies, held: Vec::new() };
+        let _wakes_reads_on_drop = self.turnstile.close();
+        self.core.execute(vote, self, &mut waiting).map_err(|failure| {
+            self.core.give_up_store();
+            failure.why
+        })
+    }
+
     fn stored_position(&self) -> io::Result<Option<StoredPosition>> {
         let _wakes_reads_on_drop = self.turnstile.close();
         self.core.stored_position(self)

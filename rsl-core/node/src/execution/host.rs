@@ -35,6 +35,15 @@ pub trait Host {
     /// whether any request has asked for a checkpoint.
     fn execute(&self, vote: &Vote, cookies: &mut dyn FnMut() -> Cookie) -> bool;
 
+    /// Like `execute`, for a store that another member's state can replace.
+    ///
+    /// # Errors
+    /// When the application fails in the entry. The host then gives the store up, and the replica goes on.
+    fn execute_or_give_up(&self, vote: &Vote) -> Result<(), String> {
+        self.execute(vote, &mut || Cookie::NONE);
+        Ok(())
+    }
+
     /// Makes a state on disk durable, and returns its position. `None` for a state in memory.
     ///
     /// # Errors

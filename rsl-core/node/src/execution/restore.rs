@@ -13,7 +13,7 @@ use super::Executor;
 use crate::engine::CheckpointInfo;
 use crate::format::{FileName, Repair, Repairs};
 use crate::service_data::Kind;
-use crate::shared::{Cookie, Notification, Traits};
+use crate::shared::{Notification, Traits};
 use crate::start::StartTarget;
 use crate::state_check::History;
 use crate::storage::tools::read_chosen;
@@ -169,8 +169,8 @@ impl<'a> Restoring<'a> {
     }
 
     /// Applies the entries that a store lacks to reach the pointer in `checkpoint`, if the logs prove all of
-    /// them. Returns whether it has. A store can lose what it has synced, and the other members may have
-    /// lost the same [XFER-60].
+    /// them. Returns false if the state has to be copied instead. A store can lose what it has synced, and the
+    /// other members may have lost the same [XFER-60].
     fn catch_up_store(&self, checkpoint: &CheckpointReader) -> bool {
         let Executor { state, host, .. } = self.executor;
         let (Some(resume), Some(disk)) = (self.resume, &self.disk) else { return false };
@@ -198,12 +198,24 @@ impl<'a> Restoring<'a> {
 
         tracing::warn!(%stored, %pointer, "the store is behind its checkpoint, and gets the missing entries from the logs");
         self.read_ahead(stored);
+        let mut outcome = Ok(());
         read_chosen(disk, self.directory, stored, last, &mut |vote| {
-            if vote.request_count() > 0 && !self.has_failed() {
-                state.stored.execute(vote.decree(), || host.execute(vote, &mut || Cookie::NONE));
+            if vote.request_count() > 0 && outcome.is_ok() && !self.has_failed() {
+                outcome = state.stored.execute(vote.decree(), || host.execute_or_give_up(vote));
             }
         });
-        true
+        let Err(why) = outcome else { return true };
+        if !has_others {
+            self.executor.fail(why);
+            return true;
+        }
+        // A later build may no longer take an old command, which the others have applied long ago.
+        tracing::warn!(
+            why,
+            see = "docs/RECOVERY.md#a-refused-store",
+            "the store cannot catch up from the logs, so the state is copied from another member"
+        );
+        false
     }
 }
 

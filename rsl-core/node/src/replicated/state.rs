@@ -37,6 +37,8 @@ pub struct State<A> {
     fingerprint: fn(&[u8]) -> Fingerprint,
     /// The application has failed in the middle of a batch.
     pub(super) is_torn: bool,
+    /// True if the store may hold a part of a failed batch, and waits for another member's state.
+    pub(super) is_given_up: bool,
     /// The digest that a save or a snapshot has yielded since the last batch. It spares the proof a walk.
     pub(super) saved_digest: OnceLock<u64>,
     /// `None` for a state in memory.
@@ -75,6 +77,7 @@ impl<A: ByteApplication> State<A> {
             rules: Rules::default(),
             answers: Answers::default(),
             is_torn: false,
+            is_given_up: false,
             saved_digest: OnceLock::new(),
             on_disk: None,
         }
@@ -209,6 +212,10 @@ impl<A: ByteApplication> State<A> {
     /// Makes a state on disk durable, and returns its position.
     pub(super) fn stored_position(&mut self, host: &impl CoreHost) -> io::Result<Option<StoredPosition>> {
         let Some(store) = self.application.as_store() else { return Ok(None) };
+        if self.is_given_up {
+            // A sync could make the part of the batch durable.
+            return Ok(Some(StoredPosition::LOADING));
+        }
         store.sync(Notes::default())?;
         if let Some(OnDisk { synced_at, .. }) = &mut self.on_disk {
             *synced_at = host.now();
@@ -239,6 +246,7 @@ impl<A: ByteApplication> State<A> {
                 notebook.notes(StoredPosition::default(), Time::default(), &Rules::default(), &clients);
             if let Some(store) = application.as_store() {
                 store.sync(loading)?;
+                self.is_given_up = false;
             }
 
             let service = host.service();

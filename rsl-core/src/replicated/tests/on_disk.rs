@@ -10,7 +10,7 @@ use crate::net::tls::fixture::Place;
 use crate::replica::{ByteSize, Check, Cookie, StopReason};
 
 /// The commands so far, in a file that only `sync` writes. So each stop is a power failure. The files
-/// `broken`, `no-sync` and `half-load` make it fail, and `hang` holds its snapshot.
+/// `broken`, `later-build`, `no-sync` and `half-load` make it fail, and `hang` holds its snapshot.
 struct Ledger {
     directory: PathBuf,
     kept: (Vec<String>, BTreeMap<u32, Vec<u8>>),
@@ -38,6 +38,9 @@ impl DiskApplication for Ledger {
         let notes = batch.run(|command, _| {
             self.kept.0.push(command.chars().take(8).collect());
             self.applied += 1;
+            if command == "retired" && self.directory.join("later-build").exists() {
+                return Err("this build has no such command".into());
+            }
             StoreResult::Ok(self.kept.0.len() as u64)
         })?;
         self.kept.1.extend(notes);
@@ -181,6 +184,36 @@ async fn stores_that_have_fallen_behind_their_checkpoints_catch_up_from_the_logs
             ("a once c d".into(), 0)
         );
     }
+}
+
+/// The failed batch leaves a part of itself in the store, which must never become durable [XFER-60].
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_fails_to_catch_up_is_copied() {
+    let mut set = three().await;
+    let store = set.directory(0).join("store");
+    set.write(&"a".to_owned()).await;
+    commands(&set).await;
+    crate::node::Host::stored_position(&*set.member(0).inner.machine).unwrap();
+    let old = fs::read(store.join("ledger")).unwrap();
+    set.write(&"retired".to_owned()).await;
+    stop_after_checkpoint(&mut set, 3).await;
+    fs::write(store.join("ledger"), &old).unwrap();
+    fs::write(store.join("later-build"), "").unwrap();
+
+    set.restart(0).await;
+    assert!(matches!(set.member(0).read_local(|_| ()), Err(ReadError::Stale)));
+    crate::node::Host::stored_position(&*set.member(0).inner.machine).unwrap();
+    assert!(!fs::read_to_string(store.join("ledger")).unwrap().contains("retired"));
+
+    set.restart(1).await;
+    set.restart(2).await;
+    set.write(&"e".to_owned()).await;
+    assert_eq!(commands(&set).await, "a retired c d e");
+    assert_eq!(set.member(0).read_local(|ledger| ledger.loads).unwrap(), 1);
+    stop_in_sync(&mut set, 0).await;
+    set.restart(0).await;
+    assert_eq!(commands(&set).await, "a retired c d e");
+    assert_eq!(set.member(0).read_local(|ledger| ledger.loads).unwrap(), 0);
 }
 
 /// One of several members needs the step of the runbook, because it would wait for a copy [XFER-60].

@@ -230,6 +230,13 @@ impl<A: ByteApplication> Core<A> {
         if self.is_on_disk() { self.state.write().stored_position(host) } else { Ok(None) }
     }
 
+    /// Treats a store in which a batch has failed like a half-loaded one, until a state is loaded into it.
+    /// Nothing is written to it, so another build can still catch up from what it has committed [XFER-60].
+    pub fn give_up_store(&self) {
+        let mut state = self.state.write();
+        (state.is_given_up, state.is_torn) = (true, false);
+    }
+
     /// The part of a checkpoint that precedes the application's state.
     fn head(&self, state: &State<A>) -> io::Result<Vec<u8>> {
         let mut head = Vec::new();
