@@ -4,12 +4,14 @@
 #ifndef RSL_REPLICATED_OMISSIONS_H_
 #define RSL_REPLICATED_OMISSIONS_H_
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
 #include <set>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <type_traits>
 #include <utility>
 #include <variant>
@@ -53,9 +55,42 @@ template <class T> std::string name_of_type() {
     return std::string(whole.substr(known.find(name), whole.size() + name.size() - known.size()));
 }
 
-// Whether serialize could list such a field, or its items. A lock, a pointer or a function is not left out by mistake.
-template <class T> inline constexpr bool is_data = !std::is_empty_v<T> &&
-    (is_struct<T> || is_number<T> || may_be_absent<T> || compiles<void, IsVariant, T> || compiles<void, IsContainer, T>);
+// The types that a pair, a tuple, an array or a variant holds.
+template <class... Types> struct TypeList {};
+template <class T> struct PartsOf {};
+template <class First, class Second> struct PartsOf<std::pair<First, Second>> { using List = TypeList<First, Second>; };
+template <class... Types> struct PartsOf<std::tuple<Types...>> { using List = TypeList<Types...>; };
+template <class... Types> struct PartsOf<std::variant<Types...>> { using List = TypeList<Types...>; };
+template <class T, std::size_t count> struct PartsOf<std::array<T, count>> { using List = TypeList<T>; };
+template <class T> using HasParts = typename PartsOf<T>::List;
+
+template <class... Around, class... Types> constexpr bool are_values(TypeList<Types...>);
+
+// Whether serialize takes the type and all its items. `Around` are the types that hold it, because a container can hold its own type.
+template <class T, class... Around> constexpr bool is_value() {
+    if constexpr ((std::is_same_v<T, Around> || ...)) {
+        return true;
+    } else if constexpr (compiles<void, HasParts, T>) {
+        return are_values<T, Around...>(HasParts<T>());
+    } else if constexpr (is_struct<T> || is_number<T>) {
+        return true;
+    } else if constexpr (compiles<void, IsOwner, T>) {
+        // What it points to may be incomplete, and then is no value.
+        if constexpr (are_values<T, Around...>(TypeList<typename T::element_type>())) return !std::is_polymorphic_v<typename T::element_type>;
+        else return false;
+    } else if constexpr (compiles<void, IsOptional, T> || compiles<void, IsContainer, T>) {
+        return are_values<T, Around...>(TypeList<typename T::value_type>());
+    } else {
+        return false;
+    }
+}
+
+template <class... Around, class... Types> constexpr bool are_values(TypeList<Types...>) {
+    return (is_value<std::remove_cv_t<Types>, Around...>() && ...);
+}
+
+// Whether serialize could list such a field, or its items. A lock, a pointer or a function is not left out by mistake, nor is what holds one.
+template <class T> inline constexpr bool is_data = !std::is_empty_v<T> && is_value<T>();
 template <class T, std::size_t count> inline constexpr bool is_data<T[count]> = is_data<T>;
 
 // Its address stands for the type.

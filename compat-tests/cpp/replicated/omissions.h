@@ -86,6 +86,22 @@ struct NoData {
     const char* name;
     std::less<int> order;
 };
+struct Incomplete;
+struct Shape { LISTS() virtual ~Shape() = default; };
+struct HoldsNoData {
+    LISTS(archive(a))
+    int a;
+    std::unique_ptr<std::mutex> lock;
+    std::unique_ptr<Shape> shape;
+    std::vector<std::function<void()>> listeners;
+    std::map<int, Pay*> index;
+    std::optional<std::pair<int, const char*>> name;
+    std::variant<int, std::tuple<int, void*>> either;
+    std::array<Incomplete*, 2> sides;
+};
+struct Nest : std::vector<Nest> {};
+static_assert(!rsl::detail::is_value<std::unique_ptr<Incomplete>>() && rsl::detail::is_data<Nest>);
+static_assert(rsl::detail::is_data<std::map<std::string, std::vector<std::variant<std::monostate, std::array<Pay, 2>, std::unique_ptr<Pay>>>>>);
 struct Appends { LISTS(archive(pay, pay.cents)) Pay pay; };
 struct Refuses { LISTS(archive(a); if (a == 0) throw std::invalid_argument("empty"); archive(b)) int a, b; };
 struct Huge { LISTS(archive(bytes[0])) char bytes[32 << 20]; };
@@ -162,7 +178,7 @@ inline void omissions() {
     const std::string both = of_type<Holds<std::pair<Twice, Pay>>>();
     CHECK(has(both, "Twice leaves out") && has(both, "Pay leaves out"));
 
-    pass_counted<Marked, MarkedBits, CopiedBits, Aligned, NoData, Appends, Refuses, Huge, Tree, Link, Drawn, Limits<3>>();
+    pass_counted<Marked, MarkedBits, CopiedBits, Aligned, NoData, HoldsNoData, Appends, Refuses, Huge, Tree, Link, Drawn, Limits<3>>();
     pass_uncounted<Derived, OfLocked, OfOptional, WithUnion, WithAnonymous, WithReference, WithExplicit, WithGreedy, WithPicky, WithAny,
                    WithExplicits, WithConstructor, WithPrivate, TooLong>();
     CHECK(saved(Marked{1, "cache", {}, 2}) == saved(Unmarked{1, 2}) && digest_of(Marked{1, "cache", {}, 2}) == digest_of(Unmarked{1, 2}));
