@@ -76,7 +76,7 @@ template <class T, class Command, class Answer> struct Update {
 // What all members know about a command while they apply it.
 struct Applying {
     Position position;
-    Time time;                  // That of its batch. It advances with each command only for a state that has advance, or is on disk.
+    Time time;                  // That of its batch.
     std::uint32_t version = 0;  // The version of the set.
 
     // That of the command which this thread applies. It is empty outside of apply.
