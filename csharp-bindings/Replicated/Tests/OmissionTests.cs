@@ -21,6 +21,8 @@ static partial class OmissionTests
             "Many.Field ", "Many.Guarded ", "Many.Private ", "Many.Fixed ", "Many.Unread ", "Many.Checked ", "Many.Sometimes ", "IAmount.Amount ", "Many.note ");
         await Refuses<Positional>("Positional.Tip ");
         await Refuses<Derived>("Base.Inherited ");
+        await Refuses<Backed>("Backed.Cents ");
+        await Refuses<Hiding>("Hiding.Virtual ");
         await Refuses<Batch>("Batch.Tip is not in the JSON, so its value would be lost. Move it");
     }
 
@@ -31,6 +33,7 @@ static partial class OmissionTests
         await Refuses<ValueList<Positional?>>("Positional.Tip ");
         await Refuses<Order>("Gift.Cents ");
         await Refuses<Node>("Pay.Cents ");
+        await Refuses<Holder>("Pay.Cents ");
         Contains("Pay.Cents ", (await Fails(Failure.Failed, () => TestSet.StartAsync(1, () => new Function<long, Pay>(_ => new())))).Message);
         Contains("Pay.Cents ", (await Fails(Failure.Failed, () => TestSet.StartAsync<Generated>(1))).Message);
     }
@@ -45,6 +48,22 @@ static partial class OmissionTests
 
         await using var modified = await TestSet.StartAsync<Modified>(1);
         Equal(9, await modified.WriteAsync(new Pay { Cents = 9 }));
+    }
+
+    [Test]
+    static async Task AnAliasOfAValueInTheJsonPasses()
+    {
+        await using var set = await TestSet.StartAsync(1, () => new Function<(Alias, SharedField), long>(both => both.Item1.Euros + both.Item2.Cents));
+        Equal(12, await set.WriteAsync((new Alias { Euros = 5 }, new SharedField { Cents = 7 })));
+    }
+
+    [Test]
+    static async Task AReadOnlyValueThatTheOptionsIgnoreFailsTheStart()
+    {
+        string why = (await Fails(Failure.Failed, () => TestSet.StartAsync<WithoutReadOnly>(1))).Message;
+        Contains("ReadOnly.Cents is not in the JSON, so its value would be lost. Give it [JsonIgnore(Condition = JsonIgnoreCondition.Never)]", why);
+        Contains("ReadOnly.Tip ", why);
+        Equal(2, why.Split("is not in the JSON").Length - 1);
     }
 
     [Test]
@@ -116,6 +135,62 @@ static partial class OmissionTests
     sealed class Batch : List<long>
     {
         public long Tip { get; set; }
+    }
+
+    sealed class Backed
+    {
+        private long cents;
+
+        public string? Memo { get; set; }
+
+        internal long Cents { get => cents; set => cents = value; }
+    }
+
+    sealed class Alias
+    {
+        public long Cents { get; set; }
+
+        internal long Euros { get => Cents / 100; set => Cents = 100 * value; }
+    }
+
+    sealed class SharedField
+    {
+        private long cents;
+
+        public long Amount { get => cents; set => cents = value; }
+
+        internal long Cents { get => cents; set => cents = value; }
+    }
+
+    sealed record Hiding : Upper
+    {
+        internal new long Virtual { get; init; }
+    }
+
+    sealed class Holder
+    {
+        public Pay Inner { get; } = new();
+    }
+
+    sealed class ReadOnly(long cents, long tip, long kept, List<long> items)
+    {
+        public long Cents { get; } = cents;
+
+        public long Tip => tip;
+
+        [JsonIgnore(Condition = JsonIgnoreCondition.Never)]
+        public long Kept { get; } = kept;
+
+        public List<long> Items { get; } = items;
+
+        public long Twice => 2 * Kept;
+    }
+
+    sealed class WithoutReadOnly() : Function<ReadOnly, long>(_ => 0), IStateWithCodecs<WithoutReadOnly, ReadOnly, long>
+    {
+        public static Codec<ReadOnly> CommandCodec => Codec.Json<ReadOnly>(new JsonSerializerOptions { IgnoreReadOnlyProperties = true });
+
+        public static Codec<long> AnswerCodec => Codec.Default<long>();
     }
 
     sealed record Box<T>(T Value);

@@ -8,13 +8,15 @@ namespace Rsl;
 internal static class Contracts
 {
     /// <summary>Gives the contract of a type and of each of its parts once. What a converter reads is no part.</summary>
-    internal static IEnumerable<JsonTypeInfo> Within(JsonTypeInfo whole)
+    /// <param name="whole">The contract of the type.</param>
+    /// <param name="isPart">Chooses further properties, which the serializer does not read.</param>
+    internal static IEnumerable<JsonTypeInfo> Within(JsonTypeInfo whole, Func<JsonPropertyInfo, bool>? isPart = null)
     {
         HashSet<Type> seen = [];
         IEnumerable<JsonTypeInfo> Visit(Type type) =>
             !seen.Add(type) ? []
             : (Nullable.GetUnderlyingType(type) ?? ValueList.ItemOf(type)) is Type inner ? Visit(inner)
-            : whole.Options.TryGetTypeInfo(type, out JsonTypeInfo? contract) ? PartsOf(contract).SelectMany(Visit).Prepend(contract)
+            : whole.Options.TryGetTypeInfo(type, out JsonTypeInfo? contract) ? PartsOf(contract, isPart).SelectMany(Visit).Prepend(contract)
             : [];
         return Visit(whole.Type);
     }
@@ -24,10 +26,10 @@ internal static class Contracts
         || (property.ObjectCreationHandling ?? contract.PreferredPropertyObjectCreationHandling ?? contract.Options.PreferredObjectCreationHandling)
             == JsonObjectCreationHandling.Populate;
 
-    private static IEnumerable<Type> PartsOf(JsonTypeInfo contract) =>
+    private static IEnumerable<Type> PartsOf(JsonTypeInfo contract, Func<JsonPropertyInfo, bool>? isPart) =>
     [
         .. contract.ElementType is Type item ? [item] : Type.EmptyTypes,
         .. contract.PolymorphismOptions?.DerivedTypes.Select(variant => variant.DerivedType) ?? [],
-        .. contract.Properties.Where(one => one.CustomConverter is null && IsRead(contract, one)).Select(one => one.PropertyType),
+        .. contract.Properties.Where(one => one.CustomConverter is null && (IsRead(contract, one) || isPart?.Invoke(one) == true)).Select(one => one.PropertyType),
     ];
 }

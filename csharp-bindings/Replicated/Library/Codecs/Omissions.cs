@@ -21,7 +21,7 @@ internal static class Omissions
         List<string> found = [];
         try
         {
-            foreach (JsonTypeInfo contract in whole is null ? [] : Contracts.Within(whole))
+            foreach (JsonTypeInfo contract in whole is null ? [] : Contracts.Within(whole, HoldsValue))
             {
                 found.AddRange(OfType(contract));
             }
@@ -32,6 +32,11 @@ internal static class Omissions
         }
         return found;
     }
+
+    /// <summary>A program can change the object in a property that has no setter.</summary>
+    private static bool HoldsValue(JsonPropertyInfo property) =>
+        property is { Get: not null, AttributeProvider: MemberInfo source } && !IsMarked(source)
+        && (source is not PropertyInfo accessors || IsAutomatic(accessors));
 
     private static IEnumerable<string> OfType(JsonTypeInfo contract)
     {
@@ -49,21 +54,34 @@ internal static class Omissions
             JsonTypeInfoKind.Enumerable or JsonTypeInfoKind.Dictionary => !contract.Type.IsArray && typeof(IEnumerable).IsAssignableFrom(platform),
             JsonTypeInfoKind.None or _ => false,
         };
-        string cure = contract.Kind == JsonTypeInfoKind.Object
-            ? "Make it public, or give it [JsonInclude]"
-            : "Move it into a record beside the collection";
-        return from member in isJudged ? own.SelectMany(ValuesOf) : []
+        return from member in isJudged ? own.SelectMany(type => ValuesOf(contract, type)) : []
                where !IsMarked(member) && !contract.Properties.Any(property => Covers(contract, property, member))
-               select $"{TypeCheck.NameOf(member.DeclaringType!)}.{member.Name} is not in the JSON, so its value would be lost. {cure}. "
+               select $"{TypeCheck.NameOf(member.DeclaringType!)}.{member.Name} is not in the JSON, so its value would be lost. {CureOf(contract, member)}. "
                    + "If it is left out on purpose, give it [JsonIgnore].";
     }
 
-    /// <summary>The auto-properties, and the fields that are not private.</summary>
-    private static IEnumerable<MemberInfo> ValuesOf(Type type) =>
+    private static string CureOf(JsonTypeInfo contract, MemberInfo member) =>
+        contract.Kind != JsonTypeInfoKind.Object ? "Move it into a record beside the collection"
+        : contract.Properties.Any(property => Is(property, member) && IsDroppedAsReadOnly(property))
+            ? "Give it [JsonIgnore(Condition = JsonIgnoreCondition.Never)], because the options ignore what is read-only"
+        : "Make it public, or give it [JsonInclude]";
+
+    /// <summary>The properties that evidently hold a value, and the fields that are not private.</summary>
+    private static IEnumerable<MemberInfo> ValuesOf(JsonTypeInfo contract, Type type) =>
     [
-        .. type.GetProperties(Shape.Declared).Where(IsAutomatic),
+        .. type.GetProperties(Shape.Declared).Where(property => IsAutomatic(property) || SetsLostField(contract, property)
+            || contract.Properties.Any(one => one.AssociatedParameter is not null && Is(one, property))),
         .. type.GetFields(Shape.Declared).Where(field => !field.IsPrivate),
     ];
+
+    /// <summary>Whether others can set the property, and the JSON cannot restore the private field that has its name.</summary>
+    private static bool SetsLostField(JsonTypeInfo contract, PropertyInfo property) =>
+        property.SetMethod is { IsPrivate: false }
+        && property.DeclaringType!.GetFields(Shape.Declared).Any(field => field.IsPrivate && IsNamedAfter(field, property) && !IsMarked(field)
+            && !contract.Properties.Any(one => Is(one, field)))
+        // A property with a body may stand for any field.
+        && !contract.Properties.Any(one => one is { Get: not null, AttributeProvider: PropertyInfo source } && Contracts.IsRead(contract, one)
+            && !source.GetAccessors(nonPublic: true).All(accessor => accessor.IsDefined(typeof(CompilerGeneratedAttribute))));
 
     /// <summary>A property that has only a getter of its own keeps a computed value in its field.</summary>
     private static bool IsAutomatic(PropertyInfo property) =>
@@ -83,10 +101,28 @@ internal static class Omissions
         var source = (MemberInfo)property.AttributeProvider!;
         if (source.Name == member.Name)
         {
-            return property.Get is not null || IsMarked(source);
+            return !Hides(member, source) && ((property.Get is not null && !IsDroppedAsReadOnly(property)) || IsMarked(source));
         }
-        // F# ends the name of a backing field with @.
         return member is FieldInfo && source is PropertyInfo accessors && BackingField(accessors) is null && Contracts.IsRead(contract, property)
-            && member.Name.Trim('_', '@').Equals(source.Name, StringComparison.OrdinalIgnoreCase);
+            && IsNamedAfter(member, source);
     }
+
+    private static bool Is(JsonPropertyInfo property, MemberInfo member) =>
+        property.AttributeProvider is MemberInfo source && source.HasSameMetadataDefinitionAs(member);
+
+    /// <summary>F# ends the name of a backing field with @.</summary>
+    private static bool IsNamedAfter(MemberInfo field, MemberInfo property) =>
+        field.Name.Trim('_', '@').Equals(property.Name, StringComparison.OrdinalIgnoreCase);
+
+    /// <summary>Whether the member is declared with `new` in a type that inherits the other one.</summary>
+    private static bool Hides(MemberInfo member, MemberInfo inherited) =>
+        member.DeclaringType!.IsSubclassOf(inherited.DeclaringType!)
+        && (member is not PropertyInfo property || property.GetAccessors(nonPublic: true)[0].GetBaseDefinition().DeclaringType == member.DeclaringType);
+
+    /// <summary>The contract does not show this. The options spare a collection, and a value that has a condition of its own.</summary>
+    private static bool IsDroppedAsReadOnly(JsonPropertyInfo property) =>
+        property is { Set: null, ShouldSerialize: null, AttributeProvider: MemberInfo source } && !source.IsDefined(typeof(JsonIgnoreAttribute))
+        && (source is FieldInfo ? property.Options.IgnoreReadOnlyFields : property.Options.IgnoreReadOnlyProperties)
+        && (property.CustomConverter is not null
+            || property.Options.GetTypeInfo(property.PropertyType).Kind is JsonTypeInfoKind.Object or JsonTypeInfoKind.None);
 }
