@@ -368,7 +368,7 @@ mod tests {
             (r#"{"Tuple":[0.1,"\n",null,LEAF]}"#, true),
             (r#"{"Optional":LEAF}"#, true),
             (r#"{"List":[LEAF]}"#, true),
-            (r#"{"Map":{"7":LEAF}}"#, true),
+            (r#"{"Map":{"7":LEAF}}"#, false),
             (r#"{"Adjacent":{"t":"Leaf","c":LEAF}}"#, true),
             (r#"{"Adjacent":{"c":LEAF,"t":"Leaf"}}"#, false),
             (r#"{"Untagged":LEAF}"#, false),
@@ -385,6 +385,25 @@ mod tests {
             let later = pattern.replace("LEAF", r#"{"a":1,"new":2}"#) + " ";
             assert_eq!(dropped::<Holder>(&later).as_deref(), Some("new"), "{pattern}");
         }
+    }
+
+    /// The writer has a `Vec`, or a map with other keys [V7-53].
+    #[test]
+    fn items_that_a_set_or_a_map_merges_are_dropped() {
+        #[derive(Serialize, Deserialize)]
+        enum Merging {
+            Set(std::collections::BTreeSet<u8>),
+            Map(HashMap<Color, Leaf>),
+        }
+        #[derive(PartialEq, Eq, Hash, Serialize, Deserialize)]
+        enum Color {
+            #[serde(other)]
+            Other,
+        }
+        crate::json_codec!(Merging);
+        assert_eq!(dropped::<Merging>(r#"{"Set":[1,2]} "#), None);
+        assert_eq!(dropped::<Merging>(r#"{"Set":[1,1,2]} "#).as_deref(), Some("Set"));
+        assert_eq!(dropped::<Merging>(r#"{"Map":{"Red":{"a":1},"Blue":{"a":2}}} "#).as_deref(), Some("a"));
     }
 
     #[test]

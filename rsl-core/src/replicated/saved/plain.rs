@@ -1,8 +1,9 @@
 //! Notices whether a command's decoding was *plain*: the type has asked for each value as a certain kind of
-//! value [V7-53].
+//! value, and has read no map, and no list but into a `Vec` [V7-53].
 //!
 //! A plain decoding has dropped no field. `serde` skips an unknown field by ignoring its value, and takes any
-//! value into the buffer of `tag`, `untagged` and `flatten`.
+//! value into the buffer of `tag`, `untagged` and `flatten`. A set or a map may merge items. What a type's
+//! own code does with a value that it has read, as with `from` or `deserialize_with`, cannot be seen here.
 
 use serde::{Deserialize, Deserializer};
 
@@ -18,6 +19,11 @@ impl Observer for IsPlain {
 
     #[inline]
     fn mark_untyped(&mut self) {
+        self.0 = false;
+    }
+
+    #[inline]
+    fn mark_merging(&mut self) {
         self.0 = false;
     }
 }

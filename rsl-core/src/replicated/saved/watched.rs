@@ -39,6 +39,8 @@ pub(super) trait Observer {
     fn mark_ignored(&mut self);
     /// The type takes the current value whatever it is, so what becomes of its parts cannot be seen.
     fn mark_untyped(&mut self) {}
+    /// The type reads a list or a map, and may keep fewer items than it gets.
+    fn mark_merging(&mut self) {}
     fn texts(&self) -> Texts {
         Texts::AsGiven
     }
@@ -118,11 +120,25 @@ impl<'de, D: Deserializer<'de>, O: Observer> Deserializer<'de> for Watched<'_, D
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_f32() deserialize_f64() deserialize_bool() deserialize_char()
         deserialize_str() deserialize_string() deserialize_bytes() deserialize_byte_buf()
-        deserialize_option() deserialize_unit() deserialize_seq() deserialize_map()
+        deserialize_option() deserialize_unit()
         deserialize_unit_struct(name: &'static str)
         deserialize_tuple(length: usize)
         deserialize_tuple_struct(name: &'static str, length: usize)
         deserialize_enum(name: &'static str, variants: &'static [&'static str])
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        // `serde` does not tell a set from a list. If the compiler spells this name otherwise, a `Vec` is
+        // merely checked like a set.
+        if !std::any::type_name::<V::Value>().starts_with("alloc::vec::Vec<") {
+            self.observer.mark_merging();
+        }
+        self.inner.deserialize_seq(Watched::new(visitor, self.observer, self.role))
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        self.observer.mark_merging();
+        self.inner.deserialize_map(Watched::new(visitor, self.observer, self.role))
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
