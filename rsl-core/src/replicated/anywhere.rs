@@ -57,17 +57,19 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         timeout: Duration,
     ) -> Result<A::Answer, WriteError> {
-        let machine = &self.inner.machine;
         let begun = Instant::now();
         let until = timer::deadline_after(begun, timeout);
         // This holds the command's bytes of `queue_limit` until the call returns.
         let mut reservation = None;
-        let request = self.encode_request(kind, command, Some(until), &mut reservation).await?;
-        let mut retries = machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
+        let (request, mut place) =
+            self.encode_request(kind, command, Some(until), &mut reservation, None).await?;
+        let mut retries =
+            self.inner.machine.core.begin_forwarding(kind, timeout).map_err(WriteError::unanswered)?;
 
         loop {
-            let call = machine.calls.begin_until(until + REFUSAL_TIMEOUT);
+            let call = self.inner.machine.calls.begin_until(until + REFUSAL_TIMEOUT);
             let submitted = self.submit_for_forwarding(&request, timed_cookie(call.number()), until);
+            drop(place.take());
 
             // Return a final result. Otherwise classify the failure, so that `retries` can judge it.
             let (failure, error) = match submitted {

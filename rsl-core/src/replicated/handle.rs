@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::budget::Budget;
 use super::calls::AnswerFuture;
+use super::gate::Gate;
 use super::machine::{Machine, Outcome, Reply, cookie_of, cookie_with_slot};
 use super::reads::Reads;
 use super::request::too_large;
@@ -62,6 +63,7 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
     pub(super) budget: Budget,
+    pub(super) gate: Gate,
     /// The last known member list. It is cached, because a replica that restarts in place has no list until
     /// it has loaded its state.
     members: Mutex<Arc<MemberSet>>,
@@ -146,8 +148,12 @@ impl<A: Replicable> Replicated<A> {
     /// [`WriteError::is_not_executed`] tells whether the command can be repeated without harm.
     pub async fn write(&self, command: &A::Command) -> Result<A::Answer, WriteError> {
         let mut reservation = None;
-        let request = self.encode_request(Kind::Command, command, None, &mut reservation).await?;
-        answer_of(self.submit(request, cookie_of)?.await)
+        let call = {
+            let (request, _place) =
+                self.encode_request(Kind::Command, command, None, &mut reservation, None).await?;
+            self.submit(request, cookie_of)?
+        };
+        answer_of(call.await)
     }
 
     /// Like [`write`](Self::write). If the client repeats the request, for instance because the outcome was
@@ -172,8 +178,9 @@ impl<A: Replicable> Replicated<A> {
     /// Like [`write`](Self::write), and the errors in the table above.
     pub async fn write_once(&self, id: RequestId, command: &A::Command) -> Result<A::Answer, WriteError> {
         let mut reservation = None;
-        let mut request = self.encode_request(Kind::Numbered(id), command, None, &mut reservation).await?;
-        let Inner { replica, machine, .. } = &*self.inner;
+        let (mut request, mut place) =
+            self.encode_request(Kind::Numbered(id), command, None, &mut reservation, None).await?;
+        let machine = &self.inner.machine;
         let command = Request::parse(&request).expect("it was just encoded").command;
         let id_and_fingerprint = (id, machine.core.fingerprint(command));
 
@@ -181,13 +188,18 @@ impl<A: Replicable> Replicated<A> {
         let call = loop {
             let slot = match machine.numbered_slots.try_acquire() {
                 Ok(slot) => slot,
-                Err(_) => machine.numbered_slots.acquire().await.map_err(|_| WriteError::Stopped)?,
+                Err(_) => {
+                    // Other kinds of write need no slot, and must not wait for one.
+                    drop(place.take());
+                    machine.numbered_slots.acquire().await.map_err(|_| WriteError::Stopped)?
+                }
             };
 
             let term = machine.core.term();
             // `submit` runs at most once, because the loop ends after it. So it can take the request.
             let submit = || self.submit(std::mem::take(&mut request), cookie_with_slot);
-            match machine.core.submit_numbered(id_and_fingerprint, replica.is_primary_as_told(), submit) {
+            let is_leader = self.inner.replica.is_primary_as_told();
+            match machine.core.submit_numbered(id_and_fingerprint, is_leader, submit) {
                 Submission::NotLeader => return Err(self.refusal(Refused::NotPrimary)),
                 Submission::Known(answer) => return Ok(answer.map_err(WriteError::unanswered)?.0),
                 Submission::Submitted(call) => {
@@ -198,6 +210,7 @@ impl<A: Replicable> Replicated<A> {
                 }
                 Submission::Recovering => drop(slot),
             }
+            drop(place.take());
 
             let may_try_again = |progress: &Progress| {
                 machine.core.is_recovered() || machine.core.term() != term || progress.has_ended
@@ -208,6 +221,7 @@ impl<A: Replicable> Replicated<A> {
                 return Err(WriteError::Stopped);
             }
         };
+        drop(place);
         answer_of(call.await)
     }
 

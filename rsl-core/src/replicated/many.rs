@@ -17,8 +17,11 @@ impl<A: Replicable> Replicated<A> {
     pub async fn write_many(&self, commands: &[A::Command]) -> Result<Vec<A::Answer>, WriteError> {
         let mut reservation = Some(self.reserve(commands)?);
         let mut requests = Vec::with_capacity(commands.len());
+        let mut place = None;
         for command in commands {
-            requests.push(self.encode_request(Kind::Command, command, None, &mut reservation).await?);
+            let encoded = self.encode_request(Kind::Command, command, None, &mut reservation, place).await?;
+            requests.push(encoded.0);
+            place = encoded.1;
         }
         let calls = self.inner.machine.calls.begin_many(requests.len());
         let cookies = calls.iter().map(|call| cookie_of(call.number()));
@@ -31,6 +34,7 @@ impl<A: Replicable> Replicated<A> {
             }
             return Err(self.refusal(refused));
         }
+        drop(place);
         // Await the last call first, so that the caller is woken only once.
         let mut answers = Vec::with_capacity(calls.len());
         for call in calls.into_iter().rev() {

@@ -86,6 +86,7 @@ mod control;
 mod dropped_values;
 mod error;
 mod freshness;
+mod gate;
 mod handle;
 #[doc(hidden)]
 pub mod json;

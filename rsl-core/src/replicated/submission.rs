@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::budget::Reservation;
 use super::calls::with_deadline;
+use super::gate::Place;
 use super::request::{Envelope, encode};
 use super::{Replicable, Replicated, WriteError};
 use crate::node::replicated::{Kind, Time, TooEarly};
@@ -20,6 +21,10 @@ const WAIT_AT_LEADER: Duration = Duration::from_secs(3);
 /// The pause between two attempts doubles from the first value to the second.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(1);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A request, and its place at the gate if it has waited. The caller keeps the place until the request is
+/// queued, and not across any wait.
+type Encoded<'a> = (Bytes, Option<Box<Place<'a>>>);
 
 /// The result of the first attempt to encode a request. The rare cases are boxed, because they would
 /// otherwise enlarge the future of every call, which wastes processor cache.
@@ -78,25 +83,36 @@ impl<A: Replicable> Replicated<A> {
 
     /// Encodes a command as a request, first waiting until the command can be submitted. The wait ends at the
     /// deadline `until`. Without a deadline, the call waits only while this member is the leader. A call
-    /// without a `reservation` gets one for this command, before it waits.
+    /// without a `reservation` gets one for this command, before it waits. `place` is the one that an earlier
+    /// command of the call has got.
     pub(super) fn encode_request<'a>(
         &'a self,
         kind: Kind,
         command: &A::Command,
         until: Option<Instant>,
         reservation: &mut Option<Reservation<'a>>,
-    ) -> impl Future<Output = Result<Bytes, WriteError>> {
+        place: Option<Box<Place<'a>>>,
+    ) -> impl Future<Output = Result<Encoded<'a>, WriteError>> {
         // This is no `async fn`, so that only the rare wait keeps the arguments.
-        let first = match self.try_encode(kind, command, reservation) {
+        let attempt = if place.is_some() || self.inner.gate.is_occupied() {
+            Ok(Err(TooEarly::Clocks))
+        } else {
+            self.try_encode(kind, command, reservation)
+        };
+        let first = match attempt {
             Ok(Ok(request)) => FirstAttempt::Encoded(request),
-            Ok(Err(_)) => {
-                FirstAttempt::MustWait(Box::pin(self.wait_and_encode(kind, command, until, reservation)))
-            }
+            Ok(Err(_)) => FirstAttempt::MustWait(Box::pin(self.wait_and_encode(
+                kind,
+                command,
+                until,
+                reservation,
+                place,
+            ))),
             Err(error) => FirstAttempt::Failed(Box::new(error)),
         };
         async move {
             let wait = match first {
-                FirstAttempt::Encoded(request) => return Ok(request),
+                FirstAttempt::Encoded(request) => return Ok((request, None)),
                 FirstAttempt::Failed(error) => return Err(*error),
                 FirstAttempt::MustWait(wait) => wait,
             };
@@ -110,19 +126,33 @@ impl<A: Replicable> Replicated<A> {
         command: &A::Command,
         mut until: Option<Instant>,
         reservation: &mut Option<Reservation<'a>>,
-    ) -> Result<Bytes, WriteError> {
+        mut place: Option<Box<Place<'a>>>,
+    ) -> Result<Encoded<'a>, WriteError> {
         if reservation.is_none() {
             *reservation = Some(self.reserve([command])?);
         }
         let waits_only_as_leader = until.is_none();
         let mut pause = FIRST_RETRY_PAUSE;
+        // A wait for a version or for a wrong clock may be long, and must not delay the other writes.
+        let mut waits_alone = A::version_for(command) > self.version();
         loop {
-            let why = match self.try_encode(kind, command, reservation)? {
-                Ok(request) => return Ok(request),
-                Err(why) => why,
-            };
-
             let now = Instant::now();
+            let has_turn =
+                waits_alone || place.get_or_insert_with(|| self.inner.gate.join(now)).ask_for_turn(now);
+            let why = if has_turn {
+                match self.try_encode(kind, command, reservation)? {
+                    Ok(request) => return Ok((request, place)),
+                    Err(why) => why,
+                }
+            } else {
+                pause = MAX_RETRY_PAUSE;
+                TooEarly::Clocks
+            };
+            waits_alone = why != TooEarly::Clocks;
+            if waits_alone {
+                place = None;
+            }
+
             let deadline = *until.get_or_insert(now + WAIT_AT_LEADER);
             if self.is_ending() {
                 return Err(WriteError::Stopped);
@@ -136,12 +166,18 @@ impl<A: Replicable> Replicated<A> {
                     TooEarly::Version { version, held_at, .. } => {
                         WriteError::TooEarly { needs: A::version_for(command), version, held_at }
                     }
-                    TooEarly::Clocks => WriteError::NotTaken,
+                    TooEarly::Clocks | TooEarly::ClocksDiffer => WriteError::NotTaken,
                 });
             }
 
-            // Sleep on the library's own timer, by waiting for a future that never completes.
-            with_deadline(deadline.min(now + pause), pending::<()>()).await;
+            // Sleep on the library's own timer. Only a write with a place can be woken earlier.
+            let woken = async {
+                match &place {
+                    Some(place) => place.woken().await,
+                    None => pending().await,
+                }
+            };
+            with_deadline(deadline.min(now + pause), woken).await;
             pause = MAX_RETRY_PAUSE.min(2 * pause);
         }
     }

@@ -55,9 +55,10 @@ pub enum TooEarly {
         /// The lowest `max_set_version` of any member, if that is below the needed version.
         held_at: Option<u32>,
     },
-    /// This member has not received the clock readings of a majority. For a command with a key, it may also
-    /// be unable to tell which of the clocks are wrong.
+    /// This member has not received the clock readings of a majority.
     Clocks,
+    /// The command has a key, and this member cannot tell which of the clocks are wrong.
+    ClocksDiffer,
 }
 
 /// The result of submitting a numbered request to a member.
@@ -141,7 +142,7 @@ impl<A: ByteApplication> Core<A> {
         };
         let key = key.written_at(
             time,
-            clock.latest(time, now).ok_or(TooEarly::Clocks)?,
+            clock.latest(time, now).ok_or(TooEarly::ClocksDiffer)?,
             service.applied.lock().time,
         );
         Ok((Kind::Keyed(key), time))
@@ -334,7 +335,7 @@ mod tests {
                 assert_eq!(admit(kind), Err(TooEarly::Clocks));
                 *service.clock.lock() = MajorityClock::among(vec![Offset::from_reading(other, now)], 1, 2);
                 assert_eq!(admit(kind), Ok((kind, slow)));
-                assert_eq!(admit(Kind::Keyed(core.key([1, 2], YEAR, 1 << 20))), Err(TooEarly::Clocks));
+                assert_eq!(admit(Kind::Keyed(core.key([1, 2], YEAR, 1 << 20))), Err(TooEarly::ClocksDiffer));
             }
         }
     }

@@ -9,6 +9,7 @@ use super::{Inner, Replicated, run_blocking};
 use crate::node::replicated::Objects;
 use crate::replica::{Replica, StopReason};
 use crate::replicated::budget::Budget;
+use crate::replicated::gate::Gate;
 use crate::replicated::machine::Machine;
 use crate::replicated::reads::Reads;
 use crate::replicated::state::Typed;
@@ -114,7 +115,7 @@ impl<A: Replicable> Replicated<A> {
             let members = Mutex::new(replica.configuration().1);
             let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request())
                 .within_memory(run.config.memory_for_writes);
-            let inner = Inner { replica, machine, reads, budget, members };
+            let inner = Inner { replica, machine, reads, budget, gate: Gate::default(), members };
 
             inner.machine.freshness.start(
                 inner.replica.clone(),

@@ -15,6 +15,7 @@ mod many;
 mod on_disk;
 mod on_loop;
 mod once;
+mod order;
 mod signals;
 mod time;
 mod timeouts;

@@ -225,7 +225,7 @@ impl Population {
                 format!("node {node} writes {time:?}, which only a minority of the clocks shows"),
             )),
             Ok(time) => Ok(Admission::Admitted(time)),
-            Err(TooEarly::Clocks) => Ok(Admission::TooEarly),
+            Err(TooEarly::Clocks | TooEarly::ClocksDiffer) => Ok(Admission::TooEarly),
             Err(TooEarly::Version { .. }) => {
                 // The client sends a command that needs no particular version instead.
                 *payload = without_version(std::mem::take(payload));
