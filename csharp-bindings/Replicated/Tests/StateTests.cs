@@ -128,7 +128,7 @@ static class StateTests
         await using var set = await TestSet.StartAsync<Digested>(3, Log.Quiet());
         int odd = (await set.LeaderAsync() + 1) % 3;
         await Until(() => set[odd].CheckHealth().Readiness == Readiness.Ready);
-        set[odd].ReadLocal(state => state.Damage = 1);
+        await set[odd].ReadAsync(state => state.Damage = 1);
         for (long end = Environment.TickCount64 + 30_000; !set[odd].CheckHealth().Reason.Contains("state"); await Task.Delay(100))
         {
             await set.WriteAsync(1);
