@@ -24,8 +24,7 @@ const DECODED_AHEAD: usize = 128;
 pub struct Applied<Command> {
     /// The position of the command in the log.
     pub position: Position,
-    /// The time of the command's batch. It advances with each command only for an application that keeps
-    /// time.
+    /// The time of the command's batch.
     pub time: SystemTime,
     /// The command. `None` for an entry that only advanced the time, because the application's alarm was due.
     pub command: Option<Command>,

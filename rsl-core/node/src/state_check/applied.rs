@@ -186,6 +186,8 @@ impl Applied {
     /// Restarts the answer checksums after `decree`, because this process did not compute the earlier
     /// answers.
     pub(crate) fn restart_answers(&mut self, decree: Decree) {
+        // A store that has caught up from the logs leaves the answers of decrees that were never finished.
+        self.answers_of_decree = 0;
         self.answers.restart(decree);
         self.command_checksums.restart(decree);
     }
@@ -212,6 +214,14 @@ impl Applied {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// [XFER-60]
+    #[test]
+    fn a_load_forgets_the_answers_of_unfinished_decrees() {
+        let mut applied = Applied { answers_of_decree: 7, ..Applied::default() };
+        applied.restart_answers(Decree(9));
+        assert_eq!(applied.answers_of_decree, 0);
+    }
 
     /// [V7-58]
     #[test]

@@ -35,14 +35,16 @@ impl DiskApplication for Ledger {
         if self.directory.join("broken").exists() {
             return Err("the disk is broken".into());
         }
+        let mut is_retired = false;
         let notes = batch.run(|command, _| {
             self.kept.0.push(command.chars().take(8).collect());
             self.applied += 1;
-            if command == "retired" && self.directory.join("later-build").exists() {
-                return Err("this build has no such command".into());
-            }
+            is_retired |= command == "retired";
             StoreResult::Ok(self.kept.0.len() as u64)
         })?;
+        if is_retired && self.directory.join("later-build").exists() {
+            return Err("this build has no such command".into());
+        }
         self.kept.1.extend(notes);
         Ok(())
     }
@@ -207,7 +209,12 @@ async fn a_store_that_fails_to_catch_up_is_copied() {
 
     set.restart(1).await;
     set.restart(2).await;
+    set.member(0).ready().await.unwrap();
+    let mut updates = set.member(0).subscribe(None, |_| ());
+    updates.next().await.unwrap();
     set.write(&"e".to_owned()).await;
+    assert!(matches!(updates.next().await, Ok(Update::Applied(_, Some(5)))));
+    drop(updates);
     assert_eq!(commands(&set).await, "a retired c d e");
     assert_eq!(set.member(0).read_local(|ledger| ledger.loads).unwrap(), 1);
     stop_in_sync(&mut set, 0).await;

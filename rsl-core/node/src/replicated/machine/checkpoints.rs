@@ -235,6 +235,8 @@ impl<A: ByteApplication> Core<A> {
     pub fn give_up_store(&self) {
         let mut state = self.state.write();
         (state.is_given_up, state.is_torn) = (true, false);
+        // The next batch would pass the answers of the failed one off as its own.
+        state.answers = Default::default();
     }
 
     /// The part of a checkpoint that precedes the application's state.
