@@ -39,18 +39,13 @@ impl World<'_> {
         }
     }
 
-    /// The excuse of two hosts whose states have forked in a blind spot of one of them.
-    pub(in crate::faults::belonging) fn blind_spot_between(
-        &self,
-        one: usize,
-        other: usize,
-    ) -> Option<Excuse> {
+    /// The excuse of a host whose state has forked from that of `other` in a blind spot of its own.
+    pub(in crate::faults::belonging) fn blind_spot_of(&self, host: usize, other: usize) -> Option<Excuse> {
         let histories = &self.checker.histories;
-        let hosts = [one, other].map(|host| &self.nodes[host].observed);
+        let hosts = [host, other].map(|host| &self.nodes[host].observed);
         let fork = histories.fork_decree(hosts[0].position(), hosts[1].position())?;
         let hides_fork = |spot: &&BlindSpot| {
-            spot.decrees.contains(&fork)
-                && hosts.iter().any(|host| histories.contains(host.state, spot.state))
+            spot.decrees.contains(&fork) && histories.contains(hosts[0].state, spot.state)
         };
         self.account.blind_spots.iter().find(hides_fork).map(|spot| spot.excuse)
     }

@@ -104,7 +104,7 @@ impl World<'_> {
             if !self.has_met_other_history(host) {
                 return Some(Excuse::RestoredMachines);
             }
-            let blind_spot = || self.first_set().find_map(|other| self.blind_spot_between(host, other));
+            let blind_spot = || self.first_set().find_map(|other| self.blind_spot_of(host, other));
             return account.has_short_fork.then_some(Excuse::ShortFork).or_else(blind_spot);
         }
         if let Some(excuse) = self.first_set().find_map(|other| self.excuse_for_copy(other)) {
@@ -125,7 +125,7 @@ impl World<'_> {
         }
         // A blind spot hides a fork, but is no cause for one.
         self.excuse_for_fork(one).or_else(|| self.excuse_for_fork(other))?;
-        self.blind_spot_between(one, other)
+        self.blind_spot_of(one, other).or_else(|| self.blind_spot_of(other, one))
     }
 
     /// Whether only the restore of all machines can explain this host's fork: the host has the set's members,
