@@ -66,7 +66,7 @@ inline void limits_and_cancelled_waits() {
 
 inline void web() {
     limits_and_cancelled_waits();
-    CHECK(FAILS(Stale, "current", Replica::start(founder(1, 3, "alone")).value().read_recent(1h, total_of)).advice() == rsl::Advice::Retry);
+    CHECK(FAILS(Stale, "recent enough", Replica::start(founder(1, 3, "alone")).value().read_recent(1h, total_of)).advice() == rsl::Advice::Retry);
     rsl::TestSet<Bank> set(3, {{"key_memory", "512 B"}});
     const std::uint32_t leader = set.leader();
     const Replica &bank = set.member((leader + 1) % 3), &other = set.member((leader + 2) % 3);
