@@ -60,10 +60,41 @@ static partial class OmissionTests
     [Test]
     static async Task AReadOnlyValueThatTheOptionsIgnoreFailsTheStart()
     {
-        string why = (await Fails(Failure.Failed, () => TestSet.StartAsync<WithoutReadOnly>(1))).Message;
+        string why = (await Fails(Failure.Failed, () => TestSet.StartAsync<Lean<ReadOnly>>(1))).Message;
         Contains("ReadOnly.Cents is not in the JSON, so its value would be lost. Give it [JsonIgnore(Condition = JsonIgnoreCondition.Never)]", why);
         Contains("ReadOnly.Tip ", why);
         Equal(2, why.Split("is not in the JSON").Length - 1);
+    }
+
+    [Test]
+    static async Task AnUnrelatedPropertyWithABodyHidesNoLoss()
+    {
+        await Refuses<Mixed>("Mixed.Cents ", "Mixed.Day ", "Mixed.Tags ", "Mixed.Urgent ");
+        await Refuses<MixedByConstructor>("MixedByConstructor.Cents ");
+    }
+
+    [Test]
+    static async Task AFieldThatTheJsonMayCarryPasses()
+    {
+        await using var set = await TestSet.StartAsync(
+            1, () => new Function<(ByConstructor, Conditional, Doubtful), string>(all => $"{all.Item1.Cents} {all.Item2.Cents} {all.Item3.Cents}"));
+        Equal("1 2 3", await set.WriteAsync((new ByConstructor(0) { Cents = 1 }, new Conditional { Kind = "pay", Cents = 2 }, new Doubtful([0]) { Cents = 3 })));
+    }
+
+    [Test]
+    static async Task JsonIgnoreCuresAValueThatIsDerived()
+    {
+        await Refuses<Query>("Parsed.Words ", "Query.Hash ");
+        string why = (await Fails(Failure.Failed, () => TestSet.StartAsync<Lean<Query>>(1))).Message;
+        foreach (string name in new[] { "Kind", "Length", "Parsed" })
+        {
+            Contains($"Query.{name} is not in the JSON, so its value would be lost. If it is constant or computed, give it [JsonIgnore].", why);
+        }
+
+        await using var lean = await TestSet.StartAsync<Lean<MarkedQuery>>(1);
+        Equal("find 3 2 3", await lean.WriteAsync(new MarkedQuery("a b")));
+        await using var usual = await TestSet.StartAsync(1, () => new Function<MarkedQuery, string>(query => $"{query}"));
+        Equal("find 3 2 3", await usual.WriteAsync(new MarkedQuery("a b")));
     }
 
     [Test]
@@ -162,6 +193,108 @@ static partial class OmissionTests
         internal long Cents { get => cents; set => cents = value; }
     }
 
+    sealed class Mixed
+    {
+        private long cents;
+        private DayOfWeek? day;
+        private List<string> tags = [];
+        private bool urgent = true;
+        private string? name;
+
+        public string Name { get => name ?? throw new InvalidOperationException(); set => name = value.Length == 1 ? value : throw new FormatException(); }
+
+        public long Twice => 2 * cents;
+
+        internal long Cents { get => cents; set => cents = value; }
+
+        internal DayOfWeek? Day { get => day; set => day = value; }
+
+        internal List<string> Tags { get => tags; set => tags = value; }
+
+        internal bool Urgent { get => urgent; set => urgent = value; }
+    }
+
+    struct MixedByConstructor
+    {
+        private readonly string name;
+        private long cents;
+
+        [JsonConstructor]
+        public MixedByConstructor(string name) => this.name = name;
+
+        public readonly string Name => name;
+
+        internal long Cents { readonly get => cents; set => cents = value; }
+    }
+
+    sealed class ByConstructor(long amount)
+    {
+        private long cents = amount;
+
+        public long Amount => cents;
+
+        internal long Cents { get => cents; set => cents = value; }
+    }
+
+    sealed class Conditional
+    {
+        private long cents;
+
+        public string? Kind { get; set; }
+
+        public long Amount { get => Kind == "pay" ? cents : 0; set => cents = value; }
+
+        internal long Cents { get => cents; set => cents = value; }
+    }
+
+    /// <summary>Its getter throws on an object without its constructor.</summary>
+    sealed class Doubtful(long[] amounts)
+    {
+        private readonly long[] rest = amounts[1..];
+        private long cents = amounts[0];
+
+        public long[] Amounts => [cents, .. rest];
+
+        internal long Cents { get => cents; set => cents = value; }
+    }
+
+    sealed class Parsed(string text)
+    {
+        internal int Words { get; } = text.Split(' ').Length;
+    }
+
+    sealed record Query(string Text)
+    {
+        private int? hash;
+
+        public string Kind { get; } = "find";
+
+        public int Length { get; } = Text.Length;
+
+        public Parsed Parsed { get; } = new(Text);
+
+        internal int? Hash { get => hash ??= Text.Length; set => hash = value; }
+    }
+
+    sealed record MarkedQuery(string Text)
+    {
+        private int? hash;
+
+        [JsonIgnore]
+        public string Kind { get; } = "find";
+
+        [JsonIgnore]
+        public int Length { get; } = Text.Length;
+
+        [JsonIgnore]
+        public Parsed Parsed { get; } = new(Text);
+
+        [JsonIgnore]
+        internal int? Hash { get => hash ??= Text.Length; set => hash = value; }
+
+        public override string ToString() => $"{Kind} {Length} {Parsed.Words} {Hash}";
+    }
+
     sealed record Hiding : Upper
     {
         internal new long Virtual { get; init; }
@@ -186,11 +319,11 @@ static partial class OmissionTests
         public long Twice => 2 * Kept;
     }
 
-    sealed class WithoutReadOnly() : Function<ReadOnly, long>(_ => 0), IStateWithCodecs<WithoutReadOnly, ReadOnly, long>
+    sealed class Lean<T>() : Function<T, string>(command => $"{command}"), IStateWithCodecs<Lean<T>, T, string>
     {
-        public static Codec<ReadOnly> CommandCodec => Codec.Json<ReadOnly>(new JsonSerializerOptions { IgnoreReadOnlyProperties = true });
+        public static Codec<T> CommandCodec => Codec.Json<T>(new JsonSerializerOptions { IgnoreReadOnlyProperties = true });
 
-        public static Codec<long> AnswerCodec => Codec.Default<long>();
+        public static Codec<string> AnswerCodec => Codec.Default<string>();
     }
 
     sealed record Box<T>(T Value);

@@ -56,15 +56,21 @@ internal static class Omissions
         };
         return from member in isJudged ? own.SelectMany(type => ValuesOf(contract, type)) : []
                where !IsMarked(member) && !contract.Properties.Any(property => Covers(contract, property, member))
-               select $"{TypeCheck.NameOf(member.DeclaringType!)}.{member.Name} is not in the JSON, so its value would be lost. {CureOf(contract, member)}. "
-                   + "If it is left out on purpose, give it [JsonIgnore].";
+               select $"{TypeCheck.NameOf(member.DeclaringType!)}.{member.Name} is not in the JSON, so its value would be lost. {CureOf(contract, member)}";
     }
 
-    private static string CureOf(JsonTypeInfo contract, MemberInfo member) =>
-        contract.Kind != JsonTypeInfoKind.Object ? "Move it into a record beside the collection"
-        : contract.Properties.Any(property => Is(property, member) && IsDroppedAsReadOnly(property))
-            ? "Give it [JsonIgnore(Condition = JsonIgnoreCondition.Never)], because the options ignore what is read-only"
-        : "Make it public, or give it [JsonInclude]";
+    private static string CureOf(JsonTypeInfo contract, MemberInfo member)
+    {
+        const string OnPurpose = "If it is left out on purpose, give it [JsonIgnore].";
+        return contract.Properties.FirstOrDefault(property => Is(property, member) && IsDroppedAsReadOnly(property)) switch
+        {
+            _ when contract.Kind != JsonTypeInfoKind.Object => $"Move it into a record beside the collection. {OnPurpose}",
+            null => $"Make it public, or give it [JsonInclude]. {OnPurpose}",
+            { AssociatedParameter: null } =>
+                "If it is constant or computed, give it [JsonIgnore]. Otherwise give it a public setter, because the options ignore what is read-only.",
+            _ => $"Give it [JsonIgnore(Condition = JsonIgnoreCondition.Never)], because the options ignore what is read-only. {OnPurpose}",
+        };
+    }
 
     /// <summary>The properties that evidently hold a value, and the fields that are not private.</summary>
     private static IEnumerable<MemberInfo> ValuesOf(JsonTypeInfo contract, Type type) =>
@@ -76,12 +82,9 @@ internal static class Omissions
 
     /// <summary>Whether others can set the property, and the JSON cannot restore the private field that has its name.</summary>
     private static bool SetsLostField(JsonTypeInfo contract, PropertyInfo property) =>
-        property.SetMethod is { IsPrivate: false }
+        property.SetMethod is { IsPrivate: false } && !IsMarked(property) && !contract.Properties.Any(one => Covers(contract, one, property))
         && property.DeclaringType!.GetFields(Shape.Declared).Any(field => field.IsPrivate && IsNamedAfter(field, property) && !IsMarked(field)
-            && !contract.Properties.Any(one => Is(one, field)))
-        // A property with a body may stand for any field.
-        && !contract.Properties.Any(one => one is { Get: not null, AttributeProvider: PropertyInfo source } && Contracts.IsRead(contract, one)
-            && !source.GetAccessors(nonPublic: true).All(accessor => accessor.IsDefined(typeof(CompilerGeneratedAttribute))));
+            && !contract.Properties.Any(one => Is(one, field)) && FieldTrial.IsLost(contract, property, field));
 
     /// <summary>A property that has only a getter of its own keeps a computed value in its field.</summary>
     private static bool IsAutomatic(PropertyInfo property) =>
