@@ -63,7 +63,7 @@ pub(super) struct Inner<A: Replicable> {
     pub(super) machine: Arc<Machine<A>>,
     reads: Reads,
     pub(super) budget: Budget,
-    pub(super) gate: Gate,
+    pub(super) gate: Arc<Gate>,
     /// The last known member list. It is cached, because a replica that restarts in place has no list until
     /// it has loaded its state.
     members: Mutex<Arc<MemberSet>>,

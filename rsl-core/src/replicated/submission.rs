@@ -137,15 +137,13 @@ impl<A: Replicable> Replicated<A> {
         let mut waits_alone = A::version_for(command) > self.version();
         loop {
             let now = Instant::now();
-            let has_turn =
-                waits_alone || place.get_or_insert_with(|| self.inner.gate.join(now)).ask_for_turn(now);
+            let has_turn = waits_alone || place.get_or_insert_with(|| self.inner.gate.join()).ask_for_turn();
             let why = if has_turn {
                 match self.try_encode(kind, command, reservation)? {
                     Ok(request) => return Ok((request, place)),
                     Err(why) => why,
                 }
             } else {
-                pause = MAX_RETRY_PAUSE;
                 TooEarly::Clocks
             };
             waits_alone = why != TooEarly::Clocks;
@@ -157,7 +155,9 @@ impl<A: Replicable> Replicated<A> {
             if self.is_ending() {
                 return Err(WriteError::Stopped);
             }
-            if waits_only_as_leader && !self.inner.replica.is_primary() {
+            let leads = self.inner.replica.is_primary();
+            self.inner.gate.note_lead(leads);
+            if waits_only_as_leader && !leads {
                 return Err(self.refusal(Refused::NotPrimary));
             }
             let cannot_become_ready = matches!(why, TooEarly::Version { may_rise: false, .. });
@@ -170,14 +170,15 @@ impl<A: Replicable> Replicated<A> {
                 });
             }
 
-            // Sleep on the library's own timer. Only a write with a place can be woken earlier.
+            // Sleep on the library's own timer. Only a write with a place can be woken earlier. One behind
+            // others does not poll. A stop reaches it too, because each place that leaves wakes the next.
             let woken = async {
                 match &place {
                     Some(place) => place.woken().await,
                     None => pending().await,
                 }
             };
-            with_deadline(deadline.min(now + pause), woken).await;
+            with_deadline(if has_turn { deadline.min(now + pause) } else { deadline }, woken).await;
             pause = MAX_RETRY_PAUSE.min(2 * pause);
         }
     }

@@ -9,7 +9,6 @@ use super::{Inner, Replicated, run_blocking};
 use crate::node::replicated::Objects;
 use crate::replica::{Replica, StopReason};
 use crate::replicated::budget::Budget;
-use crate::replicated::gate::Gate;
 use crate::replicated::machine::Machine;
 use crate::replicated::reads::Reads;
 use crate::replicated::state::Typed;
@@ -115,7 +114,7 @@ impl<A: Replicable> Replicated<A> {
             let members = Mutex::new(replica.configuration().1);
             let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request())
                 .within_memory(run.config.memory_for_writes);
-            let inner = Inner { replica, machine, reads, budget, gate: Gate::default(), members };
+            let inner = Inner { replica, machine, reads, budget, gate: Arc::default(), members };
 
             inner.machine.freshness.start(
                 inner.replica.clone(),

@@ -1,6 +1,8 @@
 //! The order of writes that wait for the clocks of a majority [V7-51].
 
+use std::cell::Cell;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use super::*;
@@ -74,9 +76,8 @@ async fn no_kind_of_write_overtakes_one_that_has_waited() {
     writes.push(begin(keyed("late")));
     assert_eq!(answers(writes).await, [0, 1, 2, 3, 4, 5]);
 
-    // Only a leader takes the other kinds, and it knows the clocks. So the test occupies the gate itself,
-    // with a place that is not passed over.
-    let first = member.inner.gate.join(Instant::now() + TEST_TIMEOUT);
+    // Only a leader takes the other kinds, and it knows the clocks. So the test occupies the gate itself.
+    let first = member.inner.gate.join();
     let writes = vec![
         begin(member.write(&0)),
         begin(async { Ok(member.write_many(&[0, 0, 0]).await?[0]) }),
@@ -117,6 +118,47 @@ async fn a_write_that_is_dropped_expired_or_no_longer_polled_blocks_no_other() {
     assert_eq!(member.write(&0).await.unwrap(), 0);
     assert!(!member.inner.gate.is_occupied());
     assert_eq!(forgotten.await.unwrap(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_costs_a_few_polls_for_each_write() {
+    const WRITES: usize = 3000;
+    let (mut set, member) = without_clocks().await;
+    let (tasks, polls) = (tokio::task::LocalSet::new(), Rc::new(vec![Cell::new(0); WRITES]));
+    let spawn = |index: usize| {
+        let (member, polls) = (member.clone(), Rc::clone(&polls));
+        tasks.spawn_local(async move {
+            let mut write = std::pin::pin!(member.write_anywhere(&0, TEST_TIMEOUT));
+            let counted = |context: &mut Context<'_>| {
+                polls[index].set(polls[index].get() + 1);
+                write.as_mut().poll(context)
+            };
+            std::future::poll_fn(counted).await
+        })
+    };
+    let writes: Vec<_> = (0..WRITES).map(spawn).collect();
+    let steps = async {
+        until(|| polls[0].get() >= 30).await;
+        set.restart(1).await;
+        for write in writes {
+            write.await.unwrap().unwrap();
+        }
+    };
+    tasks.run_until(steps).await;
+    // A write is polled to begin, for its turn and for its answer. Retries and roll calls may add some.
+    let total: usize = polls.iter().map(Cell::get).sum();
+    assert!(total < 12 * WRITES, "{total} polls");
+    assert!(!member.inner.gate.is_occupied());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_ends_every_write_in_the_line() {
+    let (_set, member) = without_clocks().await;
+    let write = || member.write_anywhere(&0, 10 * TEST_TIMEOUT);
+    let (first, second, third, _) = tokio::join!(write(), write(), write(), member.shutdown());
+    for result in [first, second, third] {
+        assert!(matches!(result, Err(WriteError::Stopped)), "{result:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
