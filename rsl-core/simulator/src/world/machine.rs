@@ -153,14 +153,15 @@ impl Machine {
     }
 
     /// The digest of the state that a machine of this kind has saved.
-    pub(crate) fn digest_of(&self, saved: &mut dyn Read) -> Option<[u64; 4]> {
+    pub(crate) fn digest_of(&self, saved: &mut CheckpointReader) -> Option<[u64; 4]> {
         match &self.application {
             Application::Ported(_) => App::load(saved).map(|app| app.digest()),
             Application::Replicated(_) => {
                 // A set that needs a first checkpoint for its new members cannot wait for a digest. No older
-                // build loads it [V7-58] [V7-63].
-                let may_be_first =
-                    self.state.configuration.lock().number > 1 && self.restored_from.get() == Decree::ZERO;
+                // build loads it [V7-58] [V7-63]. A new member that copies it has no configuration yet.
+                let in_header = saved.header().configuration.as_ref().map_or(0, |saved| saved.number);
+                let have_members_changed = self.state.configuration.lock().number.max(in_header) > 1;
+                let may_be_first = have_members_changed && self.restored_from.get() == Decree::ZERO;
                 digest_of_saved(saved, self.may_save_spoiled || may_be_first)
             }
         }
