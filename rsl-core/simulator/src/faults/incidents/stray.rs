@@ -20,6 +20,8 @@ struct Member {
     has_stopped: bool,
     /// The member has come past the stray command.
     has_executed: bool,
+    /// The last decree that the member has come past.
+    finished: Decree,
     reports_difference: bool,
     /// The state has the wrong effect of the command, from the member's own execution or from a copy.
     has_strayed: bool,
@@ -73,6 +75,7 @@ impl World<'_> {
                 is_under_repair: process.node.findings(process.clock.shows(self.now)).is_under_repair,
                 has_stopped: process.has_diverged(),
                 has_executed: process.state.progress.finished() >= position.decree,
+                finished: process.state.progress.finished(),
                 reports_difference: process.node.difference().is_some(),
                 has_strayed: process.machine.service().is_some_and(|service| service.has_strayed()),
             });
@@ -107,10 +110,23 @@ impl World<'_> {
         let is_involved = |other: usize| other == node || pending == Some(Repair::TakeState(member(other)));
         let is_stuck = members.iter().any(|other| is_involved(other.node) && other.has_stopped);
         if !is_stuck {
+            self.withdraw_hopeless_repair(members, node);
             return;
         }
         if let Some(source) = members.iter().find(|source| source.node != node && !source.has_stopped) {
             self.order(node, Order::TakeState(member(source.node)));
+        }
+    }
+
+    /// Chooses the state that `node` was to give up, if the set has no primary after half of the time limit,
+    /// and all others have stopped or are behind it. They may need its checkpoint to catch up. The help of
+    /// `rsl take-state` says to use `rsl choose-state` after such a timeout.
+    fn withdraw_hopeless_repair(&mut self, members: &[Member], node: usize) {
+        let has_no_state_for_it =
+            |other: &Member| other.has_stopped || other.finished < members[node].finished;
+        let has_no_source = members.iter().filter(|other| other.node != node).all(has_no_state_for_it);
+        if self.incident_state.is_calm && has_no_source && self.serving_primaries().is_empty() {
+            self.order(node, Order::ChooseState);
         }
     }
 
