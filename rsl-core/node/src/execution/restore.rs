@@ -169,8 +169,8 @@ impl<'a> Restoring<'a> {
     }
 
     /// Applies the entries that a store lacks to reach the pointer in `checkpoint`, if the logs prove all of
-    /// them. Returns false if the state has to be copied instead. A store can lose what it has synced, and the
-    /// other members may have lost the same [XFER-60].
+    /// them. Returns false if the state has to be copied instead. A store can lose what it has synced, and
+    /// the other members may have lost the same [XFER-60].
     fn catch_up_store(&self, checkpoint: &CheckpointReader) -> bool {
         let Executor { state, host, .. } = self.executor;
         let (Some(resume), Some(disk)) = (self.resume, &self.disk) else { return false };
