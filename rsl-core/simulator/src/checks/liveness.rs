@@ -54,13 +54,13 @@ impl World<'_> {
         if self.plan.slips.is_some() {
             return self.end_slips();
         }
-        if self.must_serve_in_time() {
+        if self.must_serve_in_time() && !self.needs_corrected_build() {
             self.begin_outages();
             return Ok(());
         }
 
         // No time bound holds. Only a lack of sound members counts as an excuse for that. The other causes
-        // are legacy replicas and stranded members.
+        // are legacy replicas, stranded members, and a rollback that no member can follow.
         let sound_members_are_majority = self.has_majority(|node| self.is_sound(node));
         if !sound_members_are_majority {
             self.excuse(Excuse::UnadmittedMajority, "liveness");

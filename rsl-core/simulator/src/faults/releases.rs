@@ -179,11 +179,31 @@ impl World<'_> {
         self.restart_for_release(node);
     }
 
+    /// Whether the node has been rolled back, and its only checkpoints are those of the newer build.
+    fn refuses_newer_checkpoint(&self, node: usize) -> bool {
+        match self.process_at(node) {
+            Some(_) => self.why_unready(node).is_some_and(|why| why.contains("a newer build, of version")),
+            None => self.release.without_way_back.contains(&node),
+        }
+    }
+
+    /// Whether a flawed release has been rolled back, and no member can load its checkpoint. The set then
+    /// waits for a corrected build with the newer version.
+    pub(crate) fn needs_corrected_build(&self) -> bool {
+        let is_flawed =
+            matches!(self.plan.service.incident, Some(Incident::BadRelease(flaw)) if flaw != Flaw::Nothing);
+        let mut members = self.checker.history.members().into_iter().filter_map(node_of).peekable();
+        is_flawed && members.peek().is_some() && members.all(|node| self.refuses_newer_checkpoint(node))
+    }
+
     /// Finishes the upgrade after all, if the set waits because no member could go back. The manual says so.
     /// A founder whose files are unharmed can always go back, so the operator does not help a set with one.
     pub(crate) fn finish_upgrade_where_needed(&mut self) {
         let is_sound_release = self.plan.service.incident == Some(Incident::BadRelease(Flaw::Nothing));
-        if !is_sound_release || self.release.is_finished_late || !self.is_half_of_progress_time_gone() {
+        if self.release.is_finished_late || !self.is_half_of_progress_time_gone() {
+            return;
+        }
+        if !is_sound_release && !self.needs_corrected_build() {
             return;
         }
         let members: Vec<usize> = self.checker.history.members().into_iter().filter_map(node_of).collect();
@@ -191,10 +211,7 @@ impl World<'_> {
             let machine = &self.nodes[*node];
             *node < self.plan.initial && !machine.has_lost_way_back && !machine.was_ever_damaged
         };
-        let refuses_checkpoint = |node: &usize| match self.process_at(*node) {
-            Some(_) => self.why_unready(*node).is_some_and(|why| why.contains("a newer build, of version")),
-            None => self.release.without_way_back.contains(node),
-        };
+        let refuses_checkpoint = |node: &usize| self.refuses_newer_checkpoint(*node);
         if members.iter().any(must_have_way_back) || !members.iter().any(refuses_checkpoint) {
             return;
         }
