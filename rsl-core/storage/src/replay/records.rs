@@ -156,6 +156,11 @@ impl Replay<'_> {
                 Err(fault) => Err(RestoreError::fault(current.path, fault)),
             };
             if let Err(error) = result {
+                // A copied checkpoint may be all that joins this vote to those of an earlier ballot. If the
+                // application has refused it, the log is not damaged [HARD-374].
+                if let RestoreReason::NotNext { found, .. } = &*error.reason {
+                    self.require_not_refused(|checkpoint| found.decree.follows(checkpoint))?;
+                }
                 return self.stop_at_damage(error, current, offset);
             }
             if self.has_executed_last_decree() {

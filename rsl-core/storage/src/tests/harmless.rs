@@ -29,6 +29,23 @@ fn zeroes_are_not_kept() {
     assert!(!names(&disk).iter().any(|name| name.ends_with("unreachable")));
 }
 
+/// Checkpoint 9 was copied from another member, and only it joins the two ballots [HARD-374].
+#[test]
+fn a_refused_checkpoint_between_two_ballots_changes_no_file() {
+    let disk = disk();
+    let later: Vec<_> = (10..=12).map(|decree| vote_of(ProtocolVersion::V6, decree, 2)).collect();
+    put_checkpoint(&disk, 1);
+    put_log(&disk, 0, &votes(0..=9));
+    checkpoint(&disk, 9, later[0].clone(), ballot(2), b"");
+    put_log(&disk, 10, &later.into_iter().map(Record::Vote).collect::<Vec<_>>());
+    drop(open(&disk));
+    let before = contents(&disk);
+    let mut app = App { refuse_loads: 1, ..App::default() };
+    let error = restore_or_repair(&open(&disk), &settings(), &mut app).unwrap_err();
+    assert!(matches!(*error.reason, RestoreReason::Refused { .. }), "{error}");
+    assert_eq!((error.path, contents(&disk)), (path("9.codex"), before));
+}
+
 /// Checkpoint 9 was copied from another member, so the logs do not lead to it.
 #[test]
 fn a_refused_checkpoint_changes_no_file() {
