@@ -157,7 +157,6 @@ fn compare_seeds(seeds: u64, requests: u32) {
     for seed in 0..seeds {
         compare(seed, requests, &mut counts);
     }
-    println!("{counts:?}");
     assert!(counts.keys().eq(OUTCOMES) && counts.values().all(|count| *count > 500), "{counts:?}");
 }
 
