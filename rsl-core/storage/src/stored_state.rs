@@ -1,6 +1,6 @@
 //! Supports applications that keep their state on disk themselves. Their checkpoints hold only a *pointer*:
 //! the log position up to which the state was durable. After a restart, the replica executes the entries
-//! after the state's own position. If the state is behind the pointer, a `Replicated` applies the missing
+//! after the state's own position. If the state precedes the pointer, a `Replicated` applies the missing
 //! entries from its own logs. If that is not possible, the replica copies the state from another member.
 //!
 //! A checkpoint can also hold the *full* state, for example after a restore from a backup. [`Resume`] decides

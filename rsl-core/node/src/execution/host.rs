@@ -38,7 +38,7 @@ pub trait Host {
     /// Like `execute`, for a store that another member's state can replace.
     ///
     /// # Errors
-    /// When the application fails in the entry. The host then gives the store up, and the replica goes on.
+    /// When the application fails in the entry. The replica keeps running, and its store waits for a copy.
     fn execute_or_give_up(&self, vote: &Vote) -> Result<(), String> {
         self.execute(vote, &mut || Cookie::NONE);
         Ok(())

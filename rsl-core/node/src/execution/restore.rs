@@ -2,7 +2,7 @@
 //!
 //! `storage` reads the checkpoint and the log, and calls `Restoring` for each step. A state in memory is
 //! loaded from the checkpoint. A state on disk usually *resumes* instead: it stays as it is, and the replay
-//! skips the decrees that it has already. One that has fallen behind the checkpoint first gets the older
+//! skips the decrees that it has already. A store that is older than the checkpoint first gets the missing
 //! entries. During a *repair*, the application starts without a state, and waits for another member's.
 
 use std::io::{self, Write};
@@ -209,7 +209,7 @@ impl<'a> Restoring<'a> {
             self.executor.fail(why);
             return true;
         }
-        // A later build may no longer take an old command, which the others have applied long ago.
+        // This build may refuse an old command that the other members have applied.
         tracing::warn!(
             why,
             see = "docs/RECOVERY.md#a-refused-store",

@@ -119,7 +119,7 @@ impl World<'_> {
     }
 
     /// Chooses the state that `node` was to give up, if the set has no primary after half of the time limit,
-    /// and all others have stopped or are behind it. They may need its checkpoint to catch up. The help of
+    /// and all others have stopped or applied less. They may need its checkpoint to catch up. The help of
     /// `rsl take-state` says to use `rsl choose-state` after such a timeout.
     fn withdraw_hopeless_repair(&mut self, members: &[Member], node: usize) {
         let has_no_state_for_it =
