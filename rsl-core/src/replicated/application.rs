@@ -15,8 +15,8 @@ pub trait Application: Send + Sync + 'static {
 
     /// Applies a command. A panic stops every member, and recurs at each restart, until the service is fixed
     /// or an operator makes the set skip the command. So reject an invalid command by returning an answer
-    /// that reports the error. [`Applying::current`](super::Applying::current) has the position, the time and
-    /// the version.
+    /// that reports the error, such as a `Result`. [`Applying::current`](super::Applying::current) has the
+    /// position, the time and the version.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
 
     /// Writes the state to a checkpoint. No command is applied meanwhile, but reads are answered.

@@ -6,7 +6,20 @@ use std::io::{self, Write};
 /// commands of earlier versions, because those commands remain in the log. A command that an earlier version
 /// cannot decode must declare a [required version](super::Application::required_version).
 ///
-/// For `serde` types, [`json_codec!`](crate::json_codec) implements this trait in one line.
+/// The library implements it for `()`, `bool`, the integers of fixed width, `String`, `Vec<u8>`, `Option` and
+/// `Result`. For your own `serde` types, [`json_codec!`](crate::json_codec) implements it in one line. A type
+/// of another crate needs a newtype:
+///
+/// ```
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Names(Vec<String>);
+/// rsl_core::json_codec!(Names);
+/// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be a command or an answer, because it has no `Codec`",
+    note = "for a type of your own, derive `Serialize` and `Deserialize`, and add `rsl_core::json_codec!(TheType);`",
+    note = "for any other type, do that with a newtype, such as `struct Wrapper({Self});`"
+)]
 pub trait Codec: Sized + Send + 'static {
     /// Writes the bytes of the value.
     ///
@@ -92,16 +105,37 @@ impl Codec for String {
     }
 }
 
-impl Codec for u64 {
-    #[inline]
+impl Codec for bool {
     fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
-        into.write_all(&self.to_le_bytes())
+        into.write_all(&[u8::from(*self)])
     }
 
-    fn decode(bytes: &[u8]) -> io::Result<u64> {
-        bytes.try_into().map(u64::from_le_bytes).map_err(io::Error::other)
+    fn decode(bytes: &[u8]) -> io::Result<bool> {
+        match bytes {
+            [0] => Ok(false),
+            [1] => Ok(true),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a bool is the byte 0 or 1")),
+        }
     }
 }
+
+macro_rules! little_endian_codec {
+    ($($integer:ty),+) => {$(
+        impl Codec for $integer {
+            #[inline]
+            fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
+                into.write_all(&self.to_le_bytes())
+            }
+
+            fn decode(bytes: &[u8]) -> io::Result<$integer> {
+                bytes.try_into().map(<$integer>::from_le_bytes).map_err(io::Error::other)
+            }
+        }
+    )+};
+}
+
+// `usize` and `isize` are left out, because their width may differ between the members.
+little_endian_codec!(u8, u16, u32, u64, u128, i8, i16, i32, i64, i128);
 
 impl<T: Codec> Codec for Option<T> {
     fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
@@ -138,6 +172,63 @@ impl<T: Codec> Codec for Option<T> {
 
     fn locate_error(bytes: &[u8], error: io::Error) -> io::Error {
         T::locate_error(bytes.get(1..).unwrap_or_default(), error)
+    }
+}
+
+/// `Ok` has the bytes of `Some`, and `Err(())` those of `None`. So an `Option<T>` can become a
+/// `Result<T, ()>` in a later version of a service.
+impl<T: Codec, E: Codec> Codec for Result<T, E> {
+    fn encode(&self, into: &mut dyn Write) -> io::Result<()> {
+        into.write_all(&[self.is_ok().into()])?;
+        match self {
+            Ok(value) => value.encode(into),
+            Err(error) => error.encode(into),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> io::Result<Self> {
+        match bytes {
+            [1, value @ ..] => T::decode(value).map(Ok),
+            [0, error @ ..] => E::decode(error).map(Err),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a result begins with the byte 0 or 1")),
+        }
+    }
+
+    fn decode_watched(bytes: &[u8]) -> io::Result<(Self, bool)> {
+        match bytes {
+            [1, value @ ..] => T::decode_watched(value).map(|(value, is_whole)| (Ok(value), is_whole)),
+            [0, error @ ..] => E::decode_watched(error).map(|(error, is_whole)| (Err(error), is_whole)),
+            _ => Self::decode(bytes).map(|result| (result, false)),
+        }
+    }
+
+    fn seal(&self, bytes: &[u8], wants_seal: bool) -> io::Result<&'static [u8]> {
+        match self {
+            Ok(value) => value.seal(&bytes[1..], wants_seal),
+            Err(error) => error.seal(&bytes[1..], wants_seal),
+        }
+    }
+
+    fn check_whole(&self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Ok(value) => value.check_whole(&bytes[1..]),
+            Err(error) => error.check_whole(&bytes[1..]),
+        }
+    }
+
+    fn values_without_a_field(&self, bytes: &[u8]) -> Vec<String> {
+        match self {
+            Ok(value) => value.values_without_a_field(&bytes[1..]),
+            Err(error) => error.values_without_a_field(&bytes[1..]),
+        }
+    }
+
+    fn locate_error(bytes: &[u8], failure: io::Error) -> io::Error {
+        match bytes {
+            [1, value @ ..] => T::locate_error(value, failure),
+            [0, error @ ..] => E::locate_error(error, failure),
+            _ => failure,
+        }
     }
 }
 

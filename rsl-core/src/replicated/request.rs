@@ -230,7 +230,7 @@ mod tests {
         struct Writer(mpsc::Sender<Bytes>);
         impl Drop for Writer {
             fn drop(&mut self) {
-                self.0.send(encode(PLAIN, &7, &Budget::new(100, 100), &mut None).unwrap()).unwrap();
+                self.0.send(encode(PLAIN, &7_u64, &Budget::new(100, 100), &mut None).unwrap()).unwrap();
             }
         }
         thread_local!(static LAST: Cell<Option<Writer>> = const { Cell::new(None) });

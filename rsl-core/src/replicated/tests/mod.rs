@@ -4,6 +4,7 @@ mod anywhere;
 mod builds;
 mod changes;
 mod checkpoints;
+mod codecs;
 mod dropped_values;
 mod election_delay;
 mod guest;
