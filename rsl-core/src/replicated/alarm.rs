@@ -3,7 +3,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use parking_lot::{Condvar, Mutex};
 
@@ -29,7 +28,13 @@ impl AlarmTimer {
         }
     }
 
-    /// Wakes the alarm thread when this member has become the leader.
+    /// The time that the application has last asked for.
+    #[cfg(feature = "testing")]
+    pub(super) fn due_at(&self) -> Option<Time> {
+        self.setting.lock().alarm.at
+    }
+
+    /// Wakes the alarm thread when this member has become the leader, or a test has advanced the time.
     pub(super) fn wake(&self) {
         drop(self.setting.lock());
         self.changed.notify_one();
@@ -49,11 +54,7 @@ impl AlarmTimer {
     fn run(&self, replica: &Replica) {
         let mut setting = self.setting.lock();
         while !setting.has_ended {
-            let now = {
-                let run = replica.shared();
-                run.service.time(Time::reaching(SystemTime::now()), run.clock.now())
-            };
-            let (request, sleep) = setting.alarm.poll(now, replica.is_primary());
+            let (request, sleep) = setting.alarm.poll(timestamp(replica), replica.is_primary());
             if let Some(request) = request {
                 // A refusal can be ignored, because the alarm tries again later.
                 let _ = replica.replicate(request, Cookie::NONE, Grouping::Batched);
@@ -61,4 +62,10 @@ impl AlarmTimer {
             self.changed.wait_for(&mut setting, sleep);
         }
     }
+}
+
+/// The time that a request of this member would carry now. `None` while it knows too few clocks.
+pub(super) fn timestamp(replica: &Replica) -> Option<Time> {
+    let run = replica.shared();
+    run.service.time(Time::reaching(run.wall_clock.now()), run.clock.now())
 }

@@ -95,9 +95,45 @@ impl Applying {
     pub fn current() -> Option<Applying> {
         APPLYING.get()
     }
+
+    /// Creates a context for a unit test, which passes it to [`run`](Self::run). Its position and its version
+    /// are zero until the test assigns them.
+    #[must_use]
+    pub fn at(time: SystemTime) -> Applying {
+        Applying { position: Position::default(), time, version: 0 }
+    }
+
+    /// Calls `apply` with this context as the [current](Self::current) one, so that a unit test needs no set.
+    /// The test itself calls [`advance`](super::Timed::advance) and
+    /// [`use_set_version`](super::Application::use_set_version), if its state has them.
+    ///
+    /// ```
+    /// # use std::time::{Duration, SystemTime};
+    /// # use rsl_core::replicated::{Application, Applying};
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Visits(Vec<SystemTime>);
+    ///
+    /// impl Application for Visits {
+    ///     type Command = ();
+    ///     type Answer = ();
+    ///     fn apply(&mut self, (): ()) {
+    ///         self.0.push(Applying::current().expect("inside apply").time);
+    ///     }
+    ///     rsl_core::serde_state!(Visits);
+    /// }
+    ///
+    /// let mut visits = Visits::default();
+    /// let noon = SystemTime::UNIX_EPOCH + Duration::from_hours(12);
+    /// Applying::at(noon).run(|| visits.apply(()));
+    /// assert_eq!(visits.0, [noon]);
+    /// ```
+    pub fn run<R>(self, apply: impl FnOnce() -> R) -> R {
+        let _restore = RestoreApplying(APPLYING.replace(Some(self)));
+        apply()
+    }
 }
 
-/// Restores the value that `APPLYING` had before a batch, even after a panic.
+/// Restores the value that `APPLYING` had before, even after a panic.
 struct RestoreApplying(Option<Applying>);
 
 impl Drop for RestoreApplying {

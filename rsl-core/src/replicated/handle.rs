@@ -23,6 +23,7 @@ use super::{Member, ReadError, ReplicaControl, Replicable, RequestId, WriteError
 use crate::node::replicated::{Kind, Request, Shutdown, ShutdownStep, Submission};
 use crate::replica::{Cookie, Grouping, Refused, Replica, StopReason};
 use crate::runtime::service_threads::service_thread;
+use crate::settings::WallClock;
 use crate::types::{Decree, MemberId, MemberSet};
 
 /// The pause between two steps of a shutdown.
@@ -64,6 +65,8 @@ pub(super) struct Inner<A: Replicable> {
     reads: Reads,
     pub(super) budget: Budget,
     pub(super) gate: Arc<Gate>,
+    /// A copy of the replica's clock, which spares each write the look-up of the current run.
+    pub(super) wall_clock: WallClock,
     /// The last known member list. It is cached, because a replica that restarts in place has no list until
     /// it has loaded its state.
     members: Mutex<Arc<MemberSet>>,

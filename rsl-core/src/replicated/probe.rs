@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::alarm::timestamp;
 use super::state::Typed;
 use super::{ReadError, Replicable, Replicated, Snapshot};
 use crate::node::ServiceState;
@@ -35,6 +36,24 @@ impl<A: Replicable> Replicated<A> {
         read: impl FnOnce(&A) -> R,
     ) -> Result<(Decree, R), ReadError> {
         self.read_state(|state| (state.decree(), read(&state.application().0))).await
+    }
+
+    /// Whether this member would stamp a request with an earlier time than `time`.
+    pub(crate) fn stamps_before(&self, time: Time) -> bool {
+        timestamp(&self.inner.replica).is_some_and(|stamp| stamp < time)
+    }
+
+    pub(crate) fn wake_alarm(&self) {
+        if let Some(timer) = &self.inner.machine.alarm {
+            timer.wake();
+        }
+    }
+
+    /// Whether the current state has an alarm that is due at `time`, and has not been told that time.
+    pub(crate) async fn awaits_alarm(&self, time: Time) -> Result<bool, ReadError> {
+        let Some(timer) = &self.inner.machine.alarm else { return Ok(false) };
+        // A batch sets the timer while it locks the state, so both values belong to the same batch.
+        self.read_state(|state| state.time() < time && timer.due_at().is_some_and(|at| at <= time)).await
     }
 
     /// Saves the present state and loads it into `empty`. Returns what `view` shows of the original and of

@@ -3,7 +3,7 @@
 
 use std::future::pending;
 use std::pin::Pin;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -63,7 +63,7 @@ impl<A: Replicable> Replicated<A> {
     ) -> Result<Result<Bytes, TooEarly>, WriteError> {
         let core = &self.inner.machine.core;
         let needed_version = A::version_for(command);
-        let wall = SystemTime::now();
+        let wall = self.inner.wall_clock.now();
         let (kind, time) = if let Some(time) = core.shared_stamp(needed_version, kind, wall) {
             (kind, time)
         } else {

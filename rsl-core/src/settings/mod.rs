@@ -16,6 +16,7 @@ mod setup;
 mod table;
 mod tls;
 mod value;
+mod wall_clock;
 
 use std::ffi::OsStr;
 
@@ -31,6 +32,7 @@ pub use table::{ALL, Config};
 pub use tls::configure_tls;
 pub use value::ByteSize;
 use value::{OFF, Range, ValueError, is_among, is_blank};
+pub(crate) use wall_clock::WallClock;
 
 /// The part of the manual that lists a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

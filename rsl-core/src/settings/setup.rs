@@ -11,7 +11,7 @@ use super::environment::Environment;
 use super::new_service::FAST_DEFAULTS;
 use super::table::Row;
 use super::value::is_blank;
-use super::{ALL, Config, ConfigError, Setting};
+use super::{ALL, Config, ConfigError, Setting, WallClock};
 use crate::net::lane::Lanes;
 use crate::net::tls::Tls;
 use crate::net::trunk::Trunks;
@@ -52,6 +52,7 @@ pub struct Setup {
     pub(crate) disk: Option<FileSystem>,
     /// For tests: the members from which this member receives no messages.
     pub(crate) cut_off: Option<Arc<parking_lot::RwLock<Vec<MemberId>>>>,
+    pub(crate) wall_clock: WallClock,
     /// For the C ABI: the number of the callback that receives this replica's diagnostic log.
     pub(crate) log: Option<u32>,
     /// For the C ABI: measures how long the current completion callback has been running.
@@ -93,6 +94,7 @@ impl Setup {
             trunks: None,
             disk: None,
             cut_off: None,
+            wall_clock: WallClock::default(),
             completions: None,
             log: None,
         }

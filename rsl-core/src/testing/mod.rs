@@ -27,7 +27,7 @@
 //! ```
 //!
 //! The methods panic on a failure, as a test does, and wait a minute at most. [`TestSet::shake`] looks for
-//! faults of the application.
+//! faults of the application, and [`TestSet::advance_time`] lets a lease end at once.
 
 mod addresses;
 mod contract;
@@ -36,6 +36,7 @@ mod history;
 mod shake;
 #[cfg(test)]
 mod tests;
+mod time;
 
 use std::fmt::{self, Debug};
 use std::path::{Path, PathBuf};
@@ -57,6 +58,7 @@ use crate::replicated::{
 use crate::types::MemberId;
 use addresses::Addresses;
 pub use flaw::Flaw;
+use time::TestClock;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const WAIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -78,6 +80,7 @@ pub struct TestSet<A: Replicable> {
     _addresses: Addresses,
     /// For each member, the members from which it receives no messages.
     cut_off: Vec<Arc<RwLock<Vec<MemberId>>>>,
+    clock: TestClock,
     open: Open<A>,
     /// Reads one entry of the `Notes`, the library's metadata in the store. `None` if the application keeps
     /// its state in memory.
@@ -171,6 +174,7 @@ impl<A: Replicable> TestSet<A> {
             members: addresses.members.iter().enumerate().map(member).collect(),
             cut_off: (0..count).map(|_| Arc::default()).collect(),
             _addresses: addresses,
+            clock: TestClock::default(),
             open,
             note,
             start,
@@ -232,7 +236,9 @@ impl<A: Replicable> TestSet<A> {
 
     /// Waits until there is a leader that is not cut off from the majority, and returns its number.
     pub async fn leader(&self) -> usize {
-        wait("a leader", || self.connected().find(|member| self.member(*member).is_leader())).await
+        // After `advance_time` without a majority, a new leader may still know only the earlier clocks.
+        let leads = |member: &Replicated<A>| member.is_leader() && self.clock.is_known_to(member);
+        wait("a leader", || self.connected().find(|member| leads(self.member(*member)))).await
     }
 
     /// Applies a command exactly once, even if an election happens meanwhile, and returns its answer.
@@ -279,7 +285,9 @@ impl<A: Replicable> TestSet<A> {
                 .initialize_retry_interval(RETRY_INTERVAL)
                 .checkpoint_query_interval(RETRY_INTERVAL)
         });
-        let settings = (self.adjust)(settings).setup(|setup| Setup { cut_off: Some(cut_off), ..setup });
+        let wall_clock = self.clock.for_member();
+        let settings =
+            (self.adjust)(settings).setup(|setup| Setup { cut_off: Some(cut_off), wall_clock, ..setup });
         self.running[member] = Some((self.start)(settings, &store).await?);
         Ok(())
     }

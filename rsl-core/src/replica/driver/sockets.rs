@@ -1,6 +1,6 @@
 //! Gives the node access to the packet service and the clocks.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use crate::engine::{Event, PeerLink};
 use crate::net::{NetEvent, PacketService};
@@ -68,7 +68,7 @@ impl Environment for Sockets<'_> {
     }
 
     fn date(&self) -> Duration {
-        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+        self.shared.wall_clock.now().duration_since(UNIX_EPOCH).unwrap_or_default()
     }
 
     fn links(&self) -> Vec<PeerLink> {

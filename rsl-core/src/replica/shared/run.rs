@@ -22,7 +22,7 @@ use crate::net::learn::LearnTimeouts;
 use crate::net::tls::Tls;
 use crate::node::{CallbackLock, NodeState, Refused, RequestQueue, Stopwatch};
 use crate::runtime::Runtime;
-use crate::settings::{Config, Setup};
+use crate::settings::{Config, Setup, WallClock};
 use crate::types::{Instant, MemberId, Node};
 
 /// The replica's monotonic clock.
@@ -77,6 +77,7 @@ pub(crate) struct Shared {
     pub(crate) models_legacy: std::sync::OnceLock<()>,
     pub(crate) runtime: Runtime,
     pub(crate) clock: Clock,
+    pub(crate) wall_clock: WallClock,
     pub(crate) tls: Tls,
     /// While this lives, `tls` checks that a renewed certificate names this member.
     _tls_registration: Arc<MemberId>,
@@ -236,6 +237,7 @@ impl Shared {
             counters: Counters::default(),
             execution_lag: Mutex::default(),
             cut_off: setup.cut_off.clone(),
+            wall_clock: setup.wall_clock.clone(),
             completions: setup.completions.clone(),
             vote_payload: AtomicU64::new(0),
             changed_delay: Arc::default(),

@@ -114,7 +114,8 @@ impl<A: Replicable> Replicated<A> {
             let members = Mutex::new(replica.configuration().1);
             let budget = Budget::new(run.config.queue_limit.as_bytes(), run.request_queue.longest_request())
                 .within_memory(run.config.memory_for_writes);
-            let inner = Inner { replica, machine, reads, budget, gate: Arc::default(), members };
+            let wall_clock = run.wall_clock.clone();
+            let inner = Inner { replica, machine, reads, budget, gate: Arc::default(), wall_clock, members };
 
             inner.machine.freshness.start(
                 inner.replica.clone(),

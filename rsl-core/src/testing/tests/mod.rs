@@ -3,6 +3,7 @@
 mod in_memory;
 mod on_disk;
 mod recipes;
+mod time;
 mod upgrade;
 
 use std::time::{SystemTime, UNIX_EPOCH};
