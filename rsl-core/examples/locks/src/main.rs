@@ -1,91 +1,21 @@
 //! A replicated lock service with leases. Start `cargo run -- 1`, `cargo run -- 2` and `cargo run -- 3`, and
-//! type `lock printer anna`, `unlock printer anna` or `show` into any of them.
-//!
-//! Each lock has a *fencing number* that rises with every owner. Who uses the locked thing checks it, because
-//! an owner that was paused may not know that its lease is over.
+//! type `lock printer anna`, `renew printer anna`, `unlock printer anna`, `watch printer` or `show` into any
+//! of them. `README.md` explains how the locks stay right through an outage and a restore.
 
+mod state;
 #[cfg(test)]
 mod tests;
+mod watch;
 
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use rsl_core::replicated::{Application, Member, Replicated, Settings, Timed};
-use serde::{Deserialize, Serialize};
+use rsl_core::replicated::{Member, ReadError, Replicated, Settings};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-/// A lock is free again after this time without renewal.
-const LEASE: Duration = Duration::from_secs(30);
-
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Lock {
-    owner: String,
-    fencing: u64,
-    expires: SystemTime,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-struct Locks {
-    locks: BTreeMap<String, Lock>,
-    fencing: u64,
-    /// The time that the members agree on. Their own clocks would give each another result.
-    now: Option<SystemTime>,
-}
-
-/// `Lock` also renews a lock.
-#[derive(Serialize, Deserialize)]
-enum Command {
-    Lock { name: String, owner: String },
-    Unlock { name: String, owner: String },
-}
-
-rsl_core::json_codec!(Command);
-
-impl Application for Locks {
-    type Command = Command;
-    /// The fencing number, if the owner has the lock.
-    type Answer = Option<u64>;
-
-    fn apply(&mut self, command: Command) -> Option<u64> {
-        match command {
-            Command::Lock { name, owner } => {
-                let expires = self.now? + LEASE;
-                if let Some(lock) = self.locks.get_mut(&name) {
-                    let renews = lock.owner == owner;
-                    lock.expires = if renews { expires } else { lock.expires };
-                    return renews.then_some(lock.fencing);
-                }
-                self.fencing += 1;
-                self.locks.insert(name, Lock { owner, fencing: self.fencing, expires });
-                Some(self.fencing)
-            }
-            Command::Unlock { name, owner } => {
-                let lock = self.locks.get(&name).filter(|lock| lock.owner == owner)?.fencing;
-                self.locks.remove(&name);
-                Some(lock)
-            }
-        }
-    }
-
-    rsl_core::serde_state!(Locks);
-
-    fn timed(&mut self) -> Option<&mut dyn Timed> {
-        Some(self)
-    }
-}
-
-impl Timed for Locks {
-    fn advance(&mut self, now: SystemTime) {
-        self.now = Some(now);
-        self.locks.retain(|_, lock| lock.expires > now);
-    }
-
-    fn alarm(&self) -> Option<SystemTime> {
-        self.locks.values().map(|lock| lock.expires).min()
-    }
-}
+use state::{Command, Locks, Refusal};
+use watch::Watcher;
 
 /// Waits for Ctrl-C, or for the SIGTERM of a service manager.
 async fn stop_signal() -> io::Result<()> {
@@ -145,25 +75,48 @@ async fn serve(
 async fn console(locks: &Replicated<Locks>) -> io::Result<()> {
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let command = match &words[..] {
-            [command, name, owner] if command == "lock" => {
-                Command::Lock { name: name.clone(), owner: owner.clone() }
+        let words: Vec<&str> = line.split_whitespace().collect();
+        match words[..] {
+            ["lock", name, owner] => {
+                write(locks, Command::Lock { name: name.into(), owner: owner.into() }).await;
             }
-            [command, name, owner] if command == "unlock" => {
-                Command::Unlock { name: name.clone(), owner: owner.clone() }
+            ["renew", name, owner] => {
+                write(locks, Command::Renew { name: name.into(), owner: owner.into() }).await;
             }
-            _ => {
+            ["unlock", name, owner] => {
+                write(locks, Command::Unlock { name: name.into(), owner: owner.into() }).await;
+            }
+            ["watch", name] => {
+                tokio::spawn(print_changes(Watcher::new(locks, name), name.to_owned()));
+            }
+            ["show"] => {
                 let shown = locks.read(|locks| format!("{:#?}", locks.locks)).await;
                 println!("{}", shown.unwrap_or_else(|error| error.to_string()));
-                continue;
             }
-        };
-        match locks.write_anywhere(&command, Duration::from_secs(10)).await {
-            Ok(Some(fencing)) => println!("done; fencing number {fencing}"),
-            Ok(None) => println!("no: somebody else has the lock, or nobody"),
-            Err(error) => println!("{error}"),
+            _ => println!("type lock, renew or unlock with NAME OWNER, watch NAME, or show"),
         }
     }
     Ok(())
+}
+
+async fn write(locks: &Replicated<Locks>, command: Command) {
+    match locks.write_anywhere(&command, Duration::from_secs(10)).await {
+        Ok(Ok(fencing)) => println!("done; fencing number {fencing}"),
+        Ok(Err(Refusal::HeldBy(owner))) => println!("no: {owner} has the lock"),
+        Ok(Err(Refusal::NotHeld)) => println!("no: nobody has the lock"),
+        Err(error) => println!("{error}"),
+    }
+}
+
+async fn print_changes(mut watcher: Watcher, name: String) {
+    loop {
+        match watcher.next().await {
+            Ok(Some(holder)) => {
+                println!("{name}: {} has it; fencing number {}", holder.owner, holder.fencing)
+            }
+            Ok(None) => println!("{name}: free"),
+            Err(ReadError::TimedOut) => println!("{name}: unknown while this member has no leader"),
+            Err(error) => return println!("{name}: {error}"),
+        }
+    }
 }
