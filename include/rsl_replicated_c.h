@@ -715,6 +715,11 @@ rsl_status RSL_CALL rsl_test_set_wipe(const struct rsl_test_set *set, uint32_t m
 // partition.
 rsl_status RSL_CALL rsl_test_set_partition(const struct rsl_test_set *set, const uint32_t *members, size_t count);
 
+// Moves the wall clock of all members ahead in one jump, by a century at most in all. Timeouts and elections
+// keep the real time. If an alarm becomes due, the function returns when the set has applied the new time.
+// While no majority runs, it returns at once.
+rsl_status RSL_CALL rsl_test_set_advance_time(const struct rsl_test_set *set, uint64_t by_us);
+
 // Checks that all running members have the same state, except those that are cut off. It waits until the
 // members are up to date, calls view for each of them on this thread, and fails if the texts differ.
 rsl_status RSL_CALL rsl_test_set_same_state(const struct rsl_test_set *set, rsl_view_fn view, void *ctx);

@@ -47,6 +47,15 @@ template <class T> struct Codec<T, std::enable_if_t<detail::is_bytes<T>>> {
     }
 };
 
+// A bool is the byte 0 or 1. The specialization is partial, so that a program can keep a Codec<bool> of its own.
+template <class T> struct Codec<T, std::enable_if_t<std::is_same_v<T, bool>>> {
+    static void encode(bool value, std::string& into) { into += value ? '\1' : '\0'; }
+    static bool decode(std::string_view bytes) {
+        if (bytes.size() != 1 || (bytes[0] != '\0' && bytes[0] != '\1')) throw std::invalid_argument("a bool is the byte 0 or 1");
+        return bytes[0] == '\1';
+    }
+};
+
 // An integer of 64 bits has 8 bytes, the lowest one first.
 template <class T> struct Codec<T, std::enable_if_t<detail::is_integer64<T>>> {
     static void encode(T value, std::string& into) {

@@ -2,6 +2,7 @@
 #ifndef RSL_REPLICATED_TESTING_H_
 #define RSL_REPLICATED_TESTING_H_
 
+#include <chrono>
 #include <cstddef>
 #include <cstdint>
 #include <filesystem>
@@ -78,6 +79,13 @@ public:
     void partition(const std::vector<std::uint32_t>& side) { detail::check(rsl_test_set_partition(handle(), side.data(), side.size())); }
     // Ends the partition.
     void heal() { partition({}); }
+    // Moves the wall clock of all members ahead in one jump, so that leases and idempotency keys expire without a wait. Timeouts and
+    // elections keep the real time. If an alarm becomes due, it returns when the set has applied the new time. While no majority runs, it
+    // returns at once.
+    void advance_time(std::chrono::microseconds by) {
+        if (by.count() < 0) throw Error(Code::Invalid, "the time of a test cannot go back", true);
+        detail::check(rsl_test_set_advance_time(handle(), static_cast<std::uint64_t>(by.count())));
+    }
 
     // Waits until the members are up to date that run and are not cut off, and returns what view shows of their states. It throws if that
     // differs. view takes a const State&, and returns something that << can write; those texts are compared.

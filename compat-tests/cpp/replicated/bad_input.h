@@ -30,6 +30,8 @@ inline void formats() {
     CHECK(has_form(std::uint64_t{0xf807060504030201}, "\1\2\3\4\5\6\7\xf8") && has_form(-2LL, "\xfe\xff\xff\xff\xff\xff\xff\xff"));
     CHECK(has_form(Text(), "\0"s) && has_form(Text(""), "\1") && has_form(Text("ab"), "\1ab"));
     CHECK(has_form(std::optional<Text>(Text()), "\1\0"s));
+    CHECK(has_form(false, "\0"s) && has_form(true, "\1") && has_form(std::optional<bool>(false), "\1\0"s));
+    CHECK(is_refused<bool>("") && is_refused<bool>("\2") && is_refused<bool>("\1\0"s));
     CHECK(is_refused<std::uint64_t>("1234567") && is_refused<std::uint64_t>("123456789"));
     CHECK(is_refused<Text>("") && is_refused<Text>("\0a"s) && is_refused<Text>("\2"));
 }

@@ -23,7 +23,7 @@ int main(int count, char** words) {
         {"members", members}, {"backups", backups}, {"on_disk", on_disk},   {"shake", shake},           {"builds", builds},
         {"upgrades", upgrades}, {"copies", copies}, {"slow_reads", slow_reads}, {"end_comes_last", end_comes_last},
         {"mistakes", mistakes}, {"web", web}, {"types", types}, {"kept", kept_directories}, {"deep", deepest_state},
-        {"omissions", omissions},
+        {"omissions", omissions}, {"time", advanced_time},
 #ifdef __linux__
         {"daemon", in_a_daemon},
 #endif

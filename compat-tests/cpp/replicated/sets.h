@@ -52,6 +52,37 @@ inline void writes() {
     CHECK(waiting.is_done() && Bank::alive == 0);
 }
 
+// A lease of an hour. The command takes it or gives it back, and the answer says whether it was free.
+struct HourLease {
+    using Command = bool;
+    using Answer = bool;
+
+    bool apply(bool takes) {
+        const bool was_free = !ends;
+        ends = takes ? std::optional(rsl::Applying::current().value().time + 1h) : std::nullopt;
+        return was_free;
+    }
+    void advance(rsl::Time now) {
+        if (ends && *ends <= now) ends.reset();
+    }
+    std::optional<rsl::Time> alarm() const { return ends; }
+    template <class Archive> void serialize(Archive& archive) { archive(ends); }
+
+    std::optional<rsl::Time> ends;
+};
+
+inline void advanced_time() {
+    rsl::TestSet<HourLease> set(3);
+    const auto is_held = [](const HourLease& lease) { return lease.ends.has_value(); };
+    CHECK(set.write(true) && !set.member(0).write(false).get() && set.member(1).write(true).get());
+    set.advance_time(30min);
+    CHECK(set.same_state(is_held));
+    set.advance_time(30min);
+    CHECK(!set.same_state(is_held));
+    THROWS(Invalid, "cannot go back", set.advance_time(-1s));
+    THROWS(Invalid, "century", set.advance_time(std::chrono::microseconds::max()));
+}
+
 inline void stream() {
     rsl::TestSet<Bank> set(3, {{"stream_memory", "8 KiB"}});
     set.write(add(5));

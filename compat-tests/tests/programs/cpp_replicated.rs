@@ -68,6 +68,7 @@ tests! {
     members_change_and_a_leader_hands_over: "members",
     checkpoints_and_backups_restore_the_state: "backups",
     a_state_on_disk_has_time_and_alarms: "on_disk",
+    a_lease_with_commands_of_bool_ends_when_the_test_advances_the_time: "time",
     shake_names_a_broken_clause: "shake",
     a_struct_saves_itself_and_a_bad_build_is_found: "builds",
     the_test_of_an_upgrade_finds_a_changed_meaning: "upgrades",

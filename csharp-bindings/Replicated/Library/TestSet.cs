@@ -85,6 +85,18 @@ public sealed class TestSet<TState> : ITestSet<TState>, IAsyncDisposable, IDispo
         return steps.RunAsync(set => Native.rsl_test_set_partition(set, numbers, (nuint)numbers.Length));
     }
 
+    /// <summary>
+    /// Moves the wall clock of all members ahead in one jump, so that leases and idempotency keys expire without a wait. Timeouts and
+    /// elections keep the real time. If an alarm becomes due, the task ends when the set has applied the new time. While no majority runs,
+    /// it ends at once.
+    /// </summary>
+    /// <param name="by">It is not negative, and all jumps together are a century at most.</param>
+    public Task AdvanceTimeAsync(TimeSpan by)
+    {
+        ArgumentOutOfRangeException.ThrowIfLessThan(by, TimeSpan.Zero);
+        return steps.RunAsync(set => Native.rsl_test_set_advance_time(set, (ulong)(by.Ticks / TimeSpan.TicksPerMicrosecond)));
+    }
+
     /// <summary>Waits until all running members that are not cut off are up to date, and throws unless their states look the same.</summary>
     /// <param name="view">Returns a text that shows all of a state, in a fixed order.</param>
     public Task SameStateAsync(Func<TState, string> view) => steps.SameStateAsync(Untyped(view));

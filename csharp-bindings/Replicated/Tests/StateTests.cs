@@ -114,6 +114,20 @@ static class StateTests
     }
 
     [Test]
+    static async Task ALeaseOfAnHourEndsWhenTheTestAdvancesTheTime()
+    {
+        await using var set = await TestSet.StartAsync<Lease>(3);
+        DateTimeOffset until = await set[0].WriteAsync(TimeSpan.FromHours(1));
+        await set.AdvanceTimeAsync(TimeSpan.FromMinutes(30));
+        Equal(until, await set[1].ReadAsync(lease => lease.Alarm()));
+        await set.AdvanceTimeAsync(TimeSpan.FromMinutes(30));
+        Check(await set[1].ReadAsync(lease => lease.Alarm()) is null);
+        Check(await set[2].WriteAsync(TimeSpan.Zero) >= until);
+        await Throws<ArgumentOutOfRangeException>(() => set.AdvanceTimeAsync(TimeSpan.FromTicks(-1)));
+        Contains("century", (await Throws<ArgumentException>(() => set.AdvanceTimeAsync(TimeSpan.MaxValue))).Message);
+    }
+
+    [Test]
     static async Task ACommandWaitsForItsVersion()
     {
         await using var set = await TestSet.StartAsync<Versioned>(1);

@@ -5,6 +5,7 @@ use std::io;
 use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard};
 use rsl_core::replicated::bindings;
@@ -280,6 +281,20 @@ pub unsafe extern "C" fn rsl_test_set_partition(
         let side = members.iter().map(|member| set.index(*member)).collect::<Result<Vec<_>, _>>()?;
         set.shared()?.partition(&side);
         Ok(())
+    })
+}
+
+/// Moves the wall clock of all members ahead in one jump, by a century at most in all. Timeouts and elections
+/// keep the real time. If an alarm becomes due, the function returns when the set has applied the new time.
+/// While no majority runs, it returns at once.
+///
+/// # Safety
+/// `set` is NULL or a handle.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn rsl_test_set_advance_time(set: *const rsl_test_set, by_us: u64) -> rsl_status {
+    guard!(caught, [set = borrow(set)] {
+        let has_advanced = set.run(set.shared()?.try_advance_time(Duration::from_micros(by_us)));
+        has_advanced.then_some(()).ok_or_else(|| Fail::argument("the time of a test can be a century ahead at most"))
     })
 }
 

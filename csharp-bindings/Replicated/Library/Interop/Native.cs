@@ -169,6 +169,9 @@ internal static unsafe partial class Native
     internal static partial int rsl_test_set_partition(SetHandle set, ReadOnlySpan<uint> members, nuint count);
 
     [LibraryImport(Library)]
+    internal static partial int rsl_test_set_advance_time(SetHandle set, ulong microseconds);
+
+    [LibraryImport(Library)]
     internal static partial int rsl_test_set_same_state(SetHandle set, nint view, nint ctx);
 
     [LibraryImport(Library)]
