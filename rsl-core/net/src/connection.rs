@@ -274,14 +274,14 @@ impl Connection {
     }
 
     /// Reads from the socket, and decrypts if there is TLS. Invalid data, and any failure during the
-    /// handshake, count as failures of TLS.
+    /// handshake but a hang-up, count as failures of TLS.
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Closed> {
         let Some(tls) = &mut self.tls else { return Ok(self.socket.read(buffer)?) };
         let was_handshaking = !tls.is_ready();
         tls.read(&mut Quiet(&mut self.socket), buffer).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => Closed::Socket(error),
             io::ErrorKind::InvalidData => Closed::Tls(error),
-            _ if was_handshaking => Closed::Tls(error),
+            _ if was_handshaking && !is_hang_up(&error) => Closed::Tls(error),
             _ => Closed::Socket(error),
         })
     }
@@ -477,6 +477,15 @@ fn encrypt(
     }
     tls.flush(socket)?;
     Ok(total)
+}
+
+/// Whether a caller has just closed its connection, as a port check or an ending process does. That is no
+/// failure of TLS, because a refusal comes with an alert.
+pub(crate) fn is_hang_up(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
+    )
 }
 
 /// Returns an error if `bytes` begins with a TLS ClientHello. Otherwise the receiver would parse it as the

@@ -19,7 +19,7 @@ use mio::net::TcpStream;
 
 use super::answer::{Request, answer};
 use super::server::{LearnSettings, LearnSource, Served, Shared, Slot, run_answer};
-use crate::connection::{Closed, refuse_client_hello};
+use crate::connection::{Closed, is_hang_up, refuse_client_hello};
 use crate::connection_limits::{self, AcceptDecision, CloseReason, ClosedConnections, OpenConnection};
 use crate::limits;
 use crate::listener::{ACCEPT_BUDGET, Listener};
@@ -78,7 +78,7 @@ impl Client {
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) if self.tls.is_some() => return Err(Closed::Tls(error)),
+                Err(error) if self.tls.is_some() && !is_hang_up(&error) => return Err(Closed::Tls(error)),
                 Err(error) => return Err(Closed::Socket(error)),
             }
             self.decode_request(members)?;

@@ -43,8 +43,8 @@ impl Verifier {
         let thumbprint = Thumbprint::sha1(certificate);
         let now = Instant(0) + self.started.elapsed();
         if self.accepted.lock().allows(now, thumbprint).is_some() {
-            // Log this as a warning, because the legacy library does so and operators search for it [TLS-21].
-            tracing::warn!(%thumbprint, rule, ?role, "TLS peer accepted");
+            // The legacy library logs a warning here, although nothing is wrong [TLS-21].
+            tracing::info!(%thumbprint, rule, ?role, "TLS peer accepted");
         }
         Ok(())
     }

@@ -260,7 +260,17 @@ impl Engine {
             return false;
         }
         if !self.cx.is_peer(header.member, from) {
-            self.out.warn_about(&self.cx, from, header.member, "a message of an unknown member was dropped");
+            // After a start, a member may call before its host name has been looked up.
+            let awaits_name =
+                self.cx.peers.get(&header.member).is_some_and(|peer| peer.ip().is_unspecified());
+            if !awaits_name {
+                self.out.warn_about(
+                    &self.cx,
+                    from,
+                    header.member,
+                    "a message of an unknown member was dropped",
+                );
+            }
             if from.direction == Direction::Inbound {
                 self.out.push(Effect::Disconnect(from.connection));
             }

@@ -20,6 +20,8 @@ use crate::wire::admin::Request;
 
 /// How long to sleep before checking the log again, while a copied state is waiting to be loaded.
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// A replica that has just started needs a moment to connect, so only a longer lack of sources is a warning.
+const NO_SOURCE_WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// Copies the application's state from another member. Blocks until the application has the state, or the
 /// replica stops.
@@ -44,8 +46,11 @@ pub(super) fn copy_state(shared: &Shared, machine: &dyn ReplicaHost, files: &Fil
     thread::scope(|scope| {
         let mut copying = Copying::new(scope, timeouts.receive, &fetch);
         let mut log_limit = LogLimit::default();
+        let mut alone_since = None;
         while executor.wants_state() {
-            let Some((source, result)) = copying.poll(|| sources(shared, executor, &mut log_limit)) else {
+            let Some((source, result)) =
+                copying.poll(|| sources(shared, executor, &mut log_limit, &mut alone_since))
+            else {
                 continue;
             };
             let (mut copy, position) = match result {
@@ -118,16 +123,20 @@ impl Read for ResumingReader<'_> {
     }
 }
 
-/// Asks the loop for the learn ports from which the state can be copied.
+/// Asks the loop for the learn ports from which the state can be copied. `alone_since` is since when there are
+/// none.
 fn sources(
     shared: &Shared,
     executor: Executor<'_>,
     log_limit: &mut LogLimit<Option<SocketAddrV4>>,
+    alone_since: &mut Option<Instant>,
 ) -> Vec<SocketAddrV4> {
     let (sender, sources) = mpsc::channel();
     shared.mailbox.post(LoopMessage::Sources(sender));
     let sources = sources.recv().unwrap_or_default();
-    if sources.is_empty() && executor.wants_state() && log_limit.allows(shared.clock.now(), None).is_some() {
+    *alone_since = sources.is_empty().then(|| alone_since.unwrap_or_else(Instant::now));
+    let has_lasted = alone_since.is_some_and(|since| since.elapsed() >= NO_SOURCE_WARNING_DELAY);
+    if has_lasted && executor.wants_state() && log_limit.allows(shared.clock.now(), None).is_some() {
         tracing::warn!("the state cannot be copied: this replica reaches no other member of its set");
     }
     sources

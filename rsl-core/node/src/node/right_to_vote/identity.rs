@@ -352,8 +352,14 @@ impl IdentityState {
         let (heard_since_start, _) = self.machine.founders_met();
         let silent_founders = self.recorded_founders() & !heard_since_start;
         let may_have_history = past.has_met_history || silent_founders != 0;
+        // A restore with logs leaves no mark of a founder. But only a new set has an identity before
+        // its members have met a history.
+        let has_unused_identity =
+            self.machine.settled().is_some() && past.voted_in == 0 && !past.has_met_history;
+        let is_restored = past.is_founder(core.reached().0) || has_unused_identity;
         match reported {
             Founding::Open | Founding::From(_) if may_have_history && has_no_ballot(core) => Founding::ByAll,
+            Founding::Open if is_restored => Founding::From(self.record.identity.member),
             _ => reported,
         }
     }

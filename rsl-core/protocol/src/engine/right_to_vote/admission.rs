@@ -461,7 +461,9 @@ impl Admission {
     /// Logs why this replica may not vote: at intervals, and soon after the reason has changed.
     fn report_wait(&mut self, cx: &Context, wait: Wait) {
         let Some(loss) = &mut self.loss else { return };
-        if wait.ends_by_itself() {
+        // A new member asks the others only when it has entered their configuration, and has ended its fetch.
+        let has_just_asked = matches!(wait, Wait::Answers { .. }) && loss.waited < REPORT_AFTER;
+        if wait.ends_by_itself() || has_just_asked {
             return;
         }
         let reason_has_changed = loss.reported.as_ref().is_some_and(|last| *last != wait);

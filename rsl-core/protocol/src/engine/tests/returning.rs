@@ -403,6 +403,21 @@ fn a_founder_that_was_promised_has_a_history() {
     assert_eq!(founder.engine.waits_for(), Some(Wait::Founders { silent: vec![id(2)] }));
 }
 
+/// The members of a restored set wait for each other as founders, not as members that have lost
+/// data [HARD-395].
+#[test]
+fn a_restored_member_waits_for_the_other_founders() {
+    let founders = Some(Wait::Founders { silent: vec![id(2), id(3)] });
+    for (founding, wait) in [(Founding::From(id(1)), founders), (Founding::Open, silent([2, 3]))] {
+        let mut member = marked(&second(1..=3), Position::new(Decree(8), Ballot::EMPTY));
+        member.engine.admission.on_founding(founding);
+        for _ in 0..10 {
+            member.wait(SECOND / 10);
+        }
+        assert_eq!(member.engine.waits_for(), wait);
+    }
+}
+
 /// Those who have left a set of one cannot replace what its member has lost [HARD-395] [HARD-398].
 #[test]
 fn a_sole_member_waits_for_what_it_has_held() {

@@ -163,11 +163,11 @@ impl Service {
         if has_caught_up && applied.checked().counts() {
             return None;
         }
-        let cause = applied.failed_digest.as_ref().map(|why| format!(", and {why}")).unwrap_or_default();
-        Some(format!(
-            "it has yet to reproduce an agreed digest of the state{cause} \
-             (see docs/RECOVERY.md#a-state-contradicts-the-log)"
-        ))
+        let awaited = "it has yet to reproduce an agreed digest of the state";
+        Some(match &applied.failed_digest {
+            Some(why) => format!("{awaited}, and {why} (see docs/RECOVERY.md#a-state-contradicts-the-log)"),
+            None => format!("{awaited}, as is normal after a start; `rsl check` asks for one at once"),
+        })
     }
 
     /// Checks the members from which the primary could copy a checkpoint. If all of them have failed to save

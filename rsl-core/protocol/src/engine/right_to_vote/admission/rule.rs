@@ -414,7 +414,8 @@ impl Loss {
             Ok(RareBranch::BeganWithAll)
         } else if !circumstances.has_cached_votes && self.founders_suffice(cx) {
             Ok(RareBranch::BeganWithMajority)
-        } else if is_in_first_configuration(cx) {
+        } else if is_in_first_configuration(cx) || matches!(self.founding, Founding::From(_)) {
+            // A restored set is new too, whatever the number of its configuration.
             Err(Wait::Founders { silent })
         } else {
             Err(Wait::Answers { silent })
